@@ -1,7 +1,9 @@
 /**
- * The program of `measure queue`, for Node.js and Bun. For each line of its input, it fills a queue, lets workers empty it, and prints
- * the jobs per second from the start of the first job to the completion of the last one. Each worker has its own connection. A load
- * without workers only adds jobs, each after the last one is acknowledged.
+ * The load generator for `measure queue`. It runs on Node.js and Bun.
+ *
+ * For each line of input, it fills a queue, lets workers drain it, and prints the jobs per second,
+ * measured from the start of the first job to the completion of the last. Each worker has its own
+ * connection. A load with no workers only adds jobs, waiting for each to be acknowledged.
  */
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
@@ -13,11 +15,14 @@ type Load = {
   readonly concurrency: number;
   readonly prefetch?: number;
   readonly limits?: QueueLimits;
-  /** The jobs are spread over this many groups. */
+  /** Number of groups to spread the jobs over. */
   readonly groups?: number;
 };
 
-/** `onJob` returns the number of jobs that have started. `left`: the counts of the queue at the end. */
+/**
+ * Runs a load on one queue system. It calls `onJob` for each job, which returns the number of jobs
+ * started so far. `left` holds the queue's final job counts.
+ */
 type System = (load: Load, onJob: () => number) => Promise<{ endedAt: number; left: number[] }>;
 
 const { system, module, connection } = JSON.parse(process.argv[2]!);
@@ -44,7 +49,7 @@ const systems: Record<string, System> = {
         boats.map((boat) => boat.queue("jobs").work(handler, { ...options, onError })),
       );
     });
-    // A worker stops when its jobs are completed.
+    // `stop` resolves once the worker's running jobs have completed.
     await Promise.all((await started).map((worker) => worker.stop()));
     const endedAt = performance.now();
     const left = Object.values(await queue.counts());
@@ -55,7 +60,7 @@ const systems: Record<string, System> = {
 
   async bullmq({ jobs, workers, concurrency }, onJob) {
     const queue = new library.Queue("jobs", { connection });
-    // Its fastest setting. rusty-boat has its defaults.
+    // Use BullMQ's fastest setting. rusty-boat runs with its defaults.
     const job = { name: "job", data, opts: { removeOnComplete: true } };
     for (let added = 0; added < jobs; added += partJobs)
       await queue.addBulk(times(Math.min(partJobs, jobs - added), () => job));

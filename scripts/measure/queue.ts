@@ -1,4 +1,6 @@
-/** `bun run measure queue`: completed jobs per second, in turns with BullMQ or with a release. */
+/**
+ * `bun run measure queue`: compares completed jobs per second with BullMQ or an earlier release.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder, usualBasePort } from "../shared/cluster.ts";
@@ -28,7 +30,10 @@ import { clientHostId, startBoat } from "./systems.ts";
 import { markdownTable, number } from "./table.ts";
 
 const packages = ["bullmq@6.9.0", "ioredis@6.2.0"];
-/** Equal builds differ by a few percent from turn to turn. */
+/**
+ * The lowest passing ratios when comparing with a release. They allow for noise, because even
+ * identical builds differ by a few percent between rounds.
+ */
 const releaseRatiosMin = { plain: 0.95, limited: 0.8 };
 const farLimits = {
   running: 100_000,
@@ -63,7 +68,7 @@ const workerShapes = [
   { name: `1 worker, concurrency ${flags.workers}`, workers: 1, concurrency: flags.workers },
 ];
 
-/** `own`: what only the queue of this build has. */
+/** The queue configurations to measure. The options in `own` apply only to this build's queue. */
 const variants =
   flags.release === undefined
     ? [{ suffix: "", own: {}, ratioMin: 1 }]
@@ -80,12 +85,15 @@ const shapes = [
   { name: "adding one by one", workers: 0, concurrency: 0, own: {}, ratioMin: 0 },
 ].map((shape) => ({ ...shape, rates: [[], []] as [number[], number[]] }));
 
-// Node.js 20 reads no TypeScript.
+// Transpile the load generator, because Node.js 20 cannot run TypeScript.
 const program = join(temporaryFolder(), "queue-load.mjs");
 const source = await Bun.file(join(import.meta.dir, "queue-load.ts")).text();
 await Bun.write(program, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
 
-/** The process stays for all turns, so that its code is warm. Returns a function that measures once. */
+/**
+ * Starts a load generator and returns a function that runs one measurement. The process is reused
+ * for all rounds, so that its code stays warm.
+ */
 function startLoad(host: Host, settings: object): (load: object) => Promise<number> {
   const words = [flags.node ? "node" : process.execPath, program, JSON.stringify(settings)];
   const child = Bun.spawn([...host.enter, ...words], {
@@ -104,7 +112,7 @@ function startLoad(host: Host, settings: object): (load: object) => Promise<numb
   };
 }
 
-/** Returns the settings of queue-load.ts, as does `startBuild`. */
+/** Installs BullMQ, starts Valkey, and returns the settings to pass to queue-load.ts. */
 async function startValkey(host: Host): Promise<object> {
   const missing = ["valkey-server", "npm", "node"].find((name) => Bun.which(name) === null);
   if (missing !== undefined) fail(`${missing} is not on the PATH`);

@@ -1,4 +1,7 @@
-/** `bun run measure restore`: a restore in turns with the import of release 0.1.0, and the memory of the commands. */
+/**
+ * `bun run measure restore`: compares the speed of a restore with `import` in release 0.1.0, and
+ * measures the peak memory of the commands involved.
+ */
 import { rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { temporaryFolder } from "../shared/cluster.ts";
@@ -55,7 +58,9 @@ async function measure(
   runs.set(name, [...(runs.get(name) ?? []), run]);
 }
 
-/** The values are random text, which an export does not encode. */
+/**
+ * Writes the file to import. The values are random text, so an export does not have to encode them.
+ */
 async function writeInput(path: string): Promise<void> {
   const writer = Bun.file(path).writer();
   for (let at = 0; at < (flags.megabytes * 1e6) / valueBytes; at++) {

@@ -1,4 +1,4 @@
-/** `bun run measure soak`: whether the heaps of clients and nodes level off during a long run. */
+/** `bun run measure soak`: checks that client and node heaps level off during a long run. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { findRuntimes, type Runtime } from "../shared/application.ts";
@@ -64,7 +64,7 @@ function readSeries(name: string, pid: number): Series {
   return { name, lowestBytes };
 }
 
-/** The first half of the run is the warm-up. */
+/** Returns true if the heap stopped growing. The first half of the run is ignored as warm-up. */
 function hasLeveledOff({ lowestBytes }: Series): boolean {
   const before = lowestBytes[periodCount / 2]!;
   return lowestBytes.at(-1)! - before < Math.max(growthMax.bytes, growthMax.share * before);
@@ -91,7 +91,7 @@ async function soak(cluster: Cluster): Promise<readonly Series[]> {
     name: `client on ${runtime.name}`,
     program: startClient(runtime, connection),
   }));
-  // A client ends by itself only after an error.
+  // Stop early if a client exits, which only happens after an error.
   await Promise.race([Bun.sleep(durationMs), ...clients.map(({ program }) => program.ended)]);
   for (const { program } of clients) program.child.kill("SIGTERM");
   for (const { name, program } of clients) say(`${name}: ${(await program.output()).trim()}`);

@@ -1,4 +1,7 @@
-/** `bun run measure startup`: how long a store with few keys takes to start, after it has run few or many jobs. */
+/**
+ * `bun run measure startup`: measures how a small store's startup time depends on the number of
+ * jobs that it has processed.
+ */
 import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { connect } from "../../src/index.ts";
@@ -33,12 +36,15 @@ reused, and runs a random number of further jobs before each stop, so the stops 
 
 const liveKeys = 1000;
 const fewJobs = 1000;
-/** More than the jobs between two snapshots. */
+/**
+ * Maximum number of extra jobs before each stop. It exceeds the number of jobs between snapshots.
+ */
 const furtherJobsMax = 4000;
 const address = "127.0.0.1:17791";
 
 const programs = {
-  // The arguments are a folder or the address of a node, the number of jobs, and how to stop.
+  // This program's arguments are a data folder or node address, the number of jobs, and how to
+  // stop.
   "jobs.mjs": `
     import { connect } from "rusty-boat";
     import { open } from "rusty-boat/embedded";
@@ -71,11 +77,11 @@ const programs = {
 const stops = ["graceful stop", "kill -9"] as const;
 type Stop = (typeof stops)[number];
 
-/** What runs the store. */
+/** A way of running the store: embedded in an application, or as a standalone node. */
 type Host = {
   readonly name: string;
   runJobs(data: string, jobs: number, stop: Stop): Promise<void>;
-  /** Returns the milliseconds until the first put is acknowledged. */
+  /** Starts the store and returns the milliseconds until the first put is acknowledged. */
   timeStart(data: string): Promise<number>;
 };
 
@@ -99,7 +105,7 @@ const embeddedHost = ({ name, path }: Runtime): Host => ({
 async function startNode(data: string): Promise<Program> {
   const options = ["--id", "1", "--listen", address, "--data", data, "--insecure"];
   const node = new Program(application, [executable, "node", ...options]);
-  // `Program.printed` looks too rarely for a measurement.
+  // `Program.printed` polls too slowly for an accurate measurement.
   while (!node.text.includes("listens on")) {
     if (node.child.exitCode !== null) throw new Error(`the node did not start: ${node.text}`);
     await Bun.sleep(1);
@@ -126,7 +132,10 @@ const nodeHost: Host = {
   },
 };
 
-/** An interrupted run leaves no marker, so its folder is not reused. */
+/**
+ * Returns the folder of a store that has processed many jobs, creating it if necessary. A marker
+ * file is written last, so that the folder from an interrupted run is not reused.
+ */
 async function prepareUsedStore(): Promise<string> {
   const parent = resolve(flags.folder ?? temporaryFolder());
   const data = join(parent, `after-${flags.jobs}-jobs`);
@@ -140,7 +149,9 @@ async function prepareUsedStore(): Promise<string> {
   return data;
 }
 
-/** Returns the rows of this host. Each ratio compares two starts of one turn. */
+/**
+ * Measures one host and returns its table rows. Each ratio compares two starts in the same round.
+ */
 async function measureHost(host: Host, usedStore: string): Promise<readonly string[][]> {
   const cases = stops.flatMap((stop) =>
     [false, true].map((isUsed) => ({ stop, isUsed, times: [] as number[] })),

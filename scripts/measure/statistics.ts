@@ -1,8 +1,8 @@
-/** Statistics of repeated measurements. The functions do not change their arguments. */
+/** Summary statistics for repeated measurements. These functions do not modify their arguments. */
 
 const ascending = (numbers: readonly number[]): number[] => [...numbers].sort((a, b) => a - b);
 
-/** Median; for an even count the mean of the two middle values. NaN for an empty list. */
+/** Returns the median, or NaN for an empty list. For an even count, it averages the middle pair. */
 export function median(numbers: readonly number[]): number {
   const sorted = ascending(numbers);
   const half = sorted.length / 2;
@@ -12,8 +12,8 @@ export function median(numbers: readonly number[]): number {
 }
 
 /**
- * The smallest value that is at least as large as `share` (0 to 1) of all values. NaN for an empty
- * list.
+ * Returns the smallest value that is greater than or equal to `share` (0 to 1) of the values, or
+ * NaN for an empty list.
  */
 export function quantile(numbers: readonly number[], share: number): number {
   const sorted = ascending(numbers);
@@ -29,6 +29,6 @@ export const summary = (numbers: readonly number[]): Summary => ({
   max: Math.max(...numbers),
 });
 
-/** Difference between maximum and minimum, relative to the median. */
+/** Returns the range relative to the median: `(max - min) / median`. */
 export const spread = ({ median: middle, min, max }: Summary): number =>
   middle === 0 ? 0 : (max - min) / middle;

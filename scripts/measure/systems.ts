@@ -1,4 +1,7 @@
-/** Starts the systems that `bench` and `network` compare, each on three hosts, and runs their load generators on a fourth. */
+/**
+ * Starts the systems that `bench` and `network` compare. Each system runs on three hosts, and its
+ * load generator runs on a fourth.
+ */
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { ensureSecretFile, secretPath } from "../../src/platform/secret-file.ts";
@@ -11,7 +14,7 @@ import { outputOf, say } from "../shared/programs.ts";
 const serverIds = [1, 2, 3];
 export const clientHostId = 4;
 
-/** The first port of each system. */
+/** The base port of each system. */
 const ports = {
   boat: usualBasePort,
   otherBuild: usualBasePort + 50,
@@ -21,7 +24,7 @@ const ports = {
   valkey: usualBasePort + 130,
 } as const;
 
-/** What all load generators report. The latencies are null if no request has succeeded. */
+/** The results that every load generator reports. Latencies are null if no request succeeded. */
 export type Figures = {
   readonly ops: number;
   readonly opsPerSecond: number;
@@ -36,16 +39,17 @@ export type Length = ({ readonly seconds: number } | { readonly ops: number }) &
   readonly timeoutMs?: number;
 };
 
-/** Starts a load generator. SIGINT ends it early. */
+/** Starts a load generator. Send it SIGINT to stop it early. */
 export type Generator = ((load: Load, length: Length) => Child) & {
-  /** The processes of the servers that it sends to, if they are known. */
+  /** The process IDs of the servers under load, if known. */
   readonly pids?: readonly number[];
 };
 
 export async function figuresOf(generator: Child): Promise<Figures> {
   const [stdout, stderr] = await Promise.all([generator.stdout.text(), generator.stderr.text()]);
   await generator.exited;
-  // The exit code is no criterion: a generator also reports if it was interrupted, or if all requests have failed.
+  // Ignore the exit code. A generator prints a report even if it was interrupted or if all its
+  // requests failed.
   const report = stdout.split("\n").find((line) => line.includes('"opsPerSecond"'));
   if (report === undefined) throw new Error(`the load generator has failed: ${stdout}${stderr}`);
   const { ops, opsPerSecond, p50Ms, p99Ms, maxMs, errors } = JSON.parse(report);
@@ -72,7 +76,10 @@ function generatorOf(
 export const runOn = (host: Host, words: readonly string[]): Promise<string> =>
   outputOf(host.start(words), words);
 
-/** Reads the output of a server, which would block on a full pipe, and prints its end if the server fails. */
+/**
+ * Starts a server and drains its output, so that it cannot block on a full pipe. If the server
+ * exits unexpectedly, the tail of its output is printed.
+ */
 function startServer(host: Host, words: readonly string[]): Child {
   const child = host.start(words);
   void Promise.all([child.stdout.text(), child.stderr.text(), child.exited]).then(([out, err]) => {
@@ -88,16 +95,16 @@ export type BoatCluster = {
   readonly nodes: string;
   readonly secretFile: string;
   readonly generator: Generator;
-  /** A command of the executable, with the flags that select this cluster. */
+  /** Builds a command line for the executable, adding the flags that select this cluster. */
   readonly words: (...command: readonly string[]) => string[];
-  /** Runs such a command on the host of the clients. */
+  /** Runs a command against this cluster from the client host, and returns its output. */
   readonly run: (...command: readonly string[]) => Promise<string>;
   readonly folderOf: (id: number) => string;
-  /** Starts a node that joins without a vote. */
+  /** Starts a node that joins as a learner. */
   readonly startLearner: (id: number, host: Host) => Child;
 };
 
-/** Returns when the cluster accepts writes. */
+/** Starts a three-node rusty-boat cluster and waits until it accepts writes. */
 export async function startBoat(
   network: Network,
   options: {
@@ -134,12 +141,15 @@ export async function startBoat(
   };
 }
 
-/** A system that is not part of this repository. Its generator waits until the servers have started. */
+/** A third-party system to compare with. Its load generator waits for the servers to start. */
 export type Peer =
   | { readonly kind: "available"; readonly start: (network: Network) => Generator }
   | { readonly kind: "unavailable"; readonly reason: string };
 
-/** `startServers` also returns the flags with which the load generator in Go finds the servers. */
+/**
+ * Builds the Go load generator and returns a peer that uses it. `startServers` returns the servers,
+ * and the flags that point the load generator at them.
+ */
 async function withLoadProgram(
   startServers: (network: Network) => { servers: readonly Child[]; flags: readonly string[] },
 ): Promise<Peer> {
@@ -173,7 +183,7 @@ export async function etcdPeer({ isLeaderOnly = false } = {}): Promise<Peer> {
   });
 }
 
-/** A primary and two replicas that sync each write. */
+/** Returns a peer that runs a Valkey primary and two replicas, all of which sync every write. */
 export async function valkeyPeer(): Promise<Peer> {
   const program = Bun.which("valkey-server");
   if (program === null) {
@@ -199,7 +209,10 @@ export async function valkeyPeer(): Promise<Peer> {
   });
 }
 
-/** etcd's client and a gateway to `cluster`, on the same host: between hosts, the gateway requires TLS. */
+/**
+ * Returns a peer that uses etcd's client through a gateway to `cluster`. The client and the gateway
+ * share a host, because the gateway requires TLS for remote connections.
+ */
 export const gatewayPeer = (cluster: BoatCluster): Promise<Peer> =>
   withLoadProgram((network) => {
     const address = `127.0.0.1:${ports.gateway}`;

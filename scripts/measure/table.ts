@@ -1,6 +1,9 @@
 /** Formats Markdown tables and numbers. */
 
-/** A heading that ends with ":" marks a text column; other columns are right-aligned numbers. */
+/**
+ * Formats a Markdown table. A heading that ends with ":" marks a text column. All other columns are
+ * numeric and right-aligned.
+ */
 export function markdownTable(
   columns: readonly string[],
   rows: readonly (readonly string[])[],
@@ -14,7 +17,10 @@ export function markdownTable(
 
 const escaped = (cell: string): string => cell.replaceAll("|", "\\|");
 
-/** Three significant digits, with thousands separators: 1,234, 56.7, 0.0123. */
+/**
+ * Formats a number with thousands separators and at least three significant digits, for example
+ * 1,234 or 56.7 or 0.0123.
+ */
 export function number(value: number): string {
   if (!Number.isFinite(value)) return "-";
   const size = Math.abs(value);
@@ -23,7 +29,7 @@ export function number(value: number): string {
   return value.toFixed(Math.min(decimals, 6));
 }
 
-/** Powers of two, as in command line flags: 16 B, 1 KiB, 1.5 MiB. */
+/** Formats a size in binary units, like the command-line flags: 16 B, 1 KiB, 1.5 MiB. */
 export function bytes(value: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let rest = value;
@@ -36,6 +42,6 @@ export function bytes(value: number): string {
   return `${rest.toFixed(digits)} ${units[unit]}`;
 }
 
-/** Examples: 1 turn, 3 turns. */
+/** Formats a count with a singular or plural noun, such as "1 turn" or "3 turns". */
 export const counted = (count: number, what: string): string =>
   `${count.toLocaleString("en")} ${what}${count === 1 ? "" : "s"}`;

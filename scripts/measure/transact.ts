@@ -1,4 +1,7 @@
-/** `bun run measure transact`: the rate of transactions on one key, with one caller and with many. */
+/**
+ * `bun run measure transact`: compares transaction throughput on a single key with one caller and
+ * with many concurrent callers.
+ */
 import { connect } from "../../src/index.ts";
 import { connectOptionsOf, withCluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine } from "../shared/command-line.ts";

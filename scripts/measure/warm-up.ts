@@ -1,4 +1,7 @@
-/** `bun run measure warm-up`: what a put costs new nodes, before their code is compiled. */
+/**
+ * `bun run measure warm-up`: measures the CPU cost of a put on freshly started nodes, before the
+ * JIT compiler has optimized their code.
+ */
 import {
   benchOps,
   type Cluster,
@@ -26,7 +29,7 @@ three warm nodes. Needs Linux.`,
 
 const oneClient: Load = { ...usualLoad, clients: 1 };
 
-/** Of all threads of all nodes. */
+/** Returns the CPU time per put in microseconds, summed over all threads of all nodes. */
 async function measureMicrosPerPut(cluster: Cluster): Promise<number> {
   const nodes = await nodesOf(cluster);
   const usedMs = (): number => nodes.reduce((sum, { pid }) => sum + processorMsOf(pid), 0);

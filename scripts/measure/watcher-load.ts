@@ -1,7 +1,7 @@
 /**
- * Opens watches that start at the first log entry, spread over the nodes, and acknowledges every
- * batch at once. It only decodes the position of a batch, so the watchers are faster than real ones
- * and most of the work is left to the nodes.
+ * Opens watches that start at the first log entry, spread across the nodes, and acknowledges every
+ * batch immediately. Only each batch's position is decoded, so these watchers are faster than real
+ * ones and the nodes do most of the work.
  */
 
 import type { Address } from "../../src/base/address.ts";
@@ -18,15 +18,15 @@ import {
 } from "../../src/store/operations/watch-messages.ts";
 
 export type WatcherLoad = {
-  /** Sum over all watchers of the log entries that they have received. */
+  /** Returns the total number of log entries received by all watchers. */
   readonly received: () => number;
   readonly stop: () => void;
 };
 
-/** The interval in which a watcher repeats its request, in case it was lost. */
+/** How often a watcher resends its request, in case it was lost. */
 const repeatMs = 1000;
 const receiveWindow = 1 << 20;
-/** Sockets fill up, so a few hundred watchers share one. */
+/** Maximum number of watchers that share a socket, so that its buffer does not overflow. */
 const watchersPerSocket = 50;
 
 export async function startWatchers(

@@ -1,4 +1,4 @@
-/** `bun run measure watchers`: writers with and without watchers. */
+/** `bun run measure watchers`: compares write throughput with and without lagging watchers. */
 
 import { parseAddress } from "../../src/base/address.ts";
 import { must } from "../../src/base/assert.ts";
@@ -38,10 +38,10 @@ const load = { ...usualLoad, clients: flags.clients };
 const span = { warmupMs: 500, seconds: flags.seconds };
 const turns = flags.turns;
 const basePort = flags["base-port"];
-/** Share of the throughput that puts must keep. */
+/** The fraction of their throughput that puts must retain while the watchers are running. */
 const shareMin = 1 / 3;
 
-/** The figures if the cluster accepted no puts. */
+/** The result to record if the cluster accepted no puts. */
 const noPuts: Figures = {
   ...{ ops: 0, opsPerSecond: 0, p50Ms: Number.NaN, p99Ms: Number.NaN, longestGapMs: Number.NaN },
 };

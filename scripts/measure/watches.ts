@@ -1,4 +1,7 @@
-/** `bun run measure watches`: what idle watches cost a node, and how fast many watches resume. */
+/**
+ * `bun run measure watches`: measures the CPU cost of idle watches on a node, and how quickly many
+ * watches resume.
+ */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { datagramBytesDefault } from "../../src/base/network.ts";
@@ -32,17 +35,17 @@ const datagramBytesMax = datagramBytesDefault.network;
 const connect = (cluster: Cluster): Promise<Boat> =>
   Boat.open({ ...targetOf(cluster), datagramBytesMax }, 60_000);
 
-/** Percent of one core. */
+/** Measures a process's CPU usage, as a percentage of one core. */
 async function cpuOf(pid: number): Promise<number> {
   const ticks = (): number => {
     const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(" ");
     return Number(fields[13]) + Number(fields[14]);
   };
-  // The runtime compiles and collects garbage for a while after work.
+  // Let the runtime finish the compilation and garbage collection caused by earlier work.
   await Bun.sleep(5000);
   const before = ticks();
   await Bun.sleep(flags.seconds * 1000);
-  // A tick is 10 ms.
+  // A tick is 10 ms, so ticks per second equals percent of a core.
   return (ticks() - before) / flags.seconds;
 }
 
@@ -63,7 +66,7 @@ async function measureIdle(cluster: Cluster): Promise<readonly string[][]> {
   ];
 }
 
-/** Writes through etcd's JSON API. Returns the revision before the first write. */
+/** Writes the test keys through etcd's JSON API. Returns the revision just before those writes. */
 async function fill(address: string): Promise<number> {
   const keys = [
     ...range(flags.behind).map((at) => `other/${at}`),
@@ -98,7 +101,7 @@ async function resumeWithEtcdctl(programs: string, address: string, after: numbe
   let lines = 0;
   for await (const bytes of child.stdout) {
     lines += bytes.filter((byte) => byte === 10).length;
-    // An event has three lines.
+    // etcdctl prints three lines per event.
     if (lines >= 3 * flags.resumed) break;
   }
   child.kill();

@@ -1,4 +1,7 @@
-/** An empty folder with only the packed library, in which scripts run programs as a user does. */
+/**
+ * Creates application folders that contain only the packed library, so that scripts can run
+ * programs the way a user would.
+ */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "./cluster.ts";
@@ -6,7 +9,7 @@ import { buildLibrary, output, root, say } from "./programs.ts";
 
 export type Runtime = { readonly name: string; readonly path: string };
 
-/** Node.js if it is installed, and Bun. */
+/** Returns the available runtimes: Node.js if it is installed, and Bun. */
 export async function findRuntimes(): Promise<readonly Runtime[]> {
   const bun = { name: `Bun ${Bun.version}`, path: process.execPath };
   const node = Bun.which("node");
@@ -18,7 +21,7 @@ export async function findRuntimes(): Promise<readonly Runtime[]> {
   return [bun];
 }
 
-/** Builds and packs the library. Returns the path of the package. */
+/** Builds and packs the library, and returns the path of the tarball. */
 export async function packLibrary(): Promise<string> {
   await buildLibrary();
   const words = ["pm", "pack", "--quiet", "--destination", temporaryFolder()];
@@ -27,7 +30,9 @@ export async function packLibrary(): Promise<string> {
   ).trim();
 }
 
-/** Returns a new folder that has the package and these programs. */
+/**
+ * Creates a folder with the package installed and the given programs in it, and returns its path.
+ */
 export async function createApplication(
   tarball: string,
   programs: Readonly<Record<string, string>>,
@@ -40,7 +45,7 @@ export async function createApplication(
   return folder;
 }
 
-/** The programs in a page of the manual. */
+/** Returns the JavaScript code blocks on a page of the manual. */
 export const programsIn = (page: string): readonly string[] =>
   [...readFileSync(join(root, page), "utf8").matchAll(/```js\n(.*?)```/gs)].map(
     ([, code = ""]) => code,

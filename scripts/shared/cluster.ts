@@ -1,7 +1,4 @@
-/**
- * Starts clusters of the built executable on loopback, and runs its own load generator against
- * them.
- */
+/** Starts local clusters from the built executable, and runs `client bench` against them. */
 import { rmSync } from "node:fs";
 import { must } from "../../src/base/assert.ts";
 import type { ClientTarget } from "../../src/connection/client.ts";
@@ -12,12 +9,12 @@ import { executable, output, outputOf, stopAtExit } from "./programs.ts";
 
 export { temporaryFolder };
 
-/** Outside the range of commonly used ports. */
+/** The default base port, chosen to avoid commonly used ports. */
 export const usualBasePort = 17_700;
 
 export type Load = {
   readonly clients: number;
-  /** Default: all clients share a connection. */
+  /** Number of connections. By default, all clients share one. */
   readonly connections?: number;
   readonly valueBytes: number;
   readonly keys: number;
@@ -26,7 +23,7 @@ export type Load = {
 
 export const usualLoad: Load = { clients: 64, valueBytes: 64, keys: 10_000, mix: "put" };
 
-/** Duration of the run, and of the warm-up before it. */
+/** The duration of a benchmark run and of the warm-up that precedes it. */
 export type Span = { readonly warmupMs: number; readonly seconds: number };
 
 /** Output of `client bench --json`. */
@@ -45,16 +42,18 @@ export type Cluster = {
   readonly program: string;
 };
 
-/** Starts a cluster, runs `work`, and always removes the cluster and its directory. */
+/**
+ * Starts a cluster and calls `use`. Afterward, it always stops the cluster and deletes its folder.
+ */
 export async function withCluster<T>(
   options: {
     readonly nodes: number;
     readonly basePort?: number;
-    /** Default: the executable of this checkout. */
+    /** The executable to run. Defaults to the one built from this checkout. */
     readonly program?: string;
-    /** Arguments of `cluster up`. */
+    /** Extra flags for `cluster up`. */
     readonly flags?: readonly string[];
-    /** Added to the environment of the nodes. */
+    /** Extra environment variables for the nodes. */
     readonly variables?: Readonly<Record<string, string>>;
     /** Prepares the data directory before the nodes start. */
     readonly prepare?: (folder: string) => void;
@@ -91,7 +90,7 @@ export async function withCluster<T>(
   }
 }
 
-/** Flags of `client bench` for this load, without its duration. */
+/** Returns the `client bench` flags that describe a load, excluding its duration. */
 export const loadFlags = (load: Load): string[] => [
   ...["--clients", `${load.clients}`, "--value-size", `${load.valueBytes}`],
   ...(load.connections === undefined ? [] : ["--connections", `${load.connections}`]),
@@ -103,13 +102,15 @@ export const benchWords = ({ folder, program }: Cluster, load: Load): string[] =
   ...loadFlags(load),
 ];
 
-/** Throws if a request failed: results of a cluster with errors are meaningless. */
+/**
+ * Runs a timed benchmark. Throws if any request fails, because the results would be meaningless.
+ */
 export async function bench(cluster: Cluster, load: Load, span: Span): Promise<Figures> {
   const length = ["--seconds", `${span.seconds}`, "--warmup", `${span.warmupMs}ms`];
   return cleanFigures(await output([...benchWords(cluster, load), ...length]));
 }
 
-/** Sends exactly this many requests, without a warm-up. */
+/** Runs a benchmark of exactly `ops` requests, without a warm-up. */
 export const benchOps = async (cluster: Cluster, load: Load, ops: number): Promise<Figures> =>
   cleanFigures(await output([...benchWords(cluster, load), "--ops", `${ops}`]));
 
@@ -137,7 +138,7 @@ export async function statusOf({ folder, program }: Cluster): Promise<ClusterSta
 export const nodesOf = async (cluster: Cluster): Promise<readonly NodeState[]> =>
   (await statusOf(cluster)).nodes;
 
-/** For a client in this process. */
+/** Returns the settings for connecting an internal client in this process to the cluster. */
 export function targetOf({ folder }: Cluster): ClientTarget {
   const file = must(readClusterFile(folder), "a running cluster has a file");
   return {
@@ -148,7 +149,7 @@ export function targetOf({ folder }: Cluster): ClientTarget {
   };
 }
 
-/** For `connect` of the library. */
+/** Returns the options to pass to the library's `connect`. */
 export const connectOptionsOf = async (
   cluster: Cluster,
 ): Promise<{ nodes: string; secretFile: string }> => ({

@@ -1,17 +1,19 @@
 /**
- * The command lines of the programs `build`, `measure` and `verify`. A subcommand is a file that runs when it is imported, and
- * that calls `parseCommandLine` before it does anything else. Wrong arguments end the process with exit code 2.
+ * Command-line parsing for the `build`, `measure` and `verify` scripts.
+ *
+ * A subcommand is a file that runs on import and calls `parseCommandLine` before doing anything
+ * else. Invalid arguments make the process exit with code 2.
  */
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { root, stopAtExit } from "./programs.ts";
 
 type Flag<Value> = {
-  /** Stands for the value in the help. Null if the flag takes no value. */
+  /** The name shown for the flag's value in the help text. Null if the flag takes no value. */
   readonly placeholder: string | null;
-  /** Null hides a flag that only child processes get. */
+  /** The help text, or null to hide an internal flag that is only passed to child processes. */
   readonly help: string | null;
-  /** `given` is undefined if the flag is absent. */
+  /** Parses the flag's value. `given` is undefined if the flag was not passed. */
   parse(given: string | undefined, reject: (expected: string) => never): Value;
 };
 
@@ -84,18 +86,18 @@ export const choice = <Name extends string, Default extends Name | undefined = u
 type Flags = Readonly<Record<string, Flag<unknown>>>;
 
 type Command<F extends Flags> = {
-  /** What follows `bun run`. */
+  /** The command as typed after `bun run`. */
   readonly name: string;
   readonly description: string;
   readonly flags?: F;
-  /** Without it, the command takes no operands. With `choices`, it takes only those. */
+  /** The positional arguments. If omitted, none are accepted. `choices` restricts their values. */
   readonly operands?: { readonly placeholder: string; readonly choices?: readonly string[] };
 };
 
 type CommandLine<F extends Flags> = {
   readonly flags: { readonly [Name in keyof F]: ReturnType<F[Name]["parse"]> };
   readonly operands: readonly string[];
-  /** For rules that concern several arguments. */
+  /** Prints the usage and exits. Use it for validation that involves several arguments. */
   readonly usageError: (reason: string) => never;
 };
 
@@ -161,15 +163,20 @@ export function parseCommandLine<F extends Flags>(command: Command<F>): CommandL
 
 type Program = {
   readonly name: string;
-  /** A summary of each subcommand, by name. Its file is NAME.ts in `folder`. */
+  /**
+   * Maps each subcommand's name to its summary. The subcommand is implemented in `folder`/NAME.ts.
+   */
   readonly subcommands: Readonly<Record<string, string>>;
   readonly folder: string;
-  /** Subcommands that belong to tests/, by their paths. Scripts start them, but never import them. */
+  /** Maps subcommands implemented in tests/ to their paths. These are spawned, never imported. */
   readonly testPrograms?: Readonly<Record<string, string>>;
   readonly defaultSubcommand?: string;
 };
 
-/** Runs the subcommand that the first argument names. Only its file is loaded, so it needs only its own dependencies. */
+/**
+ * Runs the subcommand named by the first argument. Only that subcommand's file is loaded, so the
+ * dependencies of the others need not be installed.
+ */
 export async function runSubcommand(program: Program): Promise<void> {
   const { subcommands, defaultSubcommand } = program;
   const usage = [

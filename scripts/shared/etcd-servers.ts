@@ -1,17 +1,20 @@
-/** Starts etcd, or a cluster of rusty-boat that speaks etcd's protocol, on loopback. */
+/** Starts a local etcd, or a local rusty-boat cluster that serves the etcd API. */
 import { join } from "node:path";
 import { type Cluster, type NodeState, nodesOf, temporaryFolder, withCluster } from "./cluster.ts";
 import { output, say, stopAtExit } from "./programs.ts";
 
-/** Calls `use` with the address for clients, and always stops the server. */
+/** Starts a server, calls `use` with its client address, and always stops the server afterward. */
 export type WithServer = <T>(use: (address: string) => Promise<T>) => Promise<T>;
 
-/** The first of ten ports for the nodes. By default it depends on the process, so that several scripts can run at the same time. */
+/**
+ * The first of ten ports for the nodes. The default is derived from the process ID, so that several
+ * scripts can run concurrently.
+ */
 export const basePort = Number(
   process.env["VERIFY_BASE_PORT"] ?? 18_000 + (process.pid % 1000) * 10,
 );
 
-/** Throws if `port` is in use. Default: any port. */
+/** Returns `port` if it is free, and throws if it is in use. By default, it picks any free port. */
 export function freePort(port = 0): number {
   const listener = Bun.listen({ hostname: "127.0.0.1", port, socket: { data: () => {} } });
   listener.stop();
@@ -28,7 +31,7 @@ export async function waitUntilHealthy(address: string, tls?: TlsFiles): Promise
   const options = tls === undefined ? {} : { tls: { ca: Bun.file(tls.certificate) } };
   const deadline = performance.now() + 30_000;
   for (;;) {
-    // A connection that is kept could still lead to the server before a restart.
+    // Disable keep-alive, because a reused connection could still point to the pre-restart server.
     const health = await fetch(url, { ...options, keepalive: false }).then(
       (response) => response.text(),
       () => "",
@@ -41,7 +44,7 @@ export async function waitUntilHealthy(address: string, tls?: TlsFiles): Promise
 
 type EtcdMember = { readonly name: string; readonly address: string; readonly peerUrl: string };
 
-/** The command that runs one member of a new cluster. */
+/** Returns the command line that starts one member of a new etcd cluster. */
 export const etcdWords = (
   programs: string,
   { name, address, peerUrl }: EtcdMember,
@@ -58,7 +61,10 @@ export const etcdWords = (
   ],
 ];
 
-/** Calls `use` with the addresses of the nodes, separated by commas. Default: one node that does not wait for its disk. */
+/**
+ * Runs etcd and calls `use` with a comma-separated list of client addresses. By default, it starts
+ * a single node with fsync disabled.
+ */
 export const withEtcd =
   (
     programs: string,
@@ -112,11 +118,11 @@ export const withRustyBoat =
     });
   };
 
-/** Throws if the cluster has no leader for 30 s. */
+/** Waits for a leader and returns it. Throws if there is none after 30 s. */
 async function waitForLeader(cluster: Cluster): Promise<NodeState> {
   const deadline = performance.now() + 30_000;
   for (;;) {
-    // Without a leader, `cluster status` fails.
+    // `cluster status` fails while there is no leader.
     const nodes = await nodesOf(cluster).catch(() => []);
     const leader = nodes.find(({ role }) => role === "leader");
     if (leader !== undefined) return leader;
@@ -125,7 +131,10 @@ async function waitForLeader(cluster: Cluster): Promise<NodeState> {
   }
 }
 
-/** Kills the process of the leader, and starts the node again. Returns whether the load was still running at the kill. */
+/**
+ * Kills the leader's process and restarts it. Returns true if the load was still running when the
+ * leader was killed.
+ */
 export async function killLeader(cluster: Cluster, isLoaded: () => boolean): Promise<boolean> {
   const leader = await waitForLeader(cluster);
   say(`killing the leader, node ${leader.id}`);

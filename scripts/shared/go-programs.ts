@@ -1,6 +1,7 @@
 /**
- * Builds programs in Go once, and keeps them in the cache folder of the user: etcd, its command line, and programs of this
- * repository. Without Go or network, callers skip what needs the programs and print the reason.
+ * Builds Go programs once and caches them in the user's cache folder: etcd, etcdctl, and this
+ * repository's own Go programs. If Go or the network is unavailable, callers skip the steps that
+ * need these programs and print the reason.
  */
 import {
   cpSync,
@@ -17,12 +18,12 @@ import { homedir } from "node:os";
 import { basename, join } from "node:path";
 import { output, say } from "./programs.ts";
 
-/** For programs that the scripts install. */
+/** The cache folder for programs that the scripts build or install. */
 export const cache = join(process.env["XDG_CACHE_HOME"] || join(homedir(), ".cache"), "rusty-boat");
 
 type GoPrograms = {
   readonly version: string;
-  /** Packages by the name of the program. */
+  /** Maps each program's name to its Go package. */
   readonly packages: Readonly<Record<string, string>>;
 };
 
@@ -33,7 +34,10 @@ const etcd = {
 
 export const etcdVersion = etcd.version.slice(1);
 
-/** The folder with the programs, such as `etcd` and `etcdctl`, or why they cannot be built. */
+/**
+ * Either the folder containing the built programs (such as `etcd` and `etcdctl`), or the reason
+ * they cannot be built.
+ */
 export type GoAvailability =
   | { readonly kind: "available"; readonly folder: string }
   | { readonly kind: "unavailable"; readonly reason: string };
@@ -47,8 +51,8 @@ export const prepareEtcd = (): Promise<GoAvailability> =>
   );
 
 /**
- * Builds the program in the folder `source` of this repository, again if its files have changed. It gets the name of that
- * folder. `modules` are its dependencies, as PATH@VERSION.
+ * Builds the Go program in the repository folder `source`, unless an up-to-date build is cached.
+ * The executable is named after the folder. `modules` lists its dependencies as PATH@VERSION.
  */
 export function prepareGoProgram(
   source: string,
@@ -80,7 +84,7 @@ async function buildOnce(
   if (Bun.which("go") === null) return { kind: "unavailable", reason: "Go is not installed" };
   say(`building ${name} in ${folder}: ${duration}, once`);
   mkdirSync(cache, { recursive: true });
-  // Several processes can build at the same time.
+  // Build in a unique temporary folder, because other processes may be building concurrently.
   const incomplete = mkdtempSync(`${folder}.`);
   try {
     await buildIn(incomplete);

@@ -1,6 +1,7 @@
 /**
- * Hosts for measurements: in one network namespace, or each in its own with an emulated link between them (measure/go/link).
- * This process stays outside and starts programs on the hosts. The network of the machine is not changed.
+ * Virtual hosts for measurements. They either share one network namespace, or each have their own,
+ * connected by an emulated link (measure/go/link). This process stays outside the namespaces and
+ * starts programs inside them. The machine's own network configuration is not changed.
  */
 import { join } from "node:path";
 import { prepareGoProgram } from "./go-programs.ts";
@@ -10,35 +11,37 @@ export type Child = ReturnType<typeof start>;
 
 export type Host = {
   readonly ip: string;
-  /** The words before a command that runs on this host. */
+  /** The command prefix that runs a program on this host. */
   readonly enter: readonly string[];
-  /** The process ends with the network at the latest. */
+  /** Starts a process on this host. It is killed when the network is disposed of. */
   readonly start: (words: readonly string[]) => Child;
 };
 
 export type Network = AsyncDisposable & {
-  /** Ids start at 1. Hosts can share an address, so their programs need different ports. */
+  /** Returns a host by ID, starting at 1. Hosts may share an IP address, so use distinct ports. */
   readonly host: (id: number) => Host;
 };
 
-/** An absent condition does not apply. All apply to each direction. */
+/** The impairments of an emulated link. Each applies in both directions, and is off if omitted. */
 export type Conditions = {
   readonly roundTripMs?: number;
-  /** The probability that a packet is dropped. */
+  /** The probability that a packet is dropped, in percent. */
   readonly lossPercent?: number;
-  /** The limit for all that one host sends. A packet that would wait for longer than `queueMs` is dropped. */
+  /**
+   * Each host's outgoing bandwidth. Packets that would queue for longer than `queueMs` are dropped.
+   */
   readonly megabitsPerSecond?: number;
   readonly queueMs?: number;
-  /** Larger IP packets are dropped without an ICMP message. */
+  /** IP packets larger than this are dropped silently, without an ICMP message. */
   readonly packetBytesMax?: number;
 };
 
-/** Bytes of IP packets, with their headers. `sent` includes the packets that were dropped. */
+/** A host's traffic in bytes, including IP headers. `sent` includes dropped packets. */
 export type Traffic = Readonly<Record<"sent" | "receivedTcp" | "receivedUdp", number>>;
 
 export type LinkedNetwork = Network & {
   readonly setConditions: (conditions: Conditions) => Promise<void>;
-  /** Since the start, in the order of the hosts. */
+  /** Returns each host's total traffic so far, in host order. */
   readonly traffic: () => Promise<readonly Traffic[]>;
 };
 
@@ -48,14 +51,14 @@ const isRoot = process.getuid?.() === 0;
 const unshare = ["unshare", ...(isRoot ? [] : ["--map-root-user"]), "--net"];
 const ipOf = (id: number): string => `10.99.0.${id}`;
 
-/** Returns why network namespaces cannot be used; null if they can. */
+/** Returns the reason why network namespaces are unavailable, or null if they work. */
 export const namespaceProblem = (): Promise<string | null> =>
   output([...unshare, "nsenter", "--net=/proc/self/ns/net", "ip", "link", "set", "lo", "up"]).then(
     () => null,
     (error: Error) => `network namespaces are not available: ${error.message.trim()}`,
   );
 
-/** Kills its processes when it is disposed of, or when this process ends. */
+/** A set of child processes that are killed when it is disposed of, or when this process exits. */
 class Processes implements AsyncDisposable {
   readonly #running = new Set<Bun.Subprocess>();
   readonly #cancel = stopAtExit(() => this.#kill());
@@ -66,7 +69,7 @@ class Processes implements AsyncDisposable {
     return child;
   }
 
-  /** Starts a program that prints a line for each line of its input. */
+  /** Starts a program that answers each line of input with one line of output. */
   startDialog(words: readonly string[]): { pid: number; ask: (line: string) => Promise<string> } {
     const child = this.add(Bun.spawn([...words], { stdin: "pipe", stderr: "pipe" }));
     const reader = child.stdout.pipeThrough(new TextDecoderStream()).getReader();
@@ -100,11 +103,14 @@ class Processes implements AsyncDisposable {
 
 type Namespace = {
   readonly pid: number;
-  /** The words before a command that runs in the namespace. */
+  /** The command prefix that runs a program in the namespace. */
   readonly enter: readonly string[];
 };
 
-/** A `cat` keeps the namespace alive. Without root, namespaces that exchange devices need a common parent. */
+/**
+ * Creates a network namespace, which a `cat` process keeps alive. Without root privileges, a device
+ * can only be moved between namespaces that have a common parent.
+ */
 async function createNamespace(processes: Processes, parent?: Namespace): Promise<Namespace> {
   const create = parent === undefined ? unshare : [...parent.enter, "unshare", "--net"];
   const { pid, ask } = processes.startDialog([...create, "cat"]);
@@ -131,11 +137,14 @@ async function createNetwork<T>(
   }
 }
 
-/** All hosts are 127.0.0.1 of this machine. */
+/** Creates a network in which every host is this machine's 127.0.0.1. */
 export const loopbackNetwork = (): Promise<Network> =>
   createNetwork(async (processes) => ({ host: () => processes.host("127.0.0.1", []) }));
 
-/** All hosts share a namespace, and an address that programs do not recognize as loopback. */
+/**
+ * Creates a network in which all hosts share one namespace and one IP address. Programs do not
+ * recognize that address as loopback.
+ */
 export const sharedNetwork = (mtu: number): Promise<Network> =>
   createNetwork(async (processes) => {
     const namespace = await createNamespace(processes);
@@ -144,7 +153,7 @@ export const sharedNetwork = (mtu: number): Promise<Network> =>
     return { host: () => processes.host(ipOf(1), namespace.enter) };
   });
 
-/** Each host has its own namespace. The link starts without delay and loss. */
+/** Creates a network with one namespace per host. The link initially has no delay or loss. */
 export const linkedNetwork = (count: number, mtu = ethernetMtu): Promise<LinkedNetwork> =>
   createNetwork(async (processes) => {
     const built = await prepareGoProgram(join(root, "scripts", "measure", "go", "link"));

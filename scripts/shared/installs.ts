@@ -1,11 +1,14 @@
-/** Installs programs into the cache folder, once. Each function throws with the reason if that is impossible. */
+/**
+ * Installs programs into the cache folder on first use. Each function throws an explanatory error
+ * if the installation is not possible.
+ */
 import { existsSync, mkdirSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { userInfo } from "node:os";
 import { join } from "node:path";
 import { cache } from "./go-programs.ts";
 import { output, say } from "./programs.ts";
 
-/** An interrupted installation lacks this file. */
+/** A marker file that is written last, so that an interrupted installation can be detected. */
 const doneFile = ".installed";
 
 export async function installOnce(
@@ -24,7 +27,7 @@ export async function installOnce(
   return folder;
 }
 
-/** From conda-forge. Returns the folder. */
+/** Installs packages from conda-forge and returns the environment's folder. */
 export const installConda = (
   name: string,
   packages: readonly string[],
@@ -39,11 +42,14 @@ export const installConda = (
     ]),
   );
 
-/** Returns the path of the executable. */
+/** Installs the given major version of Node.js and returns the path of its executable. */
 export const installNode = async (major: number): Promise<string> =>
   join(await installConda(`node-${major}`, [`nodejs=${major}`]), "bin", "node");
 
-/** The Node.js of this major version on the path or in the cache; null if there is none. Installs nothing. */
+/**
+ * Looks for the given major version of Node.js on the PATH and in the cache, without installing
+ * anything. Returns its path, or null if it is not found.
+ */
 export function findNode(major: number): string | null {
   const isWanted = (path: string | null): path is string =>
     path !== null &&
@@ -52,7 +58,10 @@ export function findNode(major: number): string | null {
   return [Bun.which("node"), join(cache, `node-${major}`, "bin", "node")].find(isWanted) ?? null;
 }
 
-/** Takes names with exact versions, also of packages for another platform. Returns the folder `node_modules`. */
+/**
+ * Installs npm packages, given with exact versions, and returns the `node_modules` folder. Set
+ * `isForeign` to install packages that are meant for another platform.
+ */
 export async function installPackages(
   packages: readonly string[],
   { isForeign = false } = {},
@@ -71,8 +80,8 @@ export async function installPackages(
 const debianRelease = "trixie";
 
 /**
- * Unpacks packages of Debian 13 from the mirror that this machine uses, and returns their root folder. Nothing is installed
- * on the machine, and no script of a package runs.
+ * Downloads Debian 13 packages from this machine's mirror, unpacks them, and returns the root
+ * folder. Nothing is installed on the system, and no package scripts are run.
  */
 export async function unpackDebian(
   name: string,

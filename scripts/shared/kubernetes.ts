@@ -1,4 +1,4 @@
-/** The API server of Kubernetes, on loopback. */
+/** Runs a local Kubernetes API server. */
 import { generateKeyPairSync } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,7 +10,9 @@ import { output } from "./programs.ts";
 const version = "1.34.3";
 const startMs = 120_000;
 
-/** Returns the folder of the programs. */
+/**
+ * Installs the Kubernetes server and client, and returns the folder containing their executables.
+ */
 export async function installKubernetes(): Promise<string> {
   const packages = [`kubernetes-server=${version}`, `kubernetes-client=${version}`];
   return join(await installConda(`kubernetes-${version}`, packages), "bin");
@@ -41,7 +43,7 @@ export class ApiServer {
         `--service-account-signing-key-file=${keyFile}`,
         `--cert-dir=${folder}`,
         "--bind-address=127.0.0.1",
-        // Otherwise it needs a default route.
+        // Without these flags, the server requires a default route.
         ...["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"],
         `--secure-port=${port}`,
         `--token-auth-file=${tokens}`,
@@ -58,7 +60,7 @@ export class ApiServer {
     return [join(this.#programs, "kubectl"), ...access, `--cache-dir=${this.#folder}`, ...words];
   }
 
-  /** Writes a file with which other programs reach the server, and returns its path. */
+  /** Writes a kubeconfig file for connecting to this server, and returns its path. */
   writeConfig(): string {
     const file = join(this.#folder, "kubeconfig");
     const config = {

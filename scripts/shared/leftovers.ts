@@ -1,4 +1,7 @@
-/** Temporary folders of scripts and tests, and the end of the processes that they have left running, as after a failure. */
+/**
+ * Manages temporary folders for scripts and tests, and kills any processes that they leave running,
+ * for example after a failure.
+ */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
@@ -6,7 +9,7 @@ import { stopAtExit } from "./programs.ts";
 
 type Process = { readonly pid: number; readonly parent: number; readonly command: string };
 
-/** Without zombies. Empty if the system has no `ps`. */
+/** Lists all processes except zombies. Returns an empty list if `ps` is not installed. */
 function listProcesses(): readonly Process[] {
   if (Bun.which("ps") === null) return [];
   const ps = Bun.spawnSync(["ps", "-A", "-ww", "-o", "pid=,ppid=,stat=,args="]);
@@ -16,8 +19,9 @@ function listProcesses(): readonly Process[] {
 }
 
 /**
- * The descendants of `parent`, and each rusty-boat whose command line names one of the folders, with its descendants: a detached
- * cluster has no parent.
+ * Returns the descendants of `parent`, plus every rusty-boat process whose command line mentions
+ * one of `folders`, and its descendants. Matching by folder finds detached clusters, which are not
+ * descendants of `parent`.
  */
 function findLeftovers(folders: readonly string[], parent: number | null): ReadonlySet<number> {
   const processes = listProcesses();
@@ -31,16 +35,18 @@ function findLeftovers(folders: readonly string[], parent: number | null): Reado
   return found;
 }
 
-/** A negative number is a process group. */
+/** Kills a process if it is still running. A negative `pid` refers to a process group. */
 export function killIfRunning(pid: number): void {
   try {
     process.kill(pid, "SIGKILL");
   } catch {
-    // It has ended.
+    // The process has already exited.
   }
 }
 
-/** Repeats, because a supervisor can start a node just before it is killed. */
+/**
+ * Kills leftover processes. It loops, because a supervisor can start a node just before it dies.
+ */
 export function killLeftovers(folders: readonly string[], parent: number | null): void {
   for (let round = 0; round < 20; round++) {
     const pids = findLeftovers(folders, parent);
@@ -52,7 +58,7 @@ export function killLeftovers(folders: readonly string[], parent: number | null)
 const folders: string[] = [];
 let cancelExitHandler = (): void => {};
 
-/** The folder is removed by `removeLeftovers`, at the latest when this process ends. */
+/** Creates a temporary folder, which is deleted by `removeLeftovers` or when this process exits. */
 export function temporaryFolder(): string {
   if (folders.length === 0) cancelExitHandler = stopAtExit(removeLeftovers, { isLast: true });
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
@@ -60,7 +66,10 @@ export function temporaryFolder(): string {
   return folder;
 }
 
-/** If there are temporary folders, kills all that this process has started, and removes them. */
+/**
+ * Kills all processes started by this one, and deletes the temporary folders. Does nothing if there
+ * are no temporary folders.
+ */
 export function removeLeftovers(): void {
   if (folders.length === 0) return;
   cancelExitHandler();

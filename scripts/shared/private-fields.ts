@@ -1,6 +1,9 @@
 /**
- * Loads a second copy of the source in which every class can list its private fields. The code is otherwise unchanged, with the
- * same line numbers. A snapshot of the heap shows these fields too, but without numbers, and takes longer than a simulated run.
+ * Loads a second copy of the source in which every class can list its private fields. The code is
+ * otherwise unchanged, including its line numbers.
+ *
+ * A heap snapshot would also show these fields, but it omits numeric values and takes longer than a
+ * simulation run.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,7 +11,10 @@ import { join } from "node:path";
 const suffix = "?fields";
 const methodName = "private fields";
 
-/** The formatter ends a class at the start of a line, and indents its fields once. */
+/**
+ * Matches a class. This and `fieldPattern` rely on the formatter, which puts the closing brace at
+ * the start of a line and indents fields by one level.
+ */
 const classPattern = /^(?:export )?(?:abstract )?class [\s\S]*?^(?=\})/gm;
 const fieldPattern = /^ {2}(?:readonly )?(#\w+)(?:[:;?!]| =)/gm;
 
@@ -28,11 +34,11 @@ Bun.plugin({
   },
 });
 
-/** `path` is relative to src/. */
+/** Imports the instrumented copy of a module. `path` is relative to src/. */
 export const importWithFields = <Module>(path: string): Promise<Module> =>
   import(join(import.meta.dir, "..", "..", "src", path) + suffix);
 
-/** All fields of the object. The private ones are missing if its class is not from `importWithFields`. */
+/** Returns an object's fields, including private ones if `importWithFields` loaded its class. */
 export function fieldsOf(object: object): [name: string, value: unknown][] {
   const fields = Object.entries(object);
   for (let type = Object.getPrototypeOf(object); type !== null; type = Object.getPrototypeOf(type))

@@ -1,4 +1,4 @@
-/** Programs that a check starts and observes, and the report of such checks. */
+/** Starts and observes the programs used by a check, and reports each check's result. */
 import assert from "node:assert/strict";
 import { say, stopAtExit } from "./programs.ts";
 
@@ -10,10 +10,10 @@ stopAtExit(() => {
 
 export class Program {
   readonly child: Bun.Subprocess<"ignore", "pipe", "pipe">;
-  /** stdout and stderr. */
+  /** The combined stdout and stderr received so far. */
   text = "";
   readonly ended: Promise<number>;
-  /** How long `exit` waits. */
+  /** How long `exit` waits for the process before it fails. */
   exitMs = waitMs;
 
   constructor(folder: string, words: readonly string[], variables: object = {}) {
@@ -46,7 +46,7 @@ export class Program {
     return this.ended;
   }
 
-  /** Also kills the processes that it has started. */
+  /** Kills the program and all processes that it started. */
   killAll(): void {
     try {
       process.kill(-this.child.pid, "SIGKILL");
@@ -55,7 +55,7 @@ export class Program {
     }
   }
 
-  /** The output of a program that must succeed. */
+  /** Waits for the program to exit, asserts that it succeeded, and returns its output. */
   async output(): Promise<string> {
     assert.equal(await this.exit(), 0, this.text);
     return this.text;
@@ -74,7 +74,10 @@ export async function until(
   }
 }
 
-/** Prints whether the check has passed, and ends its programs. A check that returns a text is skipped for that reason. */
+/**
+ * Runs a check, prints whether it passed, and kills its programs. If the check returns a string, it
+ * is reported as skipped with that string as the reason.
+ */
 export async function report(title: string, check: () => Promise<unknown>): Promise<void> {
   try {
     const result = await check();

@@ -1,4 +1,4 @@
-/** Runs the programs that scripts need: the executable of this checkout, and helper programs. */
+/** Helpers for running this checkout's executable and other programs from scripts. */
 import { existsSync, readFileSync } from "node:fs";
 import { cpus, loadavg } from "node:os";
 import { dirname, join } from "node:path";
@@ -6,20 +6,24 @@ import { dirname, join } from "node:path";
 export const root = dirname(dirname(import.meta.dir));
 export const executable = join(root, "dist", "rusty-boat");
 
-/** Progress messages go to stderr, results to stdout. */
+/** Prints a progress message to stderr, which keeps stdout free for results. */
 export const say = (line: string): void => {
   process.stderr.write(`${line}\n`);
 };
 
-/** Ends the script because of its environment, without a stack trace. */
+/**
+ * Prints the reason without a stack trace, and exits with code 1. Use it for problems with the
+ * environment rather than for bugs.
+ */
 export function fail(reason: string | Error): never {
   say(typeof reason === "string" ? reason : reason.message);
   process.exit(1);
 }
 
 /**
- * The environment for a process of Bun that runs much code for a minute or less. There, the JIT
- * compiler's top tier and its deep inlining take a third of the processor time, and gain little.
+ * Environment variables for a Bun process that runs a lot of code for a minute or less. In such a
+ * process, the JIT compiler's top tier and deep inlining use a third of the CPU time for little
+ * gain.
  */
 export const shortRunEnvironment: Readonly<Record<string, string>> = {
   BUN_JSC_useFTLJIT: "0",
@@ -45,7 +49,10 @@ export async function outputOf(
 
 const exit = (_: string, signal: number): never => process.exit(128 + signal);
 
-/** Calls `stop` if this process ends, also by a signal: child processes would survive it. Returns a function that cancels that. */
+/**
+ * Calls `stop` when this process exits, even on a signal, so that child processes do not outlive
+ * it. Returns a function that unregisters the handler.
+ */
 export function stopAtExit(stop: () => void, { isLast = false } = {}): () => void {
   const signals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
   for (const signal of signals) process.on(signal, exit);
@@ -65,21 +72,21 @@ export const buildExecutable = (): Promise<string> =>
 export const buildLibrary = (): Promise<string> =>
   output([process.execPath, join(root, "scripts", "build", "library.ts"), "--if-stale"]);
 
-/** Describes the machine, without which the results are meaningless. */
+/** Describes the machine's CPU, operating system and Bun version, to be printed with results. */
 export const machine = (): string =>
   `${cpus().length} x ${cpus()[0]?.model ?? "unknown"}, ${process.platform}, Bun ${Bun.version}`;
 
 const load = (): string => (loadavg()[0] ?? 0).toFixed(2);
 
 /**
- * Load average of the minute before this call, and of the minute before the returned function is
- * called.
+ * Records the current one-minute load average. Returns a function that formats it together with the
+ * load average at the time of that later call.
  */
 export function watchLoad(): () => string {
   const before = load();
   return () => `load average ${before} before, ${load()} at the end`;
 }
 
-/** Reads a file of /proc; null if it does not exist. */
+/** Reads a file in /proc, or returns null if it does not exist. */
 export const procFile = (path: string): string | null =>
   existsSync(path) ? readFileSync(path, "utf8") : null;

@@ -1,4 +1,4 @@
-/** Builds the released commits from the history of this repository (docs/compatibility.md). */
+/** Builds released commits from this repository's history (see docs/compatibility.md). */
 import {
   existsSync,
   mkdirSync,
@@ -25,7 +25,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
 };
 
 export type Release = {
-  /** The source of the commit. */
+  /** The folder containing the commit's source tree. */
   readonly tree: string;
   readonly executable: string;
   /** The folder of the npm package, or null if the release has no library. */
@@ -38,7 +38,7 @@ export function hasRelease(name: ReleaseName): boolean {
   return Bun.spawnSync(words, { cwd: root }).success;
 }
 
-/** Requires `hasRelease`. */
+/** Returns a file's contents as of a release. Call it only if `hasRelease` returns true. */
 export const readReleasedFile = (name: ReleaseName, path: string): string =>
   `${Bun.spawnSync(["git", "show", `${releasedCommits[name]}:${path}`], { cwd: root }).stdout}`;
 
@@ -51,7 +51,7 @@ async function run(words: readonly string[], cwd: string): Promise<void> {
 const readManifest = (folder: string) =>
   JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
 
-/** Whether this checkout has installed each dependency of `tree`, in the same version. */
+/** Returns true if this checkout has every dependency of `tree` installed at the same version. */
 function hasDependenciesOf(tree: string): boolean {
   return Object.entries(readManifest(tree).dependencies).every(([name, version]) => {
     const installed = join(root, "node_modules", name);
@@ -71,11 +71,11 @@ async function build(name: ReleaseName, tree: string): Promise<void> {
     if (script in scripts) await run([process.execPath, "run", script], tree);
 }
 
-/** Builds a release in `dist/released`, unless it is there. */
+/** Builds a release into `dist/released`, unless it has already been built. */
 export async function buildRelease(name: ReleaseName): Promise<Release> {
   const tree = join(root, "dist", "released", name);
   if (!existsSync(tree)) {
-    // Built aside and renamed, so that an interrupted build is not taken for a complete one.
+    // Build in a temporary folder and rename it, so an interrupted build never looks complete.
     mkdirSync(dirname(tree), { recursive: true });
     const aside = mkdtempSync(`${tree}-`);
     try {

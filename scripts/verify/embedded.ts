@@ -1,4 +1,7 @@
-/** `bun run verify embedded`: embedded nodes of the packed library in real processes, on Node.js and on Bun. */
+/**
+ * `bun run verify embedded`: tests the packed library's embedded nodes in real processes, on
+ * Node.js and Bun.
+ */
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync, readlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -35,7 +38,7 @@ const programs = {
     const boat = await connect({ nodes: process.env.NODES, secretFile: "secret", timeoutMs: 30000 });
     for (let at = 0; at < 60; at++) await boat.put("large/" + (at % 4), new Uint8Array(500_000).fill(at));
     boat.close();`,
-  // With SIGUSR2, it fills the thread pool and blocks its event loop.
+  // On SIGUSR2, this program saturates the thread pool and blocks its event loop.
   "hold.mjs": `import { pbkdf2 } from "node:crypto";
     import { open } from "rusty-boat/embedded";
     const log = ({ message }) => console.log(message);
@@ -66,7 +69,7 @@ const address = (id: number): string => `127.0.0.1:${flags["base-port"] + id - 1
 const peers = [1, 2, 3].map((id) => `${id}=${address(id)}`).join(",");
 const target = (id: number): string => `--nodes ${address(id)} --secret-file secret --timeout 30s`;
 
-/** The TCP and UDP sockets of a process. */
+/** Returns the TCP and UDP sockets that a process has open. */
 function portsOf(pid: number): readonly string[] {
   const files = readdirSync(`/proc/${pid}/fd`).flatMap((name) => {
     try {
@@ -95,7 +98,7 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
 
   async "one of six openers gets the folder, also after kill -9"({ hold }) {
     for (let round = 0; round < 2; round++) {
-      // The path is too long for the address of a socket.
+      // This path is deliberately too long to be a Unix socket address.
       const openers = Array.from({ length: 6 }, () => hold({ data: "state".repeat(40) }));
       for (const opener of openers) await opener.printed(/^opened|^refused folder-locked/m);
       const winners = openers.filter(({ text }) => /^opened/m.test(text));
@@ -137,7 +140,7 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
     }
     const seconds = jobs().filter((second) => second >= since);
     assert.equal(new Set(jobs()).size, jobs().length, "a job ran twice");
-    // An instance can be killed between its claim and its work.
+    // Allow one missed job per kill, because an instance can die after claiming a job.
     const missing = Math.max(...seconds) - since + 1 - seconds.length;
     assert.ok(missing <= 3, `${missing} jobs did not run`);
     say(`  ${seconds.length} jobs ran once, ${missing} did not run`);
@@ -171,7 +174,7 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
     await first.exit("SIGKILL");
     await command(`client put other after ${target(2)}`).output();
     assert.equal((await command(`client get k ${target(2)}`).output()).trim(), "before");
-    // The folder of the killed executable is free for an embedded node.
+    // An embedded node can take over the folder of the killed standalone node.
     await hold({ data: "n1", listen: address(1), secretFile: "secret" }).printed(/^opened/m);
     await second.exit("SIGKILL");
     await command(`client put third again ${target(1)}`).output();

@@ -1,4 +1,7 @@
-/** `bun run verify etcd-commands`: compares the outputs of the lines in etcd/command-list.ts. */
+/**
+ * `bun run verify etcd-commands`: runs the command lines in etcd/command-list.ts against etcd and
+ * rusty-boat, and compares their output.
+ */
 
 import { join } from "node:path";
 import { temporaryFolder } from "../shared/cluster.ts";

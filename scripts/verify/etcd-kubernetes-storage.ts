@@ -1,4 +1,7 @@
-/** `bun run verify etcd-kubernetes-storage`: builds etcd/kubernetes-storage, and runs each of its tests against both servers. */
+/**
+ * `bun run verify etcd-kubernetes-storage`: builds the tests in etcd/kubernetes-storage and runs
+ * each one against both etcd and rusty-boat.
+ */
 import { join } from "node:path";
 import { integer, parseCommandLine, pattern, toggle } from "../shared/command-line.ts";
 import { withEtcd, withRustyBoat } from "../shared/etcd-servers.ts";
@@ -7,10 +10,10 @@ import { buildExecutable, fail, output, start } from "../shared/programs.ts";
 
 const modules = ["k8s.io/apiserver@v0.37.2", `go.etcd.io/etcd/client/v3@v${etcdVersion}`];
 
-/** The tests wait up to 30 s for an event. */
+/** Timeout for each test. It is generous because the tests wait up to 30 s for an event. */
 const testTimeout = "60s";
 const failureLinesMax = 20;
-/** These watch from revision 1, so each needs servers without a history. */
+/** Matches the tests that watch from revision 1, and therefore need fresh servers. */
 const needsNewServers = /^WatchSemantics/;
 
 const { flags } = parseCommandLine({
@@ -30,7 +33,7 @@ const print = (text: string): void => {
 
 type Result = { readonly verdict: "pass" | "skip" | "FAIL"; readonly log: string };
 
-/** Each test runs in a separate process, so that a panic or a timeout ends no other test. */
+/** Runs a test in its own process, so that a panic or a timeout does not affect other tests. */
 async function runTest(program: string, test: { name: string; address: string }): Promise<Result> {
   const child = start([
     ...[program, "-endpoint", test.address],
@@ -101,7 +104,7 @@ async function main(): Promise<void> {
   print(
     `${names.length} tests: ${ofEtcd.length} pass with etcd, ${ofRustyBoat.length} with rusty-boat, ${onlyEtcd.length} only with etcd`,
   );
-  // If etcd passes nothing, the harness is broken.
+  // If no test passes against etcd, the harness itself is broken.
   process.exitCode = onlyEtcd.length === 0 && ofEtcd.length > 0 ? 0 : 1;
 }
 

@@ -1,4 +1,4 @@
-/** `bun run verify etcd-kubernetes`: a real API server as the client. */
+/** `bun run verify etcd-kubernetes`: runs a real Kubernetes API server on top of rusty-boat. */
 
 import type { Cluster } from "../shared/cluster.ts";
 import { integer, parseCommandLine } from "../shared/command-line.ts";
@@ -6,7 +6,7 @@ import { killLeader, withRustyBoat } from "../shared/etcd-servers.ts";
 import { ApiServer, installKubernetes } from "../shared/kubernetes.ts";
 import { buildExecutable, say } from "../shared/programs.ts";
 
-/** Processes of kubectl at the same time. */
+/** Number of concurrent kubectl processes. */
 const concurrency = 8;
 const attemptsMax = 5;
 const pageSize = 500;
@@ -27,7 +27,10 @@ const objectsPath = "/api/v1/namespaces/default/configmaps";
 
 type ConfigMap = { readonly metadata: { readonly name: string; readonly resourceVersion: string } };
 
-/** Records the changes of all objects. If the connection ends, continues after the last change, as a controller does. */
+/**
+ * Records the changes to all objects. Like a Kubernetes controller, it resumes after the last
+ * change if the connection drops.
+ */
 class ObjectWatch {
   readonly changes = new Map<string, string[]>();
   changeCount = 0;
@@ -47,7 +50,7 @@ class ObjectWatch {
 
   async #read(): Promise<void> {
     const path = `${objectsPath}?watch=1&allowWatchBookmarks=1&resourceVersion=${this.#version}`;
-    // Unlike `get --watch`, this can start at a version.
+    // Unlike `get --watch`, a raw request can start at a given resource version.
     const command = this.#server.kubectlCommand("get", `--raw=${path}`);
     const { stdout } = Bun.spawn(command, { signal: this.#closing.signal });
     let text = "";
@@ -68,7 +71,10 @@ class ObjectWatch {
     this.changes.set(name, [...(this.changes.get(name) ?? []), type]);
   }
 
-  /** Waits until every object has these changes, and returns the names of those that have others. */
+  /**
+   * Waits until every object's sequence of changes equals `expected`, or until the timeout. Returns
+   * the names of the objects that still differ.
+   */
   async findOthers(expected: string): Promise<readonly string[]> {
     const deadline = performance.now() + watchDelayMsMax;
     for (;;) {
@@ -83,7 +89,10 @@ class ObjectWatch {
   }
 }
 
-/** Runs kubectl on all objects. After a failure it runs again; `repeated` matches the errors that an earlier attempt causes. */
+/**
+ * Runs a kubectl command on all objects, and retries after failures. On a retry, errors that match
+ * `repeated` are ignored, because they result from the earlier attempt.
+ */
 async function forAllObjects(
   server: ApiServer,
   words: readonly string[],
@@ -115,7 +124,7 @@ async function forAllObjects(
   say(`kubectl ${words[0]}: ${names.length} objects in ${seconds.toFixed(1)} s`);
 }
 
-/** Lists the objects in pages. */
+/** Returns the names of all objects, using a paginated list. */
 async function listNames(server: ApiServer): Promise<readonly string[]> {
   const listed = await server.kubectl("get", "configmaps", "-o=name", `--chunk-size=${pageSize}`);
   return listed.match(/object-\d+/g) ?? [];
@@ -129,7 +138,10 @@ async function verify(server: ApiServer, cluster: Cluster): Promise<readonly str
   const { metadata } = JSON.parse(await server.kubectl("get", `--raw=${objectsPath}?limit=1`));
   using watch = new ObjectWatch(server, metadata.resourceVersion);
   let kills = 0;
-  /** Kills the leader whenever the watch has seen that many changes per object. */
+  /**
+   * Waits for `work`, and kills the leader each time the average number of changes seen per object
+   * reaches the next value in `shares`.
+   */
   const killDuring = async (work: Promise<void>, shares: readonly number[]): Promise<void> => {
     let isWorking = true;
     const ended = Promise.allSettled([work]).then(() => {

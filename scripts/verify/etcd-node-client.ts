@@ -1,4 +1,6 @@
-/** `bun run verify etcd-node-client`: installs and runs the tests of another project. */
+/**
+ * `bun run verify etcd-node-client`: runs the etcd3 npm package's test suite against rusty-boat.
+ */
 
 import { cpSync, existsSync, mkdirSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -14,7 +16,7 @@ npm and OpenSSL. Exit code 1: a test fails.`,
   flags: { only: text("REGEXP", "only the tests whose names match", ".") },
 });
 
-/** The last version whose package contains the tests. */
+/** The last version of etcd3 whose package includes its tests. */
 const version = "1.0.2";
 const packages = [
   ...[`etcd3@${version}`, "@grpc/grpc-js@1.8.22", "mocha@10.2.0", "sinon@9.2.4"],
@@ -31,11 +33,11 @@ async function installTests(): Promise<void> {
     say(`installing etcd3 ${version} in ${folder}`);
     await output(["npm", "install", "--prefix", folder, "--ignore-scripts", ...packages]);
   }
-  // The tests use a copy of the client that is one folder deeper.
+  // The tests use a copy of the client one folder deeper, which also needs the proto files.
   cpSync(join(client, "proto"), join(client, "lib", "proto"), { recursive: true });
 }
 
-/** The tests read these files, but the package does not contain them. */
+/** Creates the certificate and key that the tests expect but the package does not include. */
 async function createCertificate(): Promise<TlsFiles> {
   const certificate = join(tests, "certs", "certs", "etcd0.localhost.crt");
   const key = join(tests, "certs", "private", "etcd0.localhost.key");

@@ -1,4 +1,4 @@
-/** `bun run verify etcd-patroni`: installs Patroni and runs its tests. */
+/** `bun run verify etcd-patroni`: installs Patroni and runs its tests against rusty-boat. */
 
 import { cpSync, existsSync, rmSync } from "node:fs";
 import { delimiter, join } from "node:path";
@@ -15,7 +15,7 @@ const packages = [
   "coverage==7.6.1",
   "psycopg2-binary==2.9.10",
 ];
-/** The tests have no setting for it. */
+/** The etcd port, which is hard-coded in Patroni's tests. */
 const etcdPort = 2379;
 
 const { operands } = parseCommandLine({
@@ -28,11 +28,11 @@ read from a checkout of v${version}. Needs Python and PostgreSQL. Exit code 1: a
 const [checkout, ...named] = operands;
 const features = named.length > 0 ? named : ["patroni_api", "basic_replication"];
 
-/** PostgreSQL does not run as root. */
+/** PostgreSQL refuses to run as root, so in that case the tests run as an unprivileged user. */
 const isRoot = process.getuid?.() === 0;
 const asUser = isRoot ? ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env"] : [];
 
-/** Returns the folder of the packages. */
+/** Installs Patroni and the test dependencies, and returns the folder that contains them. */
 async function installPatroni(python: string): Promise<string> {
   const folder = join(cache, `patroni-${version}`);
   if (existsSync(folder)) return folder;
@@ -41,7 +41,10 @@ async function installPatroni(python: string): Promise<string> {
   return folder;
 }
 
-/** The tests write to their folder, and their user may have no access to the cache. Returns the folder of a copy. */
+/**
+ * Copies the tests and packages to a temporary folder and returns its path. The tests write to
+ * their own folder, and the user that runs them may not have access to the cache.
+ */
 async function copyTests(from: { checkout: string; installed: string }): Promise<string> {
   const folder = temporaryFolder();
   cpSync(from.installed, folder, { recursive: true });
@@ -75,7 +78,7 @@ async function main(): Promise<void> {
     PYTHONPATH: folder,
     PYTHONUNBUFFERED: "1",
     DCS: "etcd3",
-    // The tests take this as a sign of a shared machine, and wait five times as long.
+    // This variable tells the tests that the machine is shared, so they wait five times as long.
     BUILD_NUMBER: "1",
   };
   const files = features.map((name) => join("features", `${name}.feature`));

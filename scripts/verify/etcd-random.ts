@@ -1,4 +1,7 @@
-/** `bun run verify etcd-random`: finds and shortens sequences of requests whose responses differ. */
+/**
+ * `bun run verify etcd-random`: finds request sequences to which etcd and rusty-boat respond
+ * differently, and shrinks them.
+ */
 import { choice, integer, parseCommandLine, pattern, toggle } from "../shared/command-line.ts";
 import { withEtcd, withRustyBoat } from "../shared/etcd-servers.ts";
 import { prepareEtcd } from "../shared/go-programs.ts";
@@ -45,7 +48,10 @@ const print = (text: string): void => {
 
 type Difference = { readonly index: number; readonly steps: readonly Step[] };
 
-/** Sends the requests with these numbers to empty servers. Returns the first response that differs. */
+/**
+ * Resets the servers and sends the requests with the given indexes. Returns the first difference
+ * between their responses, or null if there is none.
+ */
 async function firstDifference(
   sessions: readonly EtcdSession[],
   indexes: readonly number[],
@@ -53,7 +59,7 @@ async function firstDifference(
 ): Promise<Difference | null> {
   await Promise.all(sessions.map((session) => session.restart()));
   for (const index of indexes) {
-    // If a watch of etcd hangs or fails, there is no right response, and the script ends.
+    // If a watch on etcd hangs or fails, there is nothing to compare with, so the script aborts.
     const steps = await Promise.all([
       sessions[0]!.step(index),
       sessions[1]!.step(index).catch((error): Step => ({ request: "", response: `${error}` })),
@@ -64,7 +70,7 @@ async function firstDifference(
   return null;
 }
 
-/** Removes requests while the rest still leads to a difference. */
+/** Shrinks a sequence by removing requests as long as the remainder still produces a difference. */
 async function shorten(
   sessions: readonly EtcdSession[],
   all: readonly number[],
@@ -89,7 +95,7 @@ async function shorten(
 const range = (first: number, last: number): readonly number[] =>
   Array.from({ length: last - first + 1 }, (_, place) => first + place);
 
-/** Of a step with several requests, the first one whose response differs. */
+/** Narrows a step with several requests down to the first request whose responses differ. */
 function firstDifferentExchange(steps: readonly Step[]): readonly Step[] {
   const requests = steps[0]!.request.split("\n");
   if (requests.length === 1) return steps;
@@ -112,7 +118,9 @@ async function printSequence(
   if (difference !== null) printResponses(firstDifferentExchange(difference.steps));
 }
 
-/** Returns the number of differences. */
+/**
+ * Compares the servers on the requests generated from `seed`. Returns the number of differences.
+ */
 async function compare(addresses: readonly string[], seed: number): Promise<number> {
   const clients = addresses.map((address) => new EtcdClient(address));
   const sessions = clients.map((client) => new EtcdSession(client, seed, traffic));

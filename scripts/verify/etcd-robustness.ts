@@ -6,7 +6,7 @@ import { killLeader, withRustyBoat } from "../shared/etcd-servers.ts";
 import { etcdVersion, prepareGoProgram } from "../shared/go-programs.ts";
 import { buildExecutable, fail, say } from "../shared/programs.ts";
 
-/** Longer than an election and the restart of a node. */
+/** Time between leader kills. It leaves enough time for an election and a node restart. */
 const killEveryMs = 4000;
 
 const { flags } = parseCommandLine({
@@ -21,11 +21,14 @@ the checker has reached no verdict, or no leader was killed.`,
 });
 const seconds = flags.seconds;
 
-/** Returns whether all responses are correct, and a leader was killed if that is part of the run. */
+/**
+ * Runs one workload. Returns true if all responses were correct and, unless this is the compaction
+ * run, at least one leader was killed under load.
+ */
 const verify = (checker: string, traffic: string, isCompacting: boolean): Promise<boolean> =>
   withRustyBoat(3)(async (address, cluster) => {
     say(`requests of ${traffic}${isCompacting ? ", with compactions" : ""}`);
-    // The tests expect the addresses of three servers.
+    // The tests expect three endpoints.
     const endpoints = [address, address, address].join(",");
     const words = ["-endpoints", endpoints, "-traffic", traffic, "-seconds", `${seconds}`];
     if (isCompacting) words.push("-compact");

@@ -26,7 +26,7 @@ import { notMeasured, type Row, row } from "./row.ts";
 /** Responses that take longer than this are counted as slow. */
 const slowMs = 10;
 const warmupPuts = 200_000;
-/** How long after a snapshot is written its old files are still assumed to be under deletion. */
+/** Extra time counted as part of each snapshot, to cover the deletion of the old files. */
 const cleanupMs = 500;
 /**
  * Number of reads between checks for a snapshot file. A snapshot takes seconds, so this is enough.

@@ -1,7 +1,7 @@
 /**
- * A client process of the soak. It keeps one connection, two watches, a mirror, an election observer
- * and a worker open, and gives all of them work in every round. On SIGTERM, it prints what each has
- * seen. The live data has a constant size, so any growth of the heap is a leak.
+ * A client process for the soak test. It keeps one connection, two watches, a mirror, an election
+ * observer and a worker open, and exercises all of them in every round. On SIGTERM, it prints how
+ * many events each one saw. The live data has a constant size, so any heap growth is a leak.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -14,7 +14,7 @@ const keyCount = 100;
 const value = new Uint8Array(16 << 10);
 const boat = await connect({ ...connection, timeoutMs: 60_000 });
 const counts = { rounds: 0, jobs: 0, watched: 0, previous: 0, mirrored: 0, leaders: 0, locks: 0 };
-/** Passed to every call, as an application does with its shutdown signal. */
+/** A long-lived signal that is passed to every call, like an application's shutdown signal. */
 const { signal } = new AbortController();
 
 /**
@@ -48,7 +48,7 @@ while (!isStopping) {
     boat.lock("shared", { signal }, () => (counts.locks += 1)),
     sleep(1000 / roundsPerSecond),
   ]);
-  // These create and drop watches, leases and lock queues with names that never come back.
+  // These calls create and discard watches, leases and lock queues whose names are never reused.
   if (round % 10 === 0)
     await Promise.all([
       queue.result(id, { signal }),

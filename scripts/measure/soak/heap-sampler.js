@@ -1,13 +1,13 @@
 /**
- * Preloaded into every process of the soak, including the nodes. At each interval, it runs a full
- * garbage collection and appends the size of the live heap to a file named after the process id.
+ * Preloaded into every process in the soak test, including the nodes. It periodically runs a full
+ * garbage collection and appends the live heap size to a file named after the process ID.
  */
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 
 const { SOAK_SAMPLE_FOLDER: folder = ".", SOAK_SAMPLE_MS: intervalMs } = process.env;
 
-/** Includes the contents of typed arrays. */
+/** Collects garbage and returns the live heap size, including the contents of typed arrays. */
 async function liveBytes() {
   if (process.versions.bun !== undefined) {
     const { heapSize } = await import("bun:jsc");
