@@ -1,4 +1,7 @@
-/** Reading a backup, from files that the test composes: a model for every revision and time, and each kind of damage. */
+/**
+ * Tests loading a backup from files that the test builds. The result is checked by revision and by
+ * time, and for each kind of damage.
+ */
 import { expect, test } from "bun:test";
 import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-file.ts";
 import { loadAccess, loadBackup, verifyBackup } from "../../../src/backup/load.ts";
@@ -9,7 +12,7 @@ import { changePageSchema } from "../../../src/store/operations/watch-messages.t
 import { keyVersion } from "../../harness/key-versions.ts";
 
 const startMs = Date.UTC(2026, 0);
-/** Revision `n` is written in second `n`. */
+/** Revision `n` is written `n` seconds after the start. */
 const timeOf = (revision: number): number => startMs + 1000 * revision;
 const range = (from: number, to: number): number[] =>
   Array.from({ length: to - from + 1 }, (_, at) => from + at);
@@ -47,7 +50,10 @@ function compose(
   };
   const full = (at: number, header = {}) =>
     write("full", at, at, [page(at, at, keysAt(at))], header);
-  /** `ends`: the last revision of each page. */
+  /**
+   * Writes a change file that starts at revision `from`. `ends` lists the last revision of each
+   * page.
+   */
   const changes = (from: number, ends: number[], header = {}) => {
     const pages = ends.map((to, at) => {
       const first = at === 0 ? from : ends[at - 1]! + 1;
@@ -75,7 +81,7 @@ const refusal = (work: Promise<unknown>) =>
   );
 
 test.each(range(1, 6))(
-  "seed %d: each revision has the keys of the model, however files and pages are cut and overlap",
+  "every revision matches the model, no matter how files and pages are split or overlap (seed %d)",
   async (seed) => {
     const random = seededRandom(seed);
     const history = range(0, 24).map((revision) =>
@@ -127,7 +133,7 @@ test.each([
   [timeOf(19), 12, "the backup lacks the changes that follow revision 12"],
   [timeOf(20), 20, null],
   [timeOf(22), 22, null],
-])("the time %d means revision %d", async (timeMs, revision, warning) => {
+])("loading the backup at time %d selects revision %d", async (timeMs, revision, warning) => {
   const { full, changes, load } = compose();
   full(2);
   changes(3, [3, 5, 10, 12]);
@@ -136,7 +142,7 @@ test.each([
   expect(await load(atTime(timeMs))).toMatchObject({ revision, warning });
 });
 
-test("a moment outside the backup is refused with what it has, and what to do", async () => {
+test("a revision or time outside the backup is rejected with the available range and suggestions", async () => {
   const { full, changes, load } = compose();
   for (const at of [3, 10, 20]) full(at);
   changes(21, [22], { previous: 0 });
@@ -177,30 +183,33 @@ test("a moment outside the backup is refused with what it has, and what to do", 
 test.each([
   [100, 50],
   [101, "the store has never had revision 50"],
-])("of %d revisions without a change, one in the middle gives %p", async (count, result) => {
-  const { full, page, write, load } = compose();
-  full(3);
-  const next = 3 + count + 1;
-  write("changes", 4, next, [page(4, next, [keyVersion("k", next, "")])]);
-  const loading = load(atRevision(50));
-  expect(
-    await loading.then(
-      ({ revision }) => revision,
-      ({ details }) => details.message,
-    ),
-  ).toBe(result);
-  if (count === 100) return;
-  expect(await refusal(loading)).toMatchObject({
-    code: "not-in-backup",
-    reason: "a restore or an import has made its revision jump from 3 to 104",
-    suggestions: ["for the keys before that jump: --at 3"],
-    effect: "nothing was written",
-  });
-  for (const revision of [3, 104, 105])
-    expect((await load(atRevision(revision))).revision).toBe(revision);
-});
+])(
+  "loading a revision in the middle of %d revisions without changes results in %p",
+  async (count, result) => {
+    const { full, page, write, load } = compose();
+    full(3);
+    const next = 3 + count + 1;
+    write("changes", 4, next, [page(4, next, [keyVersion("k", next, "")])]);
+    const loading = load(atRevision(50));
+    expect(
+      await loading.then(
+        ({ revision }) => revision,
+        ({ details }) => details.message,
+      ),
+    ).toBe(result);
+    if (count === 100) return;
+    expect(await refusal(loading)).toMatchObject({
+      code: "not-in-backup",
+      reason: "a restore or an import has made its revision jump from 3 to 104",
+      suggestions: ["for the keys before that jump: --at 3"],
+      effect: "nothing was written",
+    });
+    for (const revision of [3, 104, 105])
+      expect((await load(atRevision(revision))).revision).toBe(revision);
+  },
+);
 
-test("a lease has the TTL that it had at the revision; a later page only fills a gap", async () => {
+test("a lease gets the TTL that it had at the chosen revision, and later pages only supply missing TTLs", async () => {
   const { full, page, write, load } = compose();
   full(2);
   const lease = (id: number, ttlMs: number) => ({ lease: id, ttlMs });
@@ -215,7 +224,7 @@ test("a lease has the TTL that it had at the revision; a later page only fills a
   ]);
 });
 
-test("a target without a full copy is no backup", async () => {
+test("a target without a full copy is not a backup", async () => {
   const { changes, load, target } = compose();
   const common = { code: "no-backup", message: "there is no backup in memory" };
   const empty = await refusal(load());
@@ -240,7 +249,7 @@ const damages = {
 };
 
 test.each(Object.entries(damages))(
-  "a file that %s ends a restore, and the check names it and what is left",
+  "a file that %s makes a restore fail, and verification reports the problem and what can still be restored",
   async (_, [damage, text]) => {
     const backup = compose();
     const { full, changes, load, target } = backup;
@@ -259,7 +268,7 @@ test.each(Object.entries(damages))(
   },
 );
 
-test("changes without a page, and a file of access without content, are damaged", async () => {
+test("a change file without pages and an empty access file are reported as damaged", async () => {
   const { full, write, load, target } = compose();
   full(2);
   write("access", 2, 2, []);
@@ -272,7 +281,7 @@ test("changes without a page, and a file of access without content, are damaged"
   });
 });
 
-test("files that a running backup merges or removes meanwhile do not change the revision", async () => {
+test("the loaded revision stays the same if a running backup merges or removes files during the load", async () => {
   const { full, changes, load, files, hooks, expected } = compose();
   const old = [full(2), changes(3, [4]), changes(5, [6])];
   hooks.beforeRead = (name) => {
@@ -285,7 +294,7 @@ test("files that a running backup merges or removes meanwhile do not change the 
 test.each([
   ["ENOENT", 5],
   ["EIO", 1],
-])("a file whose read fails with %s is tried %d times", async (code, attempts) => {
+])("a read that fails with %s is attempted %d times", async (code, attempts) => {
   const { full, write, load, hooks, target } = compose();
   full(2);
   write("access", 2, 2, []);
@@ -298,11 +307,11 @@ test.each([
     expect(await refusal(read())).toMatchObject({ code: "backup-target-failed", reason: code });
     counts.push(hooks.lists);
   }
-  // The check skips a file of keys that has gone, and goes on to the file of access.
+  // Verification skips the missing full copy and continues with the access file.
   expect(counts).toEqual([attempts, attempts, code === "ENOENT" ? 1 + attempts : 1]);
 });
 
-test("progress counts the bytes of keys and values, and its callback can end the work", async () => {
+test("progress is reported in bytes of keys and values, and the callback can abort the work by throwing", async () => {
   const { full, changes, load, target, files } = compose();
   const fullBytes = files.get(full(2))!.length;
   const totalBytes = fullBytes + files.get(changes(3, [3, 4]))!.length;
@@ -319,7 +328,7 @@ test("progress counts the bytes of keys and values, and its callback can end the
   expect((await refusal(verifyBackup(target, { onProgress: stop }))).message).toBe("stopped");
 });
 
-test("a restore reads only the files that it needs, and has the time of the page with its revision", async () => {
+test("a restore reads only the files that it needs, and reports the time of the page that contains its revision", async () => {
   const { full, changes, load, hooks, files } = compose();
   const names = [full(2), changes(3, [4]), full(4), changes(5, [5, 6]), changes(7, [8])];
   const needed = names.slice(2, 4);
@@ -340,18 +349,25 @@ test.each([
   ["is removed", 2, "not-in-backup"],
   ["ENOENT", 10, "backup-target-failed"],
   ["EIO", 1, "backup-target-failed"],
-])("a file of changes: %s; after %d listings: %s", async (fault, lists, result) => {
-  const { full, changes, load, hooks, files } = compose();
-  full(2);
-  const name = changes(3, [4]);
-  let fullReads = 0;
-  hooks.beforeRead = (read) => {
-    if (read.endsWith("full")) fullReads += 1;
-    if (read !== name) return;
-    if (fault.startsWith("E")) throw systemError(fault);
-    files.delete(name);
-    if (fault === "is merged") changes(3, [4, 5]);
-  };
-  const end = await refusal(load());
-  expect([end.code ?? end, hooks.lists, fullReads]).toEqual([result, lists, Math.ceil(lists / 2)]);
-});
+])(
+  'a fault in a change file (%s) leads to %d listings and the result "%s"',
+  async (fault, lists, result) => {
+    const { full, changes, load, hooks, files } = compose();
+    full(2);
+    const name = changes(3, [4]);
+    let fullReads = 0;
+    hooks.beforeRead = (read) => {
+      if (read.endsWith("full")) fullReads += 1;
+      if (read !== name) return;
+      if (fault.startsWith("E")) throw systemError(fault);
+      files.delete(name);
+      if (fault === "is merged") changes(3, [4, 5]);
+    };
+    const end = await refusal(load());
+    expect([end.code ?? end, hooks.lists, fullReads]).toEqual([
+      result,
+      lists,
+      Math.ceil(lists / 2),
+    ]);
+  },
+);

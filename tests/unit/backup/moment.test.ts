@@ -1,4 +1,4 @@
-/** The reader of moments, and the other words of `restore --at`. */
+/** Tests the timestamp parser, and the other values that `restore --at` accepts. */
 import { expect, test } from "bun:test";
 import { parseMoment } from "../../../src/base/moment.ts";
 import { momentOf } from "../../../src/cli/commands/cluster/restore.ts";
@@ -55,7 +55,7 @@ test.each([
   "2h19m21s ago",
   "2 hours 19 minutes 21 seconds ago",
   "-8361s",
-])("%j is 2026-12-26T18:50:39Z", (word) => {
+])("%j is parsed as 2026-12-26T18:50:39Z", (word) => {
   expect(read(word)).toBe("2026-12-26T18:50:39.000Z");
 });
 
@@ -71,7 +71,7 @@ test.each([
   ["2026-10-25 03:00", "2026-10-25T02:00:00.000Z"],
   ["2026-03-01T24:00Z", "2026-03-02T00:00:00.000Z"],
   ["2026-10-25T02:30+01:00[Europe/Berlin]", "2026-10-25T01:30:00.000Z"],
-])("%j is %s", (word, expected) => {
+])("%j is parsed as %s", (word, expected) => {
   expect(read(word)).toBe(expected);
 });
 
@@ -110,7 +110,7 @@ test.each([
   ...["", "0", "noon", "@", "@-1", "10 ago", "1 month ago", "99999d ago", "2026-03-01 1 12:00"].map(
     (word) => [word, ""],
   ),
-])("%j is refused: %s", (word, problem) => {
+])("%j is rejected: %s", (word, problem) => {
   expect(read(word)).toStartWith(`refused: ${problem}`);
 });
 
@@ -120,11 +120,11 @@ test.each([
   ["2026-12-26 18:50:39", "refused: it has no time zone; write the offset, like +01:00"],
   ["2026-12-26 18:50 IST", "refused: several zones are called IST; write the offset, like +01:00"],
   ["10m ago", "refused: it depends on when it is read"],
-])("in a file, %j is %s", (word, expected) => {
+])("in a file, the result for %j is %s", (word, expected) => {
   expect(read(word, "file")).toBe(expected);
 });
 
-test("a restore also takes the name of a backup file, and explains other words", () => {
+test("--at also accepts the name of a backup file, and explains what is wrong with invalid values", () => {
   const changes = "s3://b/p/000000000000043-000000000000057.20260301T120001.000Z.changes";
   expect(momentOf(changes)).toEqual({ kind: "revision", revision: 57 });
   expect(momentOf("000000000000042.20260301T120000.000Z.full").revision).toBe(42);
@@ -135,13 +135,13 @@ test("a restore also takes the name of a backup file, and explains other words",
   expect(() => momentOf("noon")).toThrow("expected a revision");
 });
 
-test("an abbreviation with several meanings is that of the local zone", () => {
+test("an ambiguous time zone abbreviation is interpreted in the local time zone", () => {
   expect(read("Sun Dec 27 00:20:39 IST 2026", "Asia/Kolkata")).toBe("2026-12-26T18:50:39.000Z");
   expect(read("Sat Dec 26 12:50:39 CST 2026", "America/Chicago")).toBe("2026-12-26T18:50:39.000Z");
   expect(read("Sun Dec 27 02:50:39 CST 2026", "Asia/Shanghai")).toBe("2026-12-26T18:50:39.000Z");
 });
 
-/** Zones of the tz database, each with its abbreviation in January and in July. */
+/** Time zones from the tz database, each followed by its abbreviations in January and July. */
 const zones = `Europe/Lisbon WET WEST,Europe/Berlin CET CEST,Europe/Athens EET EEST,Europe/Moscow MSK,Europe/London GMT BST,
 Africa/Lagos WAT,Africa/Maputo CAT,Africa/Nairobi EAT,Africa/Johannesburg SAST,Asia/Jerusalem IST IDT,Asia/Karachi PKT,
 Asia/Jakarta WIB,Asia/Makassar WITA,Asia/Jayapura WIT,Asia/Hong_Kong HKT,Asia/Singapore SGT,Asia/Tokyo JST,Asia/Seoul KST,
@@ -149,15 +149,18 @@ Asia/Manila PST,Australia/Perth AWST,Australia/Adelaide ACDT ACST,Australia/Sydn
 America/St_Johns NST NDT,America/Halifax AST ADT,America/New_York EST EDT,America/Chicago CST CDT,America/Havana CST CDT,
 America/Denver MST MDT,America/Los_Angeles PST PDT,America/Anchorage AKST AKDT,America/Adak HST HDT`;
 
-test.each(zones.split(/,\s*/))("the abbreviations of %s have the offsets of that zone", (line) => {
-  const [zone, january, july = january] = line.split(" ");
-  for (const [time, name] of [
-    ["2025-01-15 12:00", january],
-    ["2025-07-15 12:00", july],
-  ])
-    expect(read(`${time} ${name}`, zone)).toBe(read(`${time} ${zone}`, "UTC"));
-});
+test.each(zones.split(/,\s*/))(
+  "the abbreviations have the same offsets as their time zone: %s",
+  (line) => {
+    const [zone, january, july = january] = line.split(" ");
+    for (const [time, name] of [
+      ["2025-01-15 12:00", january],
+      ["2025-07-15 12:00", july],
+    ])
+      expect(read(`${time} ${name}`, zone)).toBe(read(`${time} ${zone}`, "UTC"));
+  },
+);
 
-test("an offset after another word is no zone", () => {
+test("a time zone abbreviation with an offset, such as CET+1, is rejected", () => {
   expect(read("2026-03-01 12:00 CET+1")).toStartWith('refused: "CET+1" is no time zone');
 });

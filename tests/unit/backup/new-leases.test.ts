@@ -1,9 +1,9 @@
-/** The leases that an import or a restore creates for saved keys. */
+/** Tests the leases that an import or a restore creates for saved keys. */
 import { expect, test } from "bun:test";
 import { NewLeases } from "../../../src/backup/new-leases.ts";
 import { destinationOf, leases, saved } from "./fake-destination.ts";
 
-test("a lease of the store stands for one saved lease with the same TTL", async () => {
+test("an existing lease matches at most one saved lease, which must have the same TTL", async () => {
   const own = await new NewLeases(destinationOf({ leases })).matcher(3);
   expect([own(saved(4), 4), own(saved(9), 9), own(saved(4), 5), own(saved(4, 7), 5)]).toEqual([
     true,
@@ -24,7 +24,7 @@ test("a lease of the store stands for one saved lease with the same TTL", async 
     expect([id, current, other(saved(id), current)]).toEqual([id, current, isSame]);
 });
 
-test("a lease is created once, and again if it ends before its time", async () => {
+test("a lease is created once, and is recreated only if it disappears before its TTL is up", async () => {
   const destination = destinationOf({ leases });
   const made = new NewLeases(destination);
   const find = (lease, created = 70) => made.find(lease, 3, async () => created);

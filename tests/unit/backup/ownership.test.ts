@@ -1,4 +1,7 @@
-/** Whether the files of a target belong to a store: by their ids, or by a sample of their keys. */
+/**
+ * Tests how a backup decides whether a target's files belong to a store, either by store ID or by
+ * comparing a sample of the keys.
+ */
 import { expect, test } from "bun:test";
 import { DamagedBackupError } from "../../../src/backup/backup-file.ts";
 import { Catalog } from "../../../src/backup/catalog.ts";
@@ -11,7 +14,9 @@ import { keyVersion } from "../../harness/key-versions.ts";
 
 const [a, b, c] = [..."abc"].map((key, at) => keyVersion(key, 2 + at, "v"));
 const deleted = keyVersion("a", 6, null);
-/** The content of a file is its keys, or the error of its read. */
+/**
+ * Describes a full copy. `content` is either the file's keys or the error that reading it throws.
+ */
 const full = (content, to = 5, owner = undefined) => ({
   kind: "full",
   from: to,
@@ -22,7 +27,7 @@ const full = (content, to = 5, owner = undefined) => ({
 });
 const changes = (content, to = 6) => ({ ...full(content, to), kind: "changes" });
 
-/** A store of cluster 3 at revision 9. */
+/** Returns a fake store at revision 9, in cluster 3 by default. */
 function candidate(keys, { isCompacted = false, cluster = 3, ...identity } = {}) {
   const gets = [];
   const source = {
@@ -128,11 +133,16 @@ test.each([
     { cluster: 4 },
     `the backup is of cluster ${formatClusterId(3)}, not of ${formatClusterId(4)}`,
   ],
-])("files without an id, with %s", async (_, files, keys, store, expected) => {
-  expect(await reasonOf(checkContinues(candidate(keys, store), new Catalog(files)))).toBe(expected);
-});
+])(
+  "decides whether files without a store ID belong to the store, given %s",
+  async (_, files, keys, store, expected) => {
+    expect(await reasonOf(checkContinues(candidate(keys, store), new Catalog(files)))).toBe(
+      expected,
+    );
+  },
+);
 
-test("32 keys of a page are compared, evenly from the last one back", async () => {
+test("32 evenly spaced keys of a page are compared, starting with the last key", async () => {
   const keys = Array.from({ length: 64 }, (_, at) => ({ ...a, key: `${at}` }));
   const store = candidate(keys);
   await checkContinues(store, new Catalog([full(keys)]));
@@ -148,12 +158,12 @@ test.each([
   [named, [filesOf(8, 1)], owner(7), 0],
   [{}, [], owner(0), 0],
   [named, [filesOf(8), filesOf(0)], owner(7, { isUpgraded: true }), 1],
-])("the store %j finds its files (%#)", async (identity, catalogs, expected, count) => {
+])("the store %j finds its own files (case %#)", async (identity, catalogs, expected, count) => {
   const { owner, catalog } = await findOwnFiles(candidate([a], identity), catalogs);
   expect([owner, catalog.files.length]).toEqual([expected, count]);
 });
 
-test("files of other stores, later files and other keys are refused", async () => {
+test("a target is rejected if its files belong to other stores, are ahead of the store, or contain different keys", async () => {
   const store = candidate([], named);
   const others = [filesOf(8), filesOf(9)];
   const refusal = (catalogs) => reasonOf(findOwnFiles(store, catalogs));

@@ -1,4 +1,4 @@
-/** Bounds on the files that a restore reads ahead. */
+/** Tests the limits on how many files a restore reads ahead. */
 import { expect, test } from "bun:test";
 import { readAhead } from "../../../src/backup/read-ahead.ts";
 
@@ -12,7 +12,7 @@ test.each([
     [2, 2, 4, 4],
   ],
   [Array(34).fill(0), [32, 33, ...Array(32).fill(34)]],
-])("at most 32 files and 20 MiB are read ahead (%#)", (sizes, expected) => {
+])("read-ahead is limited to 32 files and 20 MiB (case %#)", (sizes, expected) => {
   let reads = 0;
   const target = { read: () => [++reads] };
   const files = sizes.map((mib) => ({ bytes: mib << 20 }));

@@ -1,4 +1,7 @@
-/** The decisions of a restore: its mark, the order of its writes, the quota, and what it says after a failure. */
+/**
+ * Tests the logic of a restore: the restore mark, the order of writes, the quota check and the
+ * error messages.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { KeyCopy } from "../../../src/backup/key-copy.ts";
 import * as load from "../../../src/backup/load.ts";
@@ -31,7 +34,10 @@ const markOf = (fields = {}) => ({
 });
 const marked = (fields = {}) => ({ restoreMark: JSON.stringify(markOf(fields)) });
 
-/** The backup has store 7 of cluster 3 up to revision 10. `on` may answer in place of the store. */
+/**
+ * Runs a restore against a fake cluster. By default, the backup contains store 7 of cluster 3 up to
+ * revision 10. `given.on` can override the store's replies.
+ */
 async function restore(given = {}, options = {}) {
   const { saved = [version("a")], current = [], lacks = [], space = null, level = 4 } = given;
   const identity = { id: 9, parent: null, unnamedUntil: 0, restoreMark: null, ...given.identity };
@@ -106,7 +112,7 @@ test("an empty store becomes the successor of the saved one", async () => {
   });
 });
 
-test("a store with keys needs --overwrite, and shrinks before it grows", async () => {
+test("restoring into a non-empty store requires --overwrite, and deletes keys before adding any", async () => {
   expect((await restore(both, { choiceFlags: ["--at=4"] })).error).toEqual({
     code: "cluster-not-empty",
     message: "cannot restore all keys into a cluster that has keys",
@@ -138,7 +144,7 @@ test("a store with keys needs --overwrite, and shrinks before it grows", async (
   ]);
 });
 
-test("a dry run shows the differences without locks, even during another restore", async () => {
+test("a dry run shows the differences except for lock keys, even while another restore is unfinished", async () => {
   const shown = [];
   const dryRun = ({ kind, version }) => shown.push(`${kind} ${version.key}`);
   const current = [...both.current, version("lock/x/000000000001", "", { lease: 4 })];
@@ -153,7 +159,7 @@ test("a dry run shows the differences without locks, even during another restore
   expect(shown).toEqual(["added a", "changed b", "deleted c"]);
 });
 
-test("a changed key whose saved TTL has passed is deleted", async () => {
+test("a changed key is deleted if its saved TTL has expired", async () => {
   const saved = [version("a", "old", { lease: 4, expiresAt: 5000 })];
   expect(await restore({ saved, current: [version("a")] }, overwrites)).toMatchObject({
     result: { counts: counts(0, 0, 1, 0) },
@@ -174,12 +180,12 @@ test.each([
   ["own", { store: 0, identity: { unnamedUntil: 2 } }],
   ["other", { store: 0, identity: { unnamedUntil: 1 } }],
   ["other", { identity: { id: 0 } }],
-])("the relation is %s for %j", async (relation, given) => {
+])('the store\'s relation to the backup is "%s" for %j', async (relation, given) => {
   const { mark, end } = await restore({ ...both, ...given }, overwrites);
   expect([mark.relation, "parent" in end]).toEqual([relation, relation === "other"]);
 });
 
-test("a repetition finishes the marked revision, and keeps what clients have written", async () => {
+test("rerunning an interrupted restore finishes the marked revision and keeps what clients have written", async () => {
   const given = { ...both, identity: marked(), loaded: { lastRevision: 12 } };
   expect(await restore(given)).toMatchObject({
     moment: { kind: "revision", revision: 10 },
@@ -205,7 +211,7 @@ test("a repetition finishes the marked revision, and keeps what clients have wri
   expect(repeated).toMatchObject({ moment: { revision: 10 }, begin: { successor: null } });
 });
 
-test("the mark of another restore stops this one, unless it is replaced or abandoned", async () => {
+test("the mark of another restore blocks this restore, unless the mark is replaced or abandoned", async () => {
   const instead = "to restore all keys of another moment or backup instead: --overwrite";
   const { error } = await restore({ identity: marked({ revision: 9 }) });
   expect(error.message).toBe("cannot begin another restore");
@@ -230,7 +236,7 @@ test("the mark of another restore stops this one, unless it is replaced or aband
   expect(await restore({ call: abandonRestore })).toMatchObject({ result: null, end: null });
 });
 
-test("a store that gets a key or a mark at the last moment refuses the restore", async () => {
+test("a restore is rejected if the store gains a key or a restore mark just before it begins", async () => {
   const refusing = (restoreMark) => ({
     loaded: { warning: "older" },
     on: ({ successor }) =>
@@ -244,7 +250,7 @@ test("a store that gets a key or a mark at the last moment refuses the restore",
   });
 });
 
-test("the quota counts keys, TTLs and leases, less the keys that are replaced", async () => {
+test("the quota check counts keys, TTLs and leases, minus the keys that are replaced", async () => {
   const saved = [version("a", "v", { lease: 4 }), version("b", "v", { lease: 4 })];
   const keys = 2 * itemBytes(1, 1);
   const within = (quotaBytes, given = {}, options = overwrites) =>
@@ -279,7 +285,7 @@ test("the quota counts keys, TTLs and leases, less the keys that are replaced", 
   expect(await within(5, {}, { dryRun() {} })).toMatchObject({ warned });
 });
 
-test("a failure says what is written, and how to go on", async () => {
+test("a failed restore reports how many keys were written and how to continue", async () => {
   const failing = (failed, given, options) => {
     const on = ({ key }) => (key === failed ? { kind: "compacted" } : null);
     return restore({ saved: both.saved, on, ...given }, { batchKeysMax: 1, ...options });
@@ -316,7 +322,7 @@ test.each([
     ["*list", "*list", "*restore-begin", "*access", "*jump", "*put", "*restore-end"],
   ],
 ])(
-  "with %j, the users precede the keys, and requests (*) pass the mark",
+  "with %j, users are written before keys, and requests are tagged to bypass the restore mark while it is set",
   async (given, expected) => {
     const plan = { relation: "blank", groups: [[{}]], warnings: ["lost"], restored: "users" };
     using planned = spyOn(plans, "planAccess").mockResolvedValue(plan);
@@ -340,7 +346,7 @@ test.each([
   [{ store: 0, identity: { unnamedUntil: 2 } }, false],
   [{ identity: { unnamedUntil: 2 } }, true],
   [{ identity: { parent: 7 } }, true],
-])("an empty store with %j gets a new id: %p", async (given, isNew) => {
+])("whether an empty store with %j gets a new ID: %p", async (given, isNew) => {
   expect((await restore(given)).begin.successor !== null).toBe(isNew);
 });
 
@@ -354,7 +360,7 @@ test.each([
   [9, { lease: 4, expiresAt: 8000 }, { lease: 5, expiresAt: 9000 }, 0],
   [9, { lease: 4, expiresAt: 1 }, { lease: 5, expiresAt: 1 }, 1],
 ])(
-  "in store %d, a key with %j in place of %j counts as %d unchanged",
+  "in store %d, restoring a key with %j over a key with %j counts as %d unchanged",
   async (id, was, is, unchanged) => {
     const leases = [
       { lease: 5, ttlMs: 1000, origin: "put" },
@@ -372,7 +378,7 @@ test.each([
   },
 );
 
-test("a key that has expired is not added but is deleted, and an unknown TTL is a warning", async () => {
+test("an expired key is not restored but can still be deleted, and an unknown TTL results in a warning", async () => {
   const expired = { lease: 4, expiresAt: 1 };
   const saved = [version("a", "v", expired), version("b", "v", { lease: 5 })];
   for (const options of [overwrites, { dryRun() {} }])
@@ -394,7 +400,7 @@ test.each([
   [{ prefix: "q", dryRun() {} }, 7, [], 1],
   [overwrites, 9, [], 2],
 ])(
-  "only a restore of a prefix guards queues and rate limits (%#)",
+  "only a prefix restore protects existing queues and rate limits (case %#)",
   async (options, id, expected, count) => {
     for (const current of [[], [version(jobKey, "long")]]) {
       const guarded = [];
@@ -418,7 +424,7 @@ test.each([
   },
 );
 
-test("a key that a client adds meanwhile counts as unchanged", async () => {
+test("a key that a client adds during the restore counts as unchanged", async () => {
   const on = ({ condition }) =>
     condition?.kind === "absent" ? { kind: "condition-failed" } : null;
   expect((await restore({ on })).result.counts).toEqual(counts(0, 0, 0, 1));
@@ -428,15 +434,19 @@ test.each([
   [{ kind: "latest", text: "now" }, null],
   [{ kind: "revision", revision: 10 }, "10"],
   [{ kind: "time", timeMs: 5, text: "1h ago" }, "1h ago"],
-])("the mark has the moment %j as %p, and a repetition takes its revision", async (moment, at) => {
-  const { mark } = await restore({}, { moment, ...overwrites });
-  expect(mark.at).toBe(at);
-  const repeated = await restore({ identity: marked(mark) }, { moment, ...overwrites });
-  expect([repeated.moment, repeated.warned]).toEqual([{ kind: "revision", revision: 10 }, []]);
-  if (at !== null) expect((await restore({ identity: marked() }, { moment })).moment).toBe(moment);
-});
+])(
+  "the restore mark records the restore point %j as %p, and a rerun uses the marked revision",
+  async (moment, at) => {
+    const { mark } = await restore({}, { moment, ...overwrites });
+    expect(mark.at).toBe(at);
+    const repeated = await restore({ identity: marked(mark) }, { moment, ...overwrites });
+    expect([repeated.moment, repeated.warned]).toEqual([{ kind: "revision", revision: 10 }, []]);
+    if (at !== null)
+      expect((await restore({ identity: marked() }, { moment })).moment).toBe(moment);
+  },
+);
 
-test("an abort is passed on, with a warning once the restore has begun", async () => {
+test("an abort is propagated, with a warning if the restore has already begun", async () => {
   const stopping = new AbortController();
   const on = ({ kind }) => (kind === "jump" ? stopping.abort("why") : null);
   expect(
@@ -453,7 +463,7 @@ test("an abort is passed on, with a warning once the restore has begun", async (
 });
 
 test.each([restoreBackup, abandonRestore])(
-  "a wrong reply to a change of the mark is final (%#)",
+  "an unexpected reply to a change of the restore mark is not retried (case %#)",
   async (call) => {
     let count = 0;
     const on = ({ mark }) => (mark !== undefined && count++ === 0 ? { kind: "compacted" } : null);
@@ -469,7 +479,7 @@ test.each([
   ["waiting_grouped/1", {}, false],
   ["waiting_grouped/1", { prefix: "q" }, false],
 ])(
-  "after the job %s with %j, the turns are written again: %p",
+  "whether restoring the job %s with %j rewrites the round-robin order of the groups: %p",
   async (job, options, isRepeated) => {
     const keys = ["group/a", "turn", "turn/a", "turn/same", job].map((path) => `queue/q/:${path}`);
     const saved = keys.map((key) => version(key));
@@ -490,7 +500,7 @@ test.each([
   },
 );
 
-test("a restore of a prefix frees room first, but writes a queue in order", async () => {
+test("a prefix restore frees space first, but writes the keys of a queue in order", async () => {
   const saved = ["q", jobKey].map((key) => version(key));
   const current = saved.map(({ key }) => version(key, "long"));
   const writesWith = async (options) =>
@@ -499,7 +509,7 @@ test("a restore of a prefix frees room first, but writes a queue in order", asyn
   expect(await writesWith(overwrites)).toEqual([["put q", `put ${jobKey}`]]);
 });
 
-test("a store that is the successor already does not become it again", async () => {
+test("a store that is already the saved store's successor is not given a parent again", async () => {
   const { end } = await restore({ identity: { ...marked(), parent: 7 } });
   expect(end).toEqual({ kind: "restore-end", mark: marked().restoreMark });
 });

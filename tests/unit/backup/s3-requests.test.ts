@@ -1,6 +1,6 @@
 /**
- * Requests to S3 in simulated time: retries, timeouts and renewed credentials. `fetch` and `exec`
- * are fakes, so nothing leaves the process.
+ * Tests S3 requests in simulated time, covering retries, timeouts and credential renewal. `fetch`
+ * and `exec` are fakes, so nothing leaves the process.
  */
 import { afterEach, beforeEach, expect, mock, test } from "bun:test";
 import * as processes from "node:child_process";
@@ -15,7 +15,7 @@ import { restoreStubs, stub, stubTime } from "../../harness/stubs.ts";
 
 let time: ReturnType<typeof stubTime>;
 let requests: object[];
-/** The next responses. The last one stays. */
+/** The responses to the next requests. The last response is repeated indefinitely. */
 let responses: ((signal: AbortSignal) => unknown)[];
 let command: {
   output: object;
@@ -35,7 +35,7 @@ beforeEach(() => {
   command = { output: issued, error: null, stderr: "", runs: [], end: mock() };
   stub(Date, "now", time.now);
   stub(Math, "random", () => 0.5);
-  // The real signature needs the thread pool, which simulated time does not wait for.
+  // Real signing runs in the thread pool, which simulated time does not wait for.
   stub(AwsV4Signer.prototype, "signature", async () => "signature");
   stub(globalThis, "fetch", async (url, options) => {
     requests.push({ ...options, url, at: time.now() });
@@ -65,16 +65,19 @@ test.each([
   ["AuthorizationHeaderMalformed", ["auto", "eu-1", "eu-1"]],
   ["InvalidRegion", ["auto", "eu-1", "eu-1"]],
   ["AccessDenied", ["auto", "auto"]],
-])("after %s, requests with two accounts are signed for %j", async (code, regions) => {
-  responses = [refusal(code)];
-  const other = { AWS_ACCESS_KEY_ID: "other", AWS_REGION: "eu-1" };
-  const storage = new BucketStorage("s3://b", { ...variables, S3_REGION: "", ...other }, {});
-  for (const name of ["a", "b"]) await time.finish(storage.remove(name, {}));
-  const regionOf = ({ headers }) => headers.get("authorization").split("/")[2];
-  expect(requests.map(regionOf)).toEqual(regions);
-});
+])(
+  "with two accounts configured and the error %s, requests are signed for the regions %j",
+  async (code, regions) => {
+    responses = [refusal(code)];
+    const other = { AWS_ACCESS_KEY_ID: "other", AWS_REGION: "eu-1" };
+    const storage = new BucketStorage("s3://b", { ...variables, S3_REGION: "", ...other }, {});
+    for (const name of ["a", "b"]) await time.finish(storage.remove(name, {}));
+    const regionOf = ({ headers }) => headers.get("authorization").split("/")[2];
+    expect(requests.map(regionOf)).toEqual(regions);
+  },
+);
 
-test("the pauses between eight attempts double up to 5 s, less a random part", async () => {
+test("the backoff between eight attempts doubles up to 5 s, minus jitter", async () => {
   const onRetry = mock();
   const { signal } = new AbortController();
   const cause = new Error("reset");
@@ -90,14 +93,14 @@ test("the pauses between eight attempts double up to 5 s, less a random part", a
   expect(requests[0].headers.get("authorization")).toContain("/r/s3/aws4_request");
 });
 
-test("an upload gets twice the time after each of four silences", async () => {
+test("the time allowed for sending an upload doubles after each timeout, for up to four attempts", async () => {
   const storage = bucket([silence], { backoffMs: 0, uploadBytesPerSecond: 2 });
   const error = await time.finish(storage.write("a", [new Uint8Array(2)], {}));
   expect([pauses(), error.message]).toEqual([[11_000, 12_000, 14_000], "no response within 18 s"]);
   expect(requests[0].url).toBe("https://s3.test/b/a");
 });
 
-test("a response may take any time while its bytes arrive", async () => {
+test("a response does not time out as long as data keeps arriving", async () => {
   async function* slowly(signal) {
     for (const text of "abc") yield await time.sleep(9999, Buffer.from(text), { signal });
   }
@@ -112,7 +115,7 @@ test.each([
   ["during the command", silence, [1, 0, 0, 0]],
   ["during a request", silence, [1, 1, 0, 5]],
   ["during a pause", refusal("SlowDown"), [1, 1, 1, 5]],
-])("an abort %s ends the work at once", async (when, response, counts) => {
+])("an abort %s stops the call immediately", async (when, response, counts) => {
   const stopping = new AbortController();
   const abort = () => stopping.abort("why");
   const onRetry = mock();
@@ -136,17 +139,20 @@ test.each([
   ...["RequestTimeout", "SlowDown", "InternalError", "BadDigest"].map((code) => [code, 8, 1]),
   ...["use virtual hosts", "no path-style", "InvalidPathAccess"].map((code) => [code, 2, 1]),
   ["NoSuchKey", 1, 1],
-])("%s is final after %d requests and %d runs of the command", async (code, count, runs) => {
-  const error = await time.finish(bucket([refusal(code, 300)]).write("a", [], {}));
-  expect([error.code, requests.length, command.runs.length]).toEqual([code, count, runs]);
-  expect(time.now() > 0).toBe(count === 8);
-});
+])(
+  "the error %s is thrown after %d requests and %d runs of the credential command",
+  async (code, count, runs) => {
+    const error = await time.finish(bucket([refusal(code, 300)]).write("a", [], {}));
+    expect([error.code, requests.length, command.runs.length]).toEqual([code, count, runs]);
+    expect(time.now() > 0).toBe(count === 8);
+  },
+);
 
 test.each([
   ...[200, 408, 429, 500, 502].map((status) => [status, false, ""]),
   ...[403, 499, 501].map((status) => [status, true, ""]),
   ...[301, 400].map((status) => [status, true, "; the bucket is in the region r"]),
-])("the status %d is a refusal: %p", (status, isRefused, hint) => {
+])("whether HTTP status %d is a permanent error: %p", (status, isRefused, hint) => {
   const error = errorIn({
     status,
     headers: new Headers({ "x-amz-bucket-region": "r" }),
@@ -158,7 +164,7 @@ test.each([
   ]);
 });
 
-test("names are decoded as in XML, and encoded as in RFC 3986", () => {
+test("names are decoded using XML entities and encoded according to RFC 3986", () => {
   expect(elementIn("<A>&amp;&lt;&gt;&quot;&apos;&#65;&#x42;&other;</A>", "A")).toBe(
     `&<>"'AB&other;`,
   );
@@ -179,7 +185,7 @@ test.each([
     [answer("ab")],
     (storage) => Array.fromAsync(storage.read({ name: "a", bytes: 3 }, {})),
   ],
-])("the error of a response that %s", async (text, before, call) => {
+])("a response that %s results in an error that says so", async (text, before, call) => {
   expect((await time.finish(call(bucket([...before, answer()], small)))).message).toBe(
     `the response ${text}`,
   );
@@ -191,7 +197,7 @@ test.each([
   ["NoSuchUpload", "b", 3, false],
   ["AccessDenied", "a", 3, false],
 ])(
-  "after %s, with an object %s of %d bytes, an upload is complete: %p",
+  'whether an upload counts as complete after %s if the bucket has an object "%s" of %d bytes: %p',
   async (code, key, size, isDone) => {
     const objects = `<Contents></Contents><Contents><Key>${key}</Key><Size>${size}</Size></Contents>`;
     const storage = bucket(
@@ -211,7 +217,7 @@ test.each([
   },
 );
 
-test("keys are renewed 5 minutes before their end, or at half time, and outlast a failed renewal", async () => {
+test("credentials are renewed 5 minutes before they expire or halfway through their lifetime, and stay in use if the renewal fails", async () => {
   const credentials = new Credentials(variables);
   command.output = { ...issued, SessionToken: "", Expiration: new Date(1_000_000) };
   async function expectRunAt(ms) {
@@ -245,22 +251,25 @@ test.each([
   [{ killed: true }, "", "has not ended within 60 s", false],
   [{ signal: "SIGTERM" }, "a\nb\nlast\n", "has failed (SIGTERM): last", false],
   [{ code: 126 }, "x".repeat(301), `has failed (exit 126): ${"x".repeat(300)}`, true],
-])("the error of a command that ends with %j", async (error, stderr, text, isRefused) => {
-  Object.assign(command, { error, stderr });
-  const thrown = await time.finish(new Credentials(variables).get());
-  expect([thrown.message, thrown instanceof RefusedError]).toEqual([
-    `the command in S3_CREDENTIAL_PROCESS ${text}`,
-    isRefused,
-  ]);
-});
+])(
+  "a credential command that fails with %j results in a descriptive error",
+  async (error, stderr, text, isRefused) => {
+    Object.assign(command, { error, stderr });
+    const thrown = await time.finish(new Credentials(variables).get());
+    expect([thrown.message, thrown instanceof RefusedError]).toEqual([
+      `the command in S3_CREDENTIAL_PROCESS ${text}`,
+      isRefused,
+    ]);
+  },
+);
 
-test("both parts of the keys are needed", async () => {
+test("credentials need both an access key ID and a secret access key", async () => {
   command.output = { ...issued, SecretAccessKey: "" };
   for (const given of [variables, { S3_SECRET_ACCESS_KEY: "b" }])
     expect(await time.finish(new Credentials(given).get())).toBeInstanceOf(RefusedError);
 });
 
-test("a request ends with the refusal of the command, or with the error of `fetch`", async () => {
+test("a failed request throws the error from the credential command or from `fetch`", async () => {
   const storage = bucket([() => Promise.reject(new Error("reset"))], small);
   command.error = { code: 127 };
   expect((await time.finish(storage.list({}))).message).toContain("exit 127");

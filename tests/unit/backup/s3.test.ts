@@ -1,4 +1,7 @@
-/** The client of S3, with a server on loopback. Addresses of Amazon are only computed. */
+/**
+ * Tests the S3 client against a server on the loopback interface. Amazon's addresses are only
+ * computed and never contacted.
+ */
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -57,7 +60,7 @@ test.each([
     "https://a.r2.cloudflarestorage.com/b auto",
   ],
 ] as [string, Variables, string][])(
-  "the bucket %s with %j is at %s",
+  "the bucket %s with the environment %j has the URL and region %s",
   (name, variables, expected) => {
     const { url, region } = findBucket(`s3://${name}/p`, variables);
     expect(`${url} ${region}`).toBe(expected);
@@ -72,7 +75,7 @@ test.each([
   ["s3://b", { ...virtual, S3_ENDPOINT: "127.0.0.1" }, "is not a host name"],
   ["s3://c.test#", { ...virtual, S3_ENDPOINT: "a.test" }, "is not a host name"],
   ["s3://b/p/../q", {}, "is . or .."],
-])("%s with %j is refused", (location, variables, message) => {
+])("%s with the environment %j is rejected", (location, variables, message) => {
   expect(() => findBucket(location, variables)).toThrow(message);
 });
 
@@ -82,7 +85,7 @@ const storageOf = (variables: Variables, changed = {}) =>
   new BucketStorage(`s3://bucket/${prefix}`, variables, { ...limits, ...changed });
 const bytesOf = (length: number) => Uint8Array.from({ length }, (_, at) => at);
 
-/** Sends each kind of request, except an abort. */
+/** Sends every kind of request, except the one that aborts an upload. */
 async function useAll(storage: BucketStorage): Promise<void> {
   const large = bytesOf(25);
   await storage.write("large", [large.subarray(0, 3), large.subarray(3)], {});
@@ -99,7 +102,7 @@ async function useAll(storage: BucketStorage): Promise<void> {
   expect([...read]).toEqual([...large]);
 }
 
-test("uploads have checksums and equal parts, and a listing has all pages", async () => {
+test("uploads use checksums and parts of equal size, and a listing includes all pages", async () => {
   using s3 = startS3({ pageKeys: 2 });
   await useAll(storageOf(s3.variables));
   expect([...s3.objects.keys()][0]).toBe(`${prefix}large`);
@@ -121,14 +124,14 @@ test.each([
     "a body that stalls",
     () => new Response(new ReadableStream({ start: (to) => to.enqueue("<") })),
   ],
-] as [string, Fault][])("each kind of request is repeated after %s", async (_, fault) => {
+] as [string, Fault][])("every kind of request is retried after %s", async (_, fault) => {
   using s3 = startS3();
   for (const kind of kinds) s3.faults[kind] = [fault];
   await useAll(storageOf(s3.variables, { silenceMs: 100, silencesMax: 8 }));
   expect(Object.values(s3.faults).flat()).toEqual([]);
 });
 
-test("a response with status 200 that is not the result is repeated", async () => {
+test("a request is retried if the response has status 200 but is not a valid result", async () => {
   using s3 = startS3();
   const page = () => new Response("<html>");
   const truncated = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
@@ -138,7 +141,7 @@ test("a response with status 200 that is not the result is repeated", async () =
   await useAll(storageOf(s3.variables));
 });
 
-test("a server may ignore ranges, and refuse to remove what has gone", async () => {
+test("the client tolerates a server that ignores ranges or returns 404 when deleting a missing object", async () => {
   using s3 = startS3();
   s3.faults.get = Array(3).fill(() => new Response(bytesOf(25)));
   s3.faults.delete = [(serve) => serve() && s3Error(404, "NoSuchKey")];
@@ -153,7 +156,7 @@ test.each([
   [() => s3Error(501, "NotImplemented"), "mocked"],
   [() => s3Error(400, "ExpiredToken"), "mocked"],
   [() => s3Error(301, "Moved", { "x-amz-bucket-region": "r", location: "/" }), "in the region r"],
-])("a refusal is neither repeated nor followed", async (fault, message) => {
+])("a permanent error is not retried, and a redirect is not followed", async (fault, message) => {
   using s3 = startS3();
   s3.faults.list = [fault];
   const error = await storageOf(s3.variables)
@@ -166,7 +169,7 @@ test.each([
   ]);
 });
 
-test("an upload that fails is aborted, and no object appears", async () => {
+test("a failed upload is aborted and leaves no object behind", async () => {
   using s3 = startS3();
   function* blocks() {
     yield bytesOf(15);
@@ -178,7 +181,7 @@ test("an upload that fails is aborted, and no object appears", async () => {
   expect([s3.objects.size, s3.uploads.size]).toEqual([0, 0]);
 });
 
-test("a signal ends a request that waits", async () => {
+test("an abort signal cancels a pending request", async () => {
   using s3 = startS3();
   const ending = new AbortController();
   s3.faults.list = [() => (ending.abort(new Error("stop")) as never) ?? silence()];
@@ -199,19 +202,25 @@ test.each([
   [{ ...s3Keys, AWS_SESSION_TOKEN: "token" }, "s3-id s3-key token"],
   [{ ...s3Keys, AWS_ACCESS_KEY_ID: "s3-id", AWS_SESSION_TOKEN: "token" }, "s3-id s3-key token"],
   [{ ...s3Keys, AWS_CREDENTIAL_PROCESS: "exit 127", AWS_SESSION_TOKEN: "token" }, "s3-id s3-key"],
-])("of %j, all parts of the keys belong to one account: %s", async (variables, expected) => {
-  expect(Object.values(await new Credentials(variables).get()).join(" ")).toBe(expected);
-});
+])(
+  "the environment %j yields credentials from a single account: %s",
+  async (variables, expected) => {
+    expect(Object.values(await new Credentials(variables).get()).join(" ")).toBe(expected);
+  },
+);
 
 test.each([
   [{ S3_ACCESS_KEY_ID: "a", ...awsKeys }, "S3_SECRET_ACCESS_KEY"],
   [{ AWS_ACCESS_KEY_ID: "a" }, "AWS_SECRET_ACCESS_KEY"],
   [{}, "S3_ACCESS_KEY_ID"],
-])("%j lacks %s", async (variables, name) => {
+])("the environment %j is rejected because %s is missing", async (variables, name) => {
   await expect(new Credentials(variables).get()).rejects.toThrow(name);
 });
 
-/** Replaces `fetch` by a provider with this answer to a bucket in the path. No name is resolved. */
+/**
+ * Replaces `fetch` with a fake provider that answers path-style requests with `refusal`. No host
+ * name is resolved.
+ */
 function hostedProvider(refusal: () => Response) {
   const urls: string[] = [];
   const mock = spyOn(globalThis, "fetch").mockImplementation((async (url: string) => {
@@ -228,7 +237,7 @@ test.each([
   ["s3.test", "PathStyleDomainForbidden"],
   ["s3.test", "VirtualHostDomainRequired"],
   ["bucket.s3.test", "NoSuchKey"],
-])("after %s has answered %s, the bucket is in the host name", async (host, code) => {
+])("after %s responds with %s, the client switches to virtual-hosted URLs", async (host, code) => {
   using provider = hostedProvider(() => s3Error(403, code));
   const storage = new BucketStorage("s3://bucket", { ...s3Keys, S3_ENDPOINT: host });
   await Promise.all([storage.list({}), storage.list({})]);
@@ -242,14 +251,21 @@ test.each([
   ["AccessDenied", {}, 1],
   ["PathStyleDomainForbidden", { S3_ADDRESSING_STYLE: "path" }, 1],
   ["PathStyleDomainForbidden", { S3_ENDPOINT: "other.test" }, 2],
-])("%s with %j is final after %d requests", async (code, more, count) => {
-  using provider = hostedProvider(() => s3Error(403, code));
-  const storage = new BucketStorage("s3://bucket", { ...s3Keys, S3_ENDPOINT: "s3.test", ...more });
-  await expect(storage.list({})).rejects.toMatchObject({ code });
-  expect(provider.urls).toHaveLength(count);
-});
+])(
+  "the error %s with the environment %j is thrown after %d requests",
+  async (code, more, count) => {
+    using provider = hostedProvider(() => s3Error(403, code));
+    const storage = new BucketStorage("s3://bucket", {
+      ...s3Keys,
+      S3_ENDPOINT: "s3.test",
+      ...more,
+    });
+    await expect(storage.list({})).rejects.toMatchObject({ code });
+    expect(provider.urls).toHaveLength(count);
+  },
+);
 
-test("keys that the server calls expired are renewed once", async () => {
+test("credentials that the server reports as expired are renewed once", async () => {
   using s3 = startS3();
   const file = join(folder, "keys");
   const keys = { Version: 1, AccessKeyId: "a", SecretAccessKey: "b" };
@@ -278,8 +294,16 @@ test.each([
     "not a time",
   ],
   ["/no/such/program hidden", "exit 127"],
-])("the command %s is refused, without its secrets", async (command, message) => {
-  const error = await new Credentials({ S3_CREDENTIAL_PROCESS: command }).get().catch((one) => one);
-  expect([error instanceof RefusedError, error.message.includes("hidden")]).toEqual([true, false]);
-  expect(error.message).toContain(message);
-});
+])(
+  "the credential command %s is rejected without revealing its secrets",
+  async (command, message) => {
+    const error = await new Credentials({ S3_CREDENTIAL_PROCESS: command })
+      .get()
+      .catch((one) => one);
+    expect([error instanceof RefusedError, error.message.includes("hidden")]).toEqual([
+      true,
+      false,
+    ]);
+    expect(error.message).toContain(message);
+  },
+);

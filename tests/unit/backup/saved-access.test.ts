@@ -1,4 +1,6 @@
-/** What `AccessReader` makes of the answers of a cluster, and how often it asks. */
+/**
+ * Tests how `AccessReader` interprets a cluster's replies, and how often it queries the cluster.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { AccessReader, readAccessFile } from "../../../src/backup/saved-access.ts";
 import * as named from "../../../src/connection/named-keys.ts";
@@ -58,7 +60,7 @@ test.each([
   [{ kind: "refused", refusal: "authFailed" }, false, ""],
   [null, true, ""],
 ])(
-  "after %j for a user with a password: %p, the hash is %p",
+  "if the password query returns %j and `hasPassword` is %p, the saved hash is %p",
   async (password, hasPassword, passwordHash) => {
     const { users } = await cluster({ password, hasPassword }).reader.read();
     expect(users).toMatchObject([{ passwordHash, isPasswordLost: hasPassword }]);
@@ -68,7 +70,7 @@ test.each([
 test.each([
   [null, null],
   [{ role: "reader" }, { isAuthEnabled: true, isComplete: false, roles: [], users: [], keys: [] }],
-])("the caller %j saves %j", async (self, expected) => {
+])("for the caller %j, the saved access data is %j", async (self, expected) => {
   expect(await cluster({ self, isEnabled: true }).reader.read()).toEqual(expected);
 });
 
@@ -77,14 +79,14 @@ test.each([
   { kind: "access", answer: { kind: "other" } },
   { kind: "access", answer: { kind: "users", answer: { kind: "other" } } },
   { kind: "access", answer: { kind: "users", answer: { kind: "status", revision: 1 } } },
-])("%j as the reply to each query is a bug, and is not saved", async (reply) => {
+])("the unexpected reply %j is treated as a bug and is not saved", async (reply) => {
   cluster();
   await expect(new AccessReader(async () => reply).read()).rejects.toThrow(
     "the answer fits the query",
   );
 });
 
-test("a damaged file says how to restore without it", async () => {
+test("the error for a damaged access file explains how to restore without it", async () => {
   const target = { read: () => [], pathOf: (name) => `b/${name}` };
   expect(await readAccessFile(target, { name: "f" }).catch(({ details }) => details)).toMatchObject(
     {

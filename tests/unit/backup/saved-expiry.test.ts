@@ -1,11 +1,11 @@
-/** When a restored key expires. */
+/** Tests when a restored key expires. */
 
 import { expect, test } from "bun:test";
 import { NewLeases } from "../../../src/backup/new-leases.ts";
 import { expiryOf, SavedExpiry } from "../../../src/backup/saved-expiry.ts";
 import { change, destinationOf, leases, saved } from "./fake-destination.ts";
 
-test("a key keeps its moment, or gets the remaining time in a store without moments", async () => {
+test("a key keeps its expiry time, or gets its remaining TTL if the store does not support expiry times", async () => {
   expect([saved(4), saved(0, 7, 9), saved(4, 7, 9)].map(expiryOf)).toEqual([
     { kind: "ttl", ttlMs: 1000 },
     { kind: "at", expiresAt: 9 },

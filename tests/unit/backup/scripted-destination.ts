@@ -1,10 +1,10 @@
-/** A `Destination` on a fake connection that records its requests. */
+/** A `Destination` with a fake connection that records its requests. */
 import { mock } from "bun:test";
 import { Destination } from "../../../src/backup/destination.ts";
 import { JobKeys } from "../../../src/backup/job-keys.ts";
 import { featureLevels } from "../../../src/connection/features.ts";
 
-/** The real time of the store is 5 s ahead. */
+/** Creates a destination whose store's real time is 5 s ahead of its wall-clock time. */
 export function create(level = 4, options = {}) {
   const send = mock(async ({ operation: { kind } }) => ({
     kind: "committed",

@@ -1,4 +1,4 @@
-/** What `BackupSource` makes of the replies of a store and its nodes. */
+/** Tests how `BackupSource` interprets the replies from a store and its nodes. */
 import { expect, spyOn, test } from "bun:test";
 import { KeyCopy } from "../../../src/backup/key-copy.ts";
 import { BackupSource } from "../../../src/backup/source.ts";
@@ -11,13 +11,13 @@ const sourceOf = (read, nodes = undefined) =>
   new BackupSource({ read: async (operation) => read(operation), nodes, throwIfAborted() {} });
 const failing = (code) => sourceOf(() => Promise.reject(clusterError(code)));
 
-test("a lead of the clock counts above one second", async () => {
+test("an offset between real time and wall-clock time is ignored unless it exceeds one second", async () => {
   const leadOf = (ms) => sourceOf(() => ({ kind: "time", unixMs: 5, realTime: 5 + ms })).leadMs();
   const leads = await Promise.all([1000, 1001, -1000, -1001].map(leadOf));
   expect([...leads, await failing("level-too-low").leadMs()]).toEqual([0, 1001, 0, -1001, 0]);
 });
 
-test("authentication counts as disabled for a key that may not ask", async () => {
+test("authentication is treated as disabled if the credential is not allowed to query it", async () => {
   for (const isEnabled of [true, false]) {
     const answer = { kind: "users", answer: { kind: "status", isEnabled } };
     expect(await sourceOf(() => ({ kind: "access", answer })).hasEtcdAuth()).toBe(isEnabled);
@@ -32,7 +32,7 @@ const listing = (lease) => (operation) =>
     ? { kind: "listed", revision: 9, items: [{ ...item, lease }], continueAfter: null }
     : { kind: "leases-listed", items: [], hasMore: false };
 
-test("without a temporary file, the keys are listed as the caller takes them", async () => {
+test("if the temporary file is unavailable, keys are listed on demand as the caller consumes them", async () => {
   const source = sourceOf(listing(0));
   const [errors, failure] = [[], Object.create(TemporaryFileError.prototype)];
   const pages = async () => {
@@ -52,7 +52,7 @@ test("without a temporary file, the keys are listed as the caller takes them", a
   expect(errors.map((error) => error === failure)).toEqual([true]);
 });
 
-/** Nodes 1 to 4 answer with `answerOf`. Node 1 is of release 0.2.0. */
+/** Returns a source whose nodes 1 to 4 reply using `answerOf`. Node 1 runs release 0.2.0. */
 function withNodes(read, answerOf) {
   const asked = [];
   const source = sourceOf(read, {
@@ -69,7 +69,7 @@ function withNodes(read, answerOf) {
 }
 const data = { kind: "data", bytes: new Uint8Array(1) };
 
-test("the TTL of an ended lease comes from the first node that knows it", async () => {
+test("the TTL of an expired lease is fetched from the first node that still knows it", async () => {
   using _decode = spyOn(changePageSchema, "decode").mockReturnValue({
     leases: [{ lease: 5, ttlMs: 700 }],
   });
@@ -79,12 +79,12 @@ test("the TTL of an ended lease comes from the first node that knows it", async 
   expect(asked).toEqual([2, 3].map((id) => [id, { kind: "ttls", leases: [5] }]));
 });
 
-test("a copy without the TTL of a lease is kept if no node has a snapshot", async () => {
+test("a copy that lacks a lease's TTL is still used if no node can provide a snapshot", async () => {
   using copy = await sourceOf(listing(5)).copy(listAllKeys);
   expect([copy.revision, copy.ttls.size, [...copy.pages()].flat().length]).toEqual([9, 0, 1]);
 });
 
-test("the changes of a large revision come in several pages", async () => {
+test("the changes of a large revision are fetched in several pages", async () => {
   const pages = [
     [4, 2],
     [4, 3],
@@ -97,7 +97,7 @@ test("the changes of a large revision come in several pages", async () => {
   expect(asked.map(([, { skip }]) => skip)).toEqual([0, 2, 5]);
 });
 
-test("the leases of all pages are listed once for a copy, and only if a key has one", async () => {
+test("a copy lists all pages of leases once, and only if some key has a lease", async () => {
   const afters = [];
   const source = (lease) =>
     sourceOf(({ kind, after }) => {
@@ -112,7 +112,7 @@ test("the leases of all pages are listed once for a copy, and only if a key has 
   expect([...(await source(0).leases()).keys()]).toEqual([1, 2, 3, 4, 5, 6]);
 });
 
-test("nodes are looked for once, and only for an unknown TTL, which they may deny", async () => {
+test("nodes are discovered once and only if a TTL is unknown, and they may deny the query", async () => {
   const denial = { kind: "role", needed: "reader", action: "read" };
   for (const lease of [0, 5]) {
     const source = sourceOf(listing(lease), {
@@ -127,7 +127,7 @@ test("nodes are looked for once, and only for an unknown TTL, which they may den
   }
 });
 
-test("an abort discards a reply, and a stream does not read again after it", async () => {
+test("an abort discards the pending reply, and a stream sends no further reads", async () => {
   const queries = [];
   const read = async ({ query }) => queries.push(query);
   const source = new BackupSource({
