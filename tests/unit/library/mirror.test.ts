@@ -1,4 +1,4 @@
-/** Mirrors on a simulated cluster. */
+/** Tests mirrors on a simulated cluster. */
 import { expect, test } from "bun:test";
 import type { MirrorUpdate, StandardSchema } from "../../../src/index.ts";
 import { errorOf, gate, useBench } from "./recipe-support.ts";
@@ -6,7 +6,7 @@ import { errorOf, gate, useBench } from "./recipe-support.ts";
 const t = useBench();
 const keysOf = (items: readonly { key: string }[]) => items.map(({ key }) => key);
 
-test("a mirror shows whole revisions, also with a schema that takes time", async () => {
+test("a mirror applies each revision atomically, even with a slow asynchronous schema", async () => {
   const slow: StandardSchema<unknown> = {
     "~standard": { validate: (value) => t.cluster.advance(Number(value)).then(() => ({ value })) },
   };
@@ -28,7 +28,7 @@ test("a mirror shows whole revisions, also with a schema that takes time", async
   expect([mirror.size, mirror.isCurrent]).toEqual([2, false]);
 });
 
-test("a mirror says when it is out of date, and lists again after a failover and a compaction", async () => {
+test("a mirror reports when it is stale, and reloads after a failover and a compaction", async () => {
   await t.restart({ nodes: 3 });
   for (const key of ["c/same", "c/changed", "c/gone"]) await t.other.put(key, "old");
   const mirror = await t.boat.mirror({ prefix: "c/" });
@@ -41,7 +41,8 @@ test("a mirror says when it is out of date, and lists again after a failover and
   const { revision } = await t.other.put("other", "");
   await t.other.compact(revision);
   t.cluster.restart();
-  // The nodes keep compacted changes for a watch that they still serve.
+  // Nodes retain compacted changes for watches they still serve, so wait until this watch is
+  // dropped.
   await t.cluster.advance("30s");
   expect([mirror.isCurrent, mirror.size]).toEqual([false, 3]);
   t.cluster.heal();
@@ -63,7 +64,7 @@ test("a mirror says when it is out of date, and lists again after a failover and
 });
 
 test.each(["aborted", "closed"])(
-  "`mirror` fails if it is %s while its first values are validated",
+  "`mirror` rejects if it is %s while validating its initial values",
   async (code) => {
     await t.boat.put("a", "");
     const aborter = new AbortController();

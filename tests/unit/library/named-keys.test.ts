@@ -1,4 +1,7 @@
-/** Named keys as a program uses them. tests/unit/replica/access.test.ts has the cases for each kind of request. */
+/**
+ * Tests named keys as an application uses them. The cases for each kind of request are in
+ * tests/unit/replica/access.test.ts.
+ */
 import { expect, spyOn, test } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
 import { testCluster } from "../../../src/testing.ts";
@@ -21,7 +24,7 @@ const firstChange = async (boat: Boat, prefix: string) => {
   for await (const change of boat.watch({ prefix, after: 1 })) return change.key;
 };
 
-test("a refusal names the key and the right, and history names the author", async () => {
+test("a permission error names the key and the missing right, and history records the author", async () => {
   const { operator, billing } = await setUp();
   await operator.put("billing/a", "1");
   await billing.put("billing/a", "2");
@@ -39,7 +42,7 @@ test("a refusal names the key and the right, and history names the author", asyn
   expect(await operator.identity()).toMatchObject({ role: "operator", name: null, write: [""] });
 });
 
-test("a prefix covers the locks, queues and rate limits whose names begin with it, also in a namespace", async () => {
+test("a prefix also grants access to locks, queues and rate limits under it, including through a namespace", async () => {
   const { billing } = await setUp();
   const calls = {
     lock: (boat: Boat, name: string) => boat.lock(name, () => true),
@@ -55,7 +58,7 @@ test("a prefix covers the locks, queues and rate limits whose names begin with i
   }
 });
 
-test("watches that share a subscription end one by one", async () => {
+test("a forbidden watch fails without affecting other watches on the same subscription", async () => {
   const { operator, billing } = await setUp();
   for (const key of ["secret/a", "billing/a", "config/a"]) await operator.put(key, "1");
   const results = await Promise.allSettled(
@@ -69,7 +72,7 @@ test("watches that share a subscription end one by one", async () => {
   ]);
 });
 
-test("a revocation ends a watch and the children within a second, and a new key of that name revives none", async () => {
+test("revoking a key disables its child keys and their watches within a second, even if its name is reused", async () => {
   const { cluster, operator, billing } = await setUp();
   const secret = await billing.childKey({ read: "billing/7/", ttlMs: 60_000 });
   const child = await cluster.connect({ secret });
@@ -90,7 +93,7 @@ test("a revocation ends a watch and the children within a second, and a new key 
   }
 });
 
-test("a child has only its own rights, needs no write, and expires", async () => {
+test("a child key has only its own rights, is created without a write, and expires", async () => {
   const { cluster, operator, billing } = await setUp();
   const commits = async () => (await operator.status()).nodes.map((node) => node.commit);
   await cluster.advance("2s");
@@ -115,7 +118,7 @@ test("a child has only its own rights, needs no write, and expires", async () =>
   );
 });
 
-test("the arguments are checked, and a name is used once", async () => {
+test("createKey validates its arguments and rejects a duplicate name", async () => {
   const { operator } = await setUp();
   const create = (name: string, options: object) => operator.createKey(name, options);
   await expect(create("a b", { read: "" })).rejects.toThrow("a name has 1 to 64");
@@ -126,7 +129,7 @@ test("the arguments are checked, and a name is used once", async () => {
   expect(await operator.revokeKey("other")).toBe(false);
 });
 
-test("a quota bounds a key and its children, but not its locks or other keys", async () => {
+test("a quota applies to a named key and its children, but not to its locks or to other named keys", async () => {
   const { cluster, operator, billing } = await setUp();
   const create = (options: object) => operator.createKey("web", options);
   await expect(create({ read: "web/", quotaBytes: 1 })).rejects.toThrow("needs `write`");
@@ -145,7 +148,7 @@ test("a quota bounds a key and its children, but not its locks or other keys", a
   expect((await operator.namedKeys())[1]).toMatchObject({ quotaBytes: 1000, usedBytes: 870 });
 });
 
-test("a revocation ends a wait for a lock, the lock of a holder, and a lease", async () => {
+test("revoking a key ends its lock waits, held locks and leases", async () => {
   const { cluster, operator, billing } = await setUp();
   await operator.lock("billing/taken");
   const waiting = billing.lock("billing/taken").catch((error) => error);
@@ -157,7 +160,7 @@ test("a revocation ends a wait for a lock, the lock of a holder, and a lease", a
   await billing.dispose();
 });
 
-test("a worker, a mirror and a transaction work within the rights", async () => {
+test("workers, mirrors and transactions need no rights outside the key's prefix", async () => {
   const { cluster, billing } = await setUp();
   const boat = billing.namespace("billing/");
   const queue = boat.queue("mail");
@@ -170,14 +173,14 @@ test("a worker, a mirror and a transaction work within the rights", async () => 
   cluster.close();
 });
 
-test("a prefix that would cover all queues or locks by accident is refused", async () => {
+test("a prefix that would accidentally cover all queues or locks is rejected", async () => {
   const { operator } = await setUp();
   for (const read of ["q", "lock"])
     await expect(operator.createKey("short", { read })).rejects.toThrow("only the beginning of");
   expect(await operator.createKey("queues", { read: "queue/" })).toBeString();
 });
 
-test("a key that another client attaches to a lease does not end the lock that has created it", async () => {
+test("a lock survives when another client attaches a key to its lease", async () => {
   const { cluster, operator, billing } = await setUp();
   const lock = await billing.lock("billing/own", { ttlMs: 3000 });
   const [waiter] = await operator.list({ prefix: "lock/billing/own/" });
@@ -186,7 +189,7 @@ test("a key that another client attaches to a lease does not end the lock that h
   expect(lock.signal.aborted).toBe(false);
 });
 
-test("the refusal of a lease for a read-only key names the missing right", async () => {
+test("the error for a lease requested with a read-only key names the missing right", async () => {
   const { cluster, operator } = await setUp();
   const reader = await cluster.connect({ secret: await operator.createKey("r", { read: "" }) });
   await expect(reader.lease({ ttlMs: 1000 })).rejects.toMatchObject(
@@ -194,7 +197,7 @@ test("the refusal of a lease for a read-only key names the missing right", async
   );
 });
 
-test("a prefix that looks like a pattern or a list is a warning", async () => {
+test("a prefix that looks like a pattern or a list causes a warning", async () => {
   const { operator, billing } = await setUp();
   using warning = spyOn(process, "emitWarning").mockImplementation(() => {});
   const mistakes = ["*", "a/*", "a/**", "^a/", "a/%", "{a,b}/", "a/,b/", "a/ b/", "'a/'"];
@@ -205,7 +208,7 @@ test("a prefix that looks like a pattern or a list is a warning", async () => {
   expect(named).toEqual([...mistakes, "billing/*"]);
 });
 
-test("calls and watches suggest `key reissue` for a named key from another secret", async () => {
+test("calls and watches suggest `key reissue` for a named key derived from another secret", async () => {
   const { cluster, billing, secret } = await setUp();
   const child = await billing.childKey({ read: "billing/", ttlMs: 60_000 });
   for (const text of [secret, child]) {

@@ -1,11 +1,11 @@
-/** Namespaces on a simulated cluster. */
+/** Tests namespaces on a simulated cluster. */
 import { expect, test } from "bun:test";
 import { errorOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 const keysOf = (items: readonly { key: string }[]) => items.map(({ key }) => key);
 
-test("the calls for keys of a namespace see only its keys, without the prefix", async () => {
+test("key calls in a namespace see only its keys, with the prefix stripped", async () => {
   const app = t.boat.namespace("é/").namespace("app/");
   const outside = ["a", "é/app", "é/app/", "é/app0"];
   for (const key of outside) await t.boat.put(key, "outside");
@@ -38,7 +38,7 @@ test("the calls for keys of a namespace see only its keys, without the prefix", 
   expect((await errorOf(app.put("k".repeat((3 << 19) - 3), ""))).code).toBe("key-too-long");
 });
 
-test("a watch of a namespace reports its keys, with their previous values", async () => {
+test("a watch in a namespace reports only its keys, including their previous values", async () => {
   const app = t.boat.namespace("app/");
   await app.put("a", "old");
   const watch = app.watch({ previous: true });
@@ -47,7 +47,7 @@ test("a watch of a namespace reports its keys, with their previous values", asyn
   expect([change?.key, change?.previous?.key, change?.previous?.text()]).toEqual(["a", "a", "old"]);
 });
 
-test("the prefix of a namespace begins the names of its locks, elections, queues and rate limits", async () => {
+test("a namespace prefixes the names of its locks, elections, queues and rate limits", async () => {
   const app = t.boat.namespace("app/");
   const [lock] = [await app.lock("l"), await app.semaphore("s", 2)];
   for (const boat of [app, t.boat])
@@ -89,7 +89,7 @@ test("the prefix of a namespace begins the names of its locks, elections, queues
   ]);
 });
 
-test("the end of a namespace does not end its client", async () => {
+test("closing a namespace does not close its client", async () => {
   const lock = await t.boat.lock("l");
   {
     await using app = t.boat.namespace("app/");

@@ -1,4 +1,7 @@
-/** Only BoatErrors leave the library, whatever a program passes and however late the cluster answers. */
+/**
+ * Tests that the library throws only BoatErrors, no matter what an application passes or how late
+ * the cluster responds.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
 import { BoatError } from "../../../src/index.ts";
@@ -6,7 +9,10 @@ import { errorOf, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 
-/** The replies to these operations arrive late, one delay for each. */
+/**
+ * Delays replies. `delays` maps an operation kind to the delays of its next replies, in
+ * milliseconds.
+ */
 function delayReplies(delays) {
   const { submit } = Client.prototype;
   return spyOn(Client.prototype, "submit").mockImplementation(function (request, onResult) {
@@ -20,7 +26,7 @@ test.each([
   [{ "lease-grant": [1900] }],
   [{ "lease-grant": [2500] }],
   [{ "lease-grant": [2500], "lease-keep-alive": [2500] }],
-])("a lease of 3 s with the delays %j is usable", async (delays) => {
+])("a 3 s lease is usable despite the reply delays %j", async (delays) => {
   using _ = delayReplies(delays);
   const lease = await t.boat.lease({ ttlMs: 3000, timeoutMs: 10_000 });
   await t.boat.put("k", "v", { lease });
@@ -29,7 +35,7 @@ test.each([
 });
 
 test.each([[{ "lease-grant": [4500] }], [{ "lease-grant": [2600], "lease-keep-alive": [2600] }]])(
-  "a lease of 3 s with the delays %j is an error that says so",
+  "a 3 s lease fails with a clear error after the reply delays %j",
   async (delays) => {
     using _ = delayReplies(delays);
     const error = await errorOf(t.boat.lease({ ttlMs: 3000 }));
@@ -55,7 +61,7 @@ function methodsOf(object) {
   );
 }
 
-test("every method refuses a wrong argument at each position with a BoatError", async () => {
+test("no method throws anything but a BoatError for an invalid argument in any position", async () => {
   using _ = spyOn(process, "emitWarning").mockImplementation(() => {});
   const foreign = new Set();
   const tryAll = async (owner, object) => {
@@ -85,7 +91,7 @@ test("every method refuses a wrong argument at each position with a BoatError", 
   expect([...foreign]).toEqual([]);
 });
 
-test("a value that is not JSON is still a SyntaxError", async () => {
+test("json() on an invalid value throws an error that is both a SyntaxError and a BoatError", async () => {
   await t.boat.put("k", "v");
   const entry = await t.boat.get("k");
   const error = await errorOf(() => entry.json());

@@ -1,4 +1,7 @@
-/** Each option of each call refuses a value of the wrong kind, and names itself. The error for an unknown option says which there are. */
+/**
+ * Checks that every option of every call rejects a value of the wrong type with an error that names
+ * the option. The list of options comes from the error for an unknown option.
+ */
 import { expect, test } from "bun:test";
 import { errorOf, useBench } from "./recipe-support.ts";
 
@@ -46,17 +49,20 @@ const codes = {
   ...{ ttlMs: "ttl-out-of-range", windowMs: "ttl-out-of-range", keepFailedMs: "ttl-out-of-range" },
 };
 
-test.each(Object.entries(calls))("%s", async (name, call) => {
-  const own = name.replace(/^queue\.|^tx\.(?=add)/, "");
-  const unknown = await errorOf(() => call({ unknown: 1 }));
-  expect(unknown.message).toMatch(new RegExp(`^(${name}|${own}): \`unknown\` is unknown; the `));
-  for (const option of unknown.message.split("these fields: ")[1].split(", ")) {
-    const { code, applied, message } = await errorOf(() => call({ [option]: Symbol.iterator }));
-    expect([option, code, applied]).toEqual([option, codes[option] ?? "invalid-argument", "no"]);
-    expect(message).toMatch(new RegExp(`^(${name}|${own}): .*\`${option}\`.+\\w|\`${option}\`$`));
-  }
-  expect(await t.boat.count({})).toBe(0);
-});
+test.each(Object.entries(calls))(
+  "%s rejects a value of the wrong type for each option, and names the option",
+  async (name, call) => {
+    const own = name.replace(/^queue\.|^tx\.(?=add)/, "");
+    const unknown = await errorOf(() => call({ unknown: 1 }));
+    expect(unknown.message).toMatch(new RegExp(`^(${name}|${own}): \`unknown\` is unknown; the `));
+    for (const option of unknown.message.split("these fields: ")[1].split(", ")) {
+      const { code, applied, message } = await errorOf(() => call({ [option]: Symbol.iterator }));
+      expect([option, code, applied]).toEqual([option, codes[option] ?? "invalid-argument", "no"]);
+      expect(message).toMatch(new RegExp(`^(${name}|${own}): .*\`${option}\`.+\\w|\`${option}\`$`));
+    }
+    expect(await t.boat.count({})).toBe(0);
+  },
+);
 
 test.each([
   ["queue.work", "concurrency", [1, 10_000], [0, 10_001, 1.5]],
@@ -69,7 +75,7 @@ test.each([
   ["queue.add", "runAt", [1e11, new Date(4e12)], [1e11 - 1, Date.UTC(4000, 0), new Date("")]],
   ["put", "ttlMs", [100, 99.5], [99, Number.NaN]],
   ["rateLimit", "cost", [0, 1], [-1, 2]],
-])("%s accepts as %s %p, and refuses %p", async (name, option, valid, invalid) => {
+])("%s: `%s` accepts %p and rejects %p", async (name, option, valid, invalid) => {
   for (const value of valid) await calls[name]({ [option]: value });
   for (const value of invalid)
     expect((await errorOf(() => calls[name]({ [option]: value }))).message).toContain(
@@ -77,7 +83,7 @@ test.each([
     );
 });
 
-test("a time with a fraction is rounded up", async () => {
+test("fractional durations are rounded up", async () => {
   const ms = 4999.25;
   const queue = t.boat.queue("fractions");
   const lease = await t.boat.lease({ ttlMs: ms });

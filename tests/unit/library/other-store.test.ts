@@ -1,4 +1,4 @@
-/** Clients that run on while another store takes over the addresses. */
+/** Tests clients that keep running while a different store takes over the nodes' addresses. */
 import { afterEach, beforeEach, describe, expect, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -19,7 +19,10 @@ beforeEach(() => {
 });
 afterEach(() => warnings.mockRestore());
 
-/** A new installation with more revisions than the old one had. */
+/**
+ * Replaces the cluster with a fresh installation, and writes to it until its revision exceeds the
+ * old store's. Returns a client of the new store.
+ */
 async function reinstall(cluster) {
   cluster.reinstall();
   await cluster.leader();
@@ -28,7 +31,7 @@ async function reinstall(cluster) {
   return young;
 }
 
-test("no write of a running client is acknowledged and missing, and the client goes on", async () => {
+test("when the store is replaced, no acknowledged write is missing from the new one, and clients keep working", async () => {
   await using cluster = await testCluster();
   const old = await Promise.all([1, 2, 3].map(() => cluster.connect()));
   await Promise.all(old.map((boat, at) => boat.put(`first/${at}`, "1")));
@@ -42,7 +45,7 @@ test("no write of a running client is acknowledged and missing, and the client g
   expect(await young.count({ prefix: "third/" })).toBe(3);
 });
 
-test("a write with an unknown outcome stays unknown", async () => {
+test("a write with an unknown outcome stays unknown after the store is replaced", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   await boat.put("k", "1");
@@ -52,7 +55,7 @@ test("a write with an unknown outcome stays unknown", async () => {
   await expect(error.settle()).rejects.toMatchObject({ applied: "unknown" });
 });
 
-test("a transaction does not commit in another store, although the revisions match", async () => {
+test("a transaction does not commit in a replacement store, even if the revisions match", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   await boat.put("young/0", "old");
@@ -67,7 +70,7 @@ test("a transaction does not commit in another store, although the revisions mat
   expect((await young.get("young/0")).text()).toBe("1");
 });
 
-test("the pages of a list come from one store", async () => {
+test("a paged list fails rather than mixing pages from two stores", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   await boat.txn({ do: Array.from({ length: 1001 }, (_, at) => ({ put: `k/${at}`, value: "" })) });
@@ -78,7 +81,7 @@ test("the pages of a list come from one store", async () => {
   await expect(pages.next()).rejects.toMatchObject({ code: "replaced" });
 });
 
-test("a watch ends, its cursor is refused, and a cursor without a store still works", async () => {
+test("a new store ends watches and rejects their cursors, but accepts a cursor without a store ID", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   await boat.put("k", "1");
@@ -96,7 +99,7 @@ test("a watch ends, its cursor is refused, and a cursor without a store still wo
   expect((await young.watch({ after: "2" }).next()).value.key).toBe("young/1");
 });
 
-test("a mirror lists again; locks, leases and jobs are lost; the worker goes on", async () => {
+test("in a new store, mirrors reload and workers continue, but locks, leases and running jobs are lost", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   await boat.put("old", "1");
@@ -124,7 +127,7 @@ test("a mirror lists again; locks, leases and jobs are lost; the worker goes on"
   expect(mirror.list().map(({ key }) => key)).toEqual(keys);
 });
 
-test("a program is warned once of a new store, and told what to do", async () => {
+test("an application gets one warning about a new store, with advice on what to do", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   await boat.put("k", "1");
@@ -138,8 +141,11 @@ test("a program is warned once of a new store, and told what to do", async () =>
   ]);
 });
 
-describe("fencing tokens do not fall", () => {
-  /** The steps of each way to fill a new store. All of them jump by the time of day. */
+describe("fencing tokens never decrease", () => {
+  /**
+   * The operations for each way of filling a new store. Each one makes the revision jump based on
+   * the wall-clock time.
+   */
   const restores = {
     "a restore into an empty store": (source) => [
       { kind: "delete-range", prefix: "", from: "", to: "" },
@@ -164,29 +170,33 @@ describe("fencing tokens do not fall", () => {
     return { cluster, boat, restore, [Symbol.asyncDispose]: () => cluster.close() };
   }
 
-  test.each(Object.keys(restores))("locks are refused until %s", async (name) => {
-    await using world = await start();
-    const { cluster, boat } = world;
-    const tokenOf = ({ token }) => token;
-    const before = await boat.lock("l", tokenOf);
-    // The new store has more revisions than this client has seen, but other clients saw more.
-    const young = await reinstall(cluster);
-    const { revision } = await young.put("k", "1");
-    const refusal = {
-      code: "replaced",
-      applied: "no",
-      message: expect.stringContaining("restart"),
-    };
-    await expect(boat.lock("l", tokenOf)).rejects.toMatchObject(refusal);
-    await expect(boat.elect("e", "me", tokenOf)).rejects.toMatchObject(refusal);
-    expect((await young.put("k", "2")).revision).toBe(revision + 1);
-    expect(await young.lock("l", tokenOf)).toBeLessThan(100);
-    await cluster.advance("3s");
-    await world.restore(name);
-    expect(await boat.lock("l", tokenOf)).toBeGreaterThan(before + 2 ** 32);
-  });
+  test.each(Object.keys(restores))(
+    "a client of the old store cannot acquire locks until %s",
+    async (name) => {
+      await using world = await start();
+      const { cluster, boat } = world;
+      const tokenOf = ({ token }) => token;
+      const before = await boat.lock("l", tokenOf);
+      // The new store has more revisions than this client has seen, but other clients of the old
+      // store may have seen more.
+      const young = await reinstall(cluster);
+      const { revision } = await young.put("k", "1");
+      const refusal = {
+        code: "replaced",
+        applied: "no",
+        message: expect.stringContaining("restart"),
+      };
+      await expect(boat.lock("l", tokenOf)).rejects.toMatchObject(refusal);
+      await expect(boat.elect("e", "me", tokenOf)).rejects.toMatchObject(refusal);
+      expect((await young.put("k", "2")).revision).toBe(revision + 1);
+      expect(await young.lock("l", tokenOf)).toBeLessThan(100);
+      await cluster.advance("3s");
+      await world.restore(name);
+      expect(await boat.lock("l", tokenOf)).toBeGreaterThan(before + 2 ** 32);
+    },
+  );
 
-  test("a candidate that was waiting goes on waiting, and leads after the restore", async () => {
+  test("a lock waiter keeps waiting, and acquires the lock after the restore", async () => {
     await using world = await start();
     const { cluster, boat } = world;
     const leader = await (await cluster.connect()).lock("l");
@@ -203,7 +213,7 @@ describe("fencing tokens do not fall", () => {
     expect(warnings.mock.calls.at(-1)[0]).toContain("this program continues");
   });
 
-  test("a store that never had a key has given out none", async () => {
+  test("locks work immediately if the old store never had a key and so issued no tokens", async () => {
     await using cluster = await testCluster();
     const boat = await cluster.connect();
     await boat.list({});
@@ -233,9 +243,10 @@ describe("a client", () => {
   }
   const put = (key, options) => putOperation(key, new Uint8Array(1), options);
 
-  // With the later seeds, the client asks the leader first, and needs no other node for its write.
+  // With seeds 11 and 13, the client contacts the leader first and needs no other node for its
+  // write.
   test.each([2, 3].flatMap((level) => [3, 11, 13].map((seed) => [level, seed])))(
-    "of a store without an id gets no foreign reply from one of level %d (seed %d)",
+    "of a store without an ID never gets another client's reply from a new store at level %d (seed %d)",
     (level, seed) => {
       const { cluster, install, run } = start(2, seed);
       const old = cluster.client();
@@ -251,7 +262,7 @@ describe("a client", () => {
   );
 
   test.each([3, 11, 13])(
-    "that was given only the leader's address gets none either (seed %d)",
+    "that knows only the leader's address never gets another client's reply from a new store (seed %d)",
     (seed) => {
       const { cluster, install, run } = start(2, seed);
       const { id } = cluster.leaders()[0];
@@ -272,7 +283,7 @@ describe("a client", () => {
     },
   );
 
-  test("learns of a restore: a write with a revision is rejected, another one is applied", () => {
+  test("detects a restore: a write conditional on a revision is rejected, but a plain write is applied", () => {
     const { cluster, run } = start(3);
     const [first, second, restorer] = [cluster.client(), cluster.client(), cluster.client()];
     for (const client of [first, second]) run(client, { kind: "noop" });
@@ -292,7 +303,7 @@ describe("a client", () => {
   });
 });
 
-test("a worker starts although its client has not noticed the other store yet", async () => {
+test("a worker starts even if its client has not yet noticed the new store", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   await boat.put("k", "1");
@@ -302,7 +313,7 @@ test("a worker starts although its client has not noticed the other store yet", 
   expect(await young.queue("q").result(id)).toBe(7);
 });
 
-test("`addMany` fails if another store takes over between its commits", async () => {
+test("`addMany` fails if the store is replaced between its commits", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   const { send } = Calls.prototype;

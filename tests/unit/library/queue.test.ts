@@ -1,4 +1,4 @@
-/** Queues, on a simulated cluster. */
+/** Tests queues on a simulated cluster. */
 import { expect, test } from "bun:test";
 import type { Job } from "../../../src/index.ts";
 import { collect, earlierRelease, none, useWarnings } from "./jobs/support.ts";
@@ -7,7 +7,7 @@ import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts"
 const t = useBench();
 useWarnings();
 
-test("jobs run in the order of their arrival, and leave only the clock and the totals of the queue after five minutes", async () => {
+test("jobs run in arrival order, and five minutes later only the queue's clock and totals remain", async () => {
   const queue = t.boat.queue<number>("q");
   await Promise.all(times(20, (at) => queue.add(at)));
   await t.other.transact((tx) => times(20, (at) => tx.add(queue, 20 + at)));
@@ -22,7 +22,7 @@ test("jobs run in the order of their arrival, and leave only the clock and the t
   ]);
 });
 
-test("workers take different jobs, at most `concurrency` at a time", async () => {
+test("workers claim distinct jobs, and each runs at most `concurrency` at a time", async () => {
   await t.boat.transact((tx) => times(60, (at) => tx.add(t.boat.queue("q"), at)));
   const seen: unknown[] = [];
   let [running, most] = [0, 0];
@@ -37,7 +37,7 @@ test("workers take different jobs, at most `concurrency` at a time", async () =>
   expect([seen.length, new Set(seen).size, most]).toEqual([60, 60, 6]);
 });
 
-test("short jobs share their requests, keep their order, and see the writes of earlier ones", async () => {
+test("short jobs share requests, run in order, and see the writes of earlier jobs", async () => {
   const queue = t.boat.queue<number>("q");
   await t.boat.transact((tx) => times(400, (at) => tx.add(queue, at)));
   const seen: unknown[] = [];
@@ -56,7 +56,7 @@ test("short jobs share their requests, keep their order, and see the writes of e
 });
 
 test.each([100, 0])(
-  "jobs that were taken ahead (at most %d) do not wait for a long one, and keep their order",
+  "prefetched jobs are not held behind a long job, and keep their order (prefetch %d)",
   async (prefetch) => {
     const queue = t.boat.queue<number>("q");
     await t.boat.transact((tx) => times(200, (at) => tx.add(queue, at)));
@@ -75,7 +75,7 @@ test.each([100, 0])(
   },
 );
 
-test("a completion that is refused does not affect those that share its transaction", async () => {
+test("a rejected completion does not affect other completions in the same transaction", async () => {
   const [queue, lease] = [t.boat.queue<number>("q"), await t.boat.lease({ ttlMs: 1000 })];
   await lease.revoke();
   await t.boat.transact((tx) => times(10, (at) => tx.add(queue, at)));
@@ -90,7 +90,7 @@ test("a completion that is refused does not affect those that share its transact
   ]);
 });
 
-test("a job that has left its worker is not completed together with others", async () => {
+test("a job that its worker has lost is not completed as part of a batch", async () => {
   const [queue, done] = [t.boat.queue<number>("q"), gate()];
   await t.boat.transact((tx) => times(3, (at) => tx.add(queue, at)));
   await queue.work(({ data }, { tx }) => done.opened.then(() => tx.put(`done/${data}`, "")), {
@@ -106,7 +106,7 @@ test("a job that has left its worker is not completed together with others", asy
   ]);
 });
 
-test("an idle worker sends no request, and a new job wakes it, also after a long backlog", async () => {
+test("an idle worker sends no requests and is woken by a new job, even after a long backlog", async () => {
   const seen = await collect(t.boat.queue("q"), { concurrency: 50 });
   await t.other.transact((tx) => times(300, (at) => tx.add(t.other.queue("q"), at)));
   await t.cluster.advance("11s");
@@ -116,7 +116,7 @@ test("an idle worker sends no request, and a new job wakes it, also after a long
   expect(seen.slice(299)).toEqual([299, "last"]);
 });
 
-test("an idle worker does not wait for a follower to learn of a job", async () => {
+test("an idle worker learns of a new job from the leader, without waiting for a follower", async () => {
   await t.restart({ nodes: 3 });
   const queues = await Promise.all(
     times(4, async (at) => (await t.cluster.connect()).queue(`q${at}`)),
@@ -130,7 +130,7 @@ test("an idle worker does not wait for a follower to learn of a job", async () =
   }
 });
 
-test("a job begins also if each request takes more than half of its lease", async () => {
+test("a job starts even if each request takes more than half of its lease", async () => {
   await t.boat.queue("q").add(0);
   const seen = await collect(t.boat.queue("q"), { ttlMs: 100 });
   for (let round = 0; round < 3; round++) {
@@ -144,7 +144,7 @@ test("a job begins also if each request takes more than half of its lease", asyn
   expect(seen).toEqual([0]);
 });
 
-test("a job does not begin if the reply to its first renewal is later than its lease", async () => {
+test("a job does not start if its lease expires before the first renewal's reply arrives", async () => {
   await t.boat.queue("q").add(0);
   const seen = await collect(t.boat.queue("q"), { ttlMs: 100 });
   for (const pauseMs of [60, 300]) {
@@ -162,7 +162,7 @@ test("a job does not begin if the reply to its first renewal is later than its l
   expect([seen, seenByOther]).toEqual([[], [0]]);
 });
 
-test("a delayed job waits by the time of the cluster, and lets later jobs pass", async () => {
+test("a delayed job waits on the cluster's clock, and later jobs can overtake it", async () => {
   const queue = t.boat.queue("q");
   await queue.add("late", { delayMs: 5000 });
   await queue.add("soon", { delayMs: 300 });
@@ -178,7 +178,7 @@ test("a delayed job waits by the time of the cluster, and lets later jobs pass",
 });
 
 test.each([0, 60])(
-  "jobs of feature level 2 that are copied into a cluster of the age of %d s keep their order and their delay",
+  "feature level 2 jobs keep their order and delay when copied into a cluster that is %d s old",
   async (age) => {
     await t.cluster.advance("30s");
     await earlierRelease(t.boat).add("a", "old");
@@ -196,7 +196,7 @@ test.each([0, 60])(
   },
 );
 
-test("an id adds one job, also for `keepIdMs` after its completion", async () => {
+test("a job ID is deduplicated until `keepIdMs` after the job completes", async () => {
   const queue = t.boat.queue("q");
   const add = async (id: string, keepIdMs: number) => (await queue.add(id, { id, keepIdMs })).added;
   expect(await Promise.all([add("a", 3000), add("a", 3000), add("b", 0)])).toEqual([
@@ -211,7 +211,7 @@ test("an id adds one job, also for `keepIdMs` after its completion", async () =>
   expect([seen, await t.boat.count()]).toEqual([["a", "b", "b"], ["clock", "totals"].length]);
 });
 
-test("a job that throws is retried with backoff, is failed, and can be retried or discarded", async () => {
+test("a job that throws is retried with backoff, then fails, and can be retried manually or discarded", async () => {
   const queue = t.boat.queue("q");
   const [starts, errors]: [number[], unknown[]] = [[], []];
   await queue.work(
@@ -244,7 +244,7 @@ test("a job that throws is retried with backoff, is failed, and can be retried o
   expect(starts.length).toBe(6);
 });
 
-test("a job is failed whatever its handler throws", async () => {
+test("a job is marked as failed no matter what value its handler throws", async () => {
   const queue = t.boat.queue<number>("odd");
   const thrown = [
     Object.create(null),
@@ -261,7 +261,7 @@ test("a job is failed whatever its handler throws", async () => {
   ]);
 });
 
-test("the job of a paused worker returns after its lease, and only one of its runs commits", async () => {
+test("a suspended worker's job is requeued when its lease expires, and only one run commits", async () => {
   const [started, resumed] = [gate(), gate()];
   let signal!: AbortSignal;
   const work = (name: string, wait?: () => Promise<void>) =>
@@ -281,7 +281,7 @@ test("the job of a paused worker returns after its lease, and only one of its ru
   await t.boat.queue("q").add(0);
   await started.opened;
   await work("second");
-  // The lease is renewed while the worker lives.
+  // The worker renews the lease for as long as it is running.
   await t.cluster.advance("7s");
   expect([await t.other.queue("q").counts(), signal.aborted]).toEqual([
     { ...none, running: 1 },
@@ -296,7 +296,7 @@ test("the job of a paused worker returns after its lease, and only one of its ru
   expect([signal.aborted, (await t.boat.queue("next").counts()).waiting]).toEqual([true, 1]);
 });
 
-test("a worker that is cut off aborts its job before the lease ends", async () => {
+test("a partitioned worker aborts its job before the lease expires", async () => {
   let signal!: AbortSignal;
   await t.boat.queue("q").add(0);
   await t.boat.queue("q").work(
@@ -312,7 +312,7 @@ test("a worker that is cut off aborts its job before the lease ends", async () =
   expect(signal.reason.code).toBe("job-lost");
 });
 
-test("a job that ends each of its workers is failed", async () => {
+test("a job that crashes every worker eventually fails", async () => {
   await t.boat.queue("q").add(0, { id: "poison" });
   for (let death = 0; death < 11; death++) {
     const boat = await t.cluster.connect();
@@ -328,7 +328,7 @@ test("a job that ends each of its workers is failed", async () => {
   ]);
 });
 
-test("handlers that change the same key are serializable, and a conflict is no attempt", async () => {
+test("handlers that update the same key are serializable, and a conflict does not use up an attempt", async () => {
   await t.boat.transact((tx) => times(40, (at) => tx.add(t.boat.queue("q"), at)));
   for (const boat of [t.boat, t.other])
     await boat
@@ -341,7 +341,7 @@ test("handlers that change the same key are serializable, and a conflict is no a
   expect([(await t.boat.get("n"))?.text(), await t.boat.queue("q").counts()]).toEqual(["40", none]);
 });
 
-test("`dispose` lets running jobs complete; `stop` puts those that take too long back at the front", async () => {
+test("`dispose` lets running jobs finish, and `stop` requeues jobs that take too long at the front", async () => {
   const queue = t.other.queue("q");
   for (const data of [1, 2, 3]) await queue.add(data);
   await t.boat.queue("q").work(() => t.cluster.advance(500));
@@ -356,7 +356,7 @@ test("`dispose` lets running jobs complete; `stop` puts those that take too long
   expect(seen).toEqual([2, 3]);
 });
 
-test("a worker that starts in a full store empties the queue", async () => {
+test("a worker that starts in a full store drains the queue", async () => {
   const capacity = { memoryBytes: 6000, diskBytes: 6000, historyBytes: 1 << 20 };
   await t.restart({ prepare: (server) => (server.capacity = capacity) });
   await t.cluster.advance("4s");
@@ -373,7 +373,7 @@ test("a worker that starts in a full store empties the queue", async () => {
   expect(await queue.counts()).toEqual({ ...none, failed: 1 });
 });
 
-test("queues with similar names are separate, and a value that is no job is failed", async () => {
+test("queues with similar names stay separate, and a malformed job is marked as failed", async () => {
   const names = ["a", "a/", "a/waiting", "a/waiting/0", "a:", "a\0\n😀", ":a", "x".repeat(976)];
   for (const name of names) await t.boat.queue(name).add(name, { id: "/:id/é" });
   await t.boat.txn({ do: times(250, (at) => ({ put: `queue/0${at}`, value: "not a queue" })) });
@@ -387,7 +387,7 @@ test("queues with similar names are separate, and a value that is no job is fail
   ]);
 });
 
-test("the largest jobs run, also several at a time", async () => {
+test("jobs of the maximum size run, even concurrently", async () => {
   const queue = t.boat.queue<string>("q");
   for (const letter of "ab") await queue.add(letter.repeat(999_900));
   const seen = await collect(queue, { concurrency: 2 });

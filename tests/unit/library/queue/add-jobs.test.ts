@@ -1,4 +1,4 @@
-/** `add` and `addMany`: options, size limits and warnings. */
+/** Tests the options, size limits and warnings of `add` and `addMany`. */
 
 import { beforeEach, expect, test } from "bun:test";
 import { limitsIn, newJob } from "../../../../src/library/recipes/queue/jobs.ts";
@@ -15,7 +15,7 @@ beforeEach(() => {
   s.replies.txn = (change) => committed(...change.do.map(() => ({ entries: [1] })));
 });
 
-/** A warning is printed once for a name. */
+/** Gives each queue a unique name, because each warning is emitted only once per queue name. */
 let queueCount = 0;
 const newQueue = (options?) => new Queue(s.host, `added ${queueCount++}`, options);
 
@@ -35,12 +35,15 @@ test.each([
   [false, ["m".repeat(65), {}]],
   [false, ["1st", {}]],
   [false, ["a@b", {}]],
-])("`add` warns of a name as in BullMQ: %p for %j", async (warns, given) => {
-  await newQueue()
-    .add(...given)
-    .catch(({ code }) => expect(code).toBe("invalid-argument"));
-  expect(warnings.map(({ code }) => code)).toEqual(warns ? ["job-name"] : []);
-});
+])(
+  "`add` warns only about what looks like a BullMQ-style job name: %p for %j",
+  async (warns, given) => {
+    await newQueue()
+      .add(...given)
+      .catch(({ code }) => expect(code).toBe("invalid-argument"));
+    expect(warnings.map(({ code }) => code)).toEqual(warns ? ["job-name"] : []);
+  },
+);
 
 test.each([
   [0, 0],
@@ -49,7 +52,7 @@ test.each([
   [{ defaults: {} }, 0],
   [{ defaults: {}, attempts: 1 }, 1],
   [new Date(0), 1],
-])("the options %j of a queue get %d warnings", (options, count) => {
+])("the queue options %j cause %d warning(s)", (options, count) => {
   expect([newQueue(options).defaults, warnings.length]).toEqual([{}, count]);
 });
 
@@ -76,7 +79,7 @@ test.each([
   [{ attempts: Infinity }, { attempts: Number.MAX_SAFE_INTEGER }, false],
   [{ keepFailedMs: 100 }, { keepFailedMs: 100 }, false],
 ])(
-  "a job with %j stores %j; level 2 workers, which ignore newer rules, can take it: %p",
+  "a job with %j stores %j, and is visible to level 2 workers only if they support its rules: %p",
   async (options, fields, isVisible) => {
     const store = s.useStore();
     await new Queue(s.host, "q", undefined).add(1, { id: "a", ...options });
@@ -86,7 +89,7 @@ test.each([
   },
 );
 
-test("a random id has 24 digits, and its job is recent unless it has `keepIdMs`", () => {
+test("a generated ID has 24 hex digits, and its job is marked as recent unless it sets `keepIdMs`", () => {
   s.host.random.below = () => 255;
   expect(readable(create({}).step.value)).toMatchObject({
     id: "0000000000ff".repeat(2),
@@ -97,7 +100,7 @@ test("a random id has 24 digits, and its job is recent unless it has `keepIdMs`"
   expect(limitsIn({ delayMs: 1 })).toStrictEqual({});
 });
 
-test("a record has at most 1,000,056 bytes, and a commit 1 MiB with three keys for each job", async () => {
+test("a job record is limited to 1,000,056 bytes, and a commit to 1 MiB including three keys per job", async () => {
   const ofSize = (bytes: number) => ({ data: "x".repeat(bytes - create({}, {}, "").bytes) });
   const queue = new Queue(s.host, "qq", undefined);
   await expect(queue.addMany([ofSize(1_000_057)])).rejects.toThrow("`data` must be at most");
@@ -106,13 +109,13 @@ test("a record has at most 1,000,056 bytes, and a commit 1 MiB with three keys f
   expect(s.sent("txn").map(([change]) => change.do.length)).toEqual([2, 1, 2]);
 });
 
-test("`addMany` passes on a foreign error as it is", async () => {
+test("`addMany` rethrows an error that is not a BoatError unchanged", async () => {
   const error = new Error();
   s.replies.txn = () => error;
   await expect(newQueue().addMany([{ data: 1 }])).rejects.toBe(error);
 });
 
-test("`addMany` limits the size of all its jobs together, and then adds none", async () => {
+test("`addMany` adds nothing if the total size of its jobs exceeds the limit", async () => {
   const jobs = Array(80).fill({ data: "x".repeat(900_000) });
   await expect(newQueue().addMany(jobs)).rejects.toThrow("MiB of jobs");
   expect(s.sent("txn")).toEqual([]);

@@ -1,4 +1,4 @@
-/** The error message for each invalid argument of a queue call. */
+/** Checks the error message for each invalid argument of a queue call. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import type { Boat, Queue } from "../../../../src/index.ts";
 import { checkWorkOptions } from "../../../../src/library/recipes/queue/worker/work-options.ts";
@@ -60,13 +60,16 @@ test.each([
   ["retry", "onProgress, ", (options) => q.retry("a", options)],
   ["discard", "onProgress, ", (options) => q.discard({ all: true }, options)],
   ["queues", "", (options) => boat.queues(options)],
-])("%s names its options", async (call, own, send) => {
-  await expectError(() => send(x), `${call}: ${only("the options", own + limits)}`);
-  await expectError(
-    () => send({ timeoutMs: "1" }),
-    `${call}: \`timeoutMs\` must be a number, not "1"`,
-  );
-});
+])(
+  "%s lists its valid options when given an unknown one, and validates `timeoutMs`",
+  async (call, own, send) => {
+    await expectError(() => send(x), `${call}: ${only("the options", own + limits)}`);
+    await expectError(
+      () => send({ timeoutMs: "1" }),
+      `${call}: \`timeoutMs\` must be a number, not "1"`,
+    );
+  },
+);
 
 test.each(
   Object.entries({
@@ -91,7 +94,7 @@ test.each(
     discard: (options) => q.discard({ all: true }, options),
     queues: (options) => boat.queues(options),
   }),
-)("%s obeys its signal", async (_call, send) => {
+)("%s honors its abort signal", async (_call, send) => {
   expect((await errorOf(() => send({ signal: AbortSignal.abort() }))).code).toBe("aborted");
 });
 
@@ -110,7 +113,7 @@ test.each(
     "repeat: `name`": (name) => repeat({}, name),
     "removeSchedule: `name`": (name) => q.removeSchedule(name),
   }),
-)("%s is an id", async (place, send) => {
+)("%s must be a non-empty, well-formed string of at most 1008 bytes", async (place, send) => {
   const rule = "must be a non-empty string without lone surrogates";
   for (const id of ["", 5, null, "\ud800"])
     await expectError(() => send(id), `${place} ${rule}, not ${JSON.stringify(id)}`);
@@ -125,7 +128,7 @@ const makers = {
   repeat,
 };
 
-test.each(Object.entries(makers))("%s checks the rules of a job", async (call, send) => {
+test.each(Object.entries(makers))("%s validates the job options", async (call, send) => {
   const groupRule = '`group` must be at most 256 bytes long, where "%" and "~" count as three';
   for (const [options, rule, code] of [
     [{ attempts: 0 }, "`attempts` must be an integer of at least 1, not 0"],
@@ -296,7 +299,7 @@ const wrong = [
   ["work: `onCompleted` must be a function, not 1", () => work({ onCompleted: 1 })],
 ];
 
-test("each other wrong argument has its own text, and nothing is written", async () => {
+test("every other invalid argument has a specific error message, and nothing is written", async () => {
   const seen = [];
   for (const [, call] of wrong) seen.push(await errorOf(call));
   expect(seen.map(({ message, code }) => [message, code])).toEqual(
@@ -305,7 +308,7 @@ test("each other wrong argument has its own text, and nothing is written", async
   expect(await boat.count({ prefix: "queue/" })).toBe(0);
 });
 
-test("`setLimits` names the limit that is no count", async () => {
+test("`setLimits` names the limit that is not a positive integer", async () => {
   for (const [name, given] of Object.entries({
     running: { running: null },
     runningPerGroup: { runningPerGroup: 0 },
@@ -316,7 +319,7 @@ test("`setLimits` names the limit that is no count", async () => {
     );
 });
 
-test("the defaults of a worker; with a limit it takes no job ahead", () => {
+test("worker options have the expected defaults, and setting `limit` disables prefetching", () => {
   const defaults = {
     concurrency: 1,
     attempts: 3,

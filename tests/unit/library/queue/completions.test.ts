@@ -1,16 +1,21 @@
-/** Which completions share a transaction, and what follows if that fails. */
+/**
+ * Tests which job completions are batched into one transaction, and what happens if a batch fails.
+ */
 import { expect, test } from "bun:test";
 import { Completions } from "../../../../src/library/recipes/queue/worker/completions.ts";
 import { committed, failure, keys, observe, refused, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();
 
-/** Resolves when a completion without steps is on its way. */
+/** Sends an empty completion, so that later completions have to wait behind it. */
 async function sendFirst(completions: Completions): Promise<void> {
   void completions.send({ do: [] });
 }
 
-/** The number of steps of each transaction, for completions that wait while an earlier one is sent. */
+/**
+ * Queues the `waiting` completions behind one that is in flight. Returns the number of steps in
+ * each resulting transaction.
+ */
 async function batchesOf(...waiting: object[][]): Promise<number[]> {
   const sizes: number[] = [];
   const txn = async (change) => {
@@ -41,12 +46,12 @@ test.each([
   ["a key that is written twice", [[put("a")], [put("b")], [{ delete: "a" }]], [2, 1]],
   ["a counter that is written", [[{ increment: "a" }], [{ increment: "a" }], [put("a")]], [2, 1]],
   ["a key that is raised", [[put("a")], [{ increment: "b" }], [{ increment: "a" }]], [2, 1]],
-])("a batch ends at %s", async (_, waiting, sizes) => {
+])("completions are split into batches only where necessary: %s", async (_, waiting, sizes) => {
   expect(await batchesOf(...waiting)).toEqual(sizes);
 });
 
 test.each([refused(), failure("store-full")])(
-  "after a batch that fails, its completions are sent one by one (%#)",
+  "if a batch fails, its completions are resent one at a time (case %#)",
   async (reply) => {
     const completions = new Completions(s.root, keys, { keepsOrder: false });
     const changes = [
@@ -77,7 +82,7 @@ test.each([refused(), failure("store-full")])(
   },
 );
 
-test("without an order to keep, all waiting batches are in flight together", async () => {
+test("if order does not matter, all waiting batches are sent concurrently", async () => {
   const completions = new Completions(s.root, keys, { keepsOrder: false });
   // Completions that write the same key cannot share a batch.
   await sendFirst(completions);

@@ -1,4 +1,4 @@
-/** `discard` of failed jobs below feature level 5, when some of its commits fail. */
+/** Tests `discard` of failed jobs below feature level 5 when some of its commits fail. */
 import { expect, test } from "bun:test";
 import { TimeoutError } from "../../../../src/index.ts";
 import { changeJobs } from "../../../../src/library/recipes/queue/bulk-changes.ts";
@@ -9,7 +9,10 @@ const keys = keysOfQueue("q");
 const whole = ({ message, code, applied }) => [message, code, applied];
 const record = { id: "a", failures: 1, expiries: 0, data: 1 };
 
-/** Discards pages of failed jobs. Each letter is a job, and `outcomes` has the reply to its commit. */
+/**
+ * Discards failed jobs from scripted pages. Each character in a page is a job ID, and `outcomes`
+ * maps an ID to the result of its commit.
+ */
 function discard(pages: string[], outcomes: object) {
   const [progress, starts] = [[], []];
   const boat = {
@@ -33,7 +36,7 @@ function discard(pages: string[], outcomes: object) {
   return { result, progress, starts };
 }
 
-test("`discard` counts each job once, and its error says whether some are done", async () => {
+test("`discard` counts each job once, and its error reports how many jobs were already discarded", async () => {
   const { result, progress, starts } = discard(["abc", "cd"], { b: false });
   expect([await result, progress, starts]).toEqual([3, [2, 3], ["", "c"]]);
   const [refused, unknown] = ["no", "unknown"].map(

@@ -1,4 +1,4 @@
-/** How an idle worker learns that a job is due. */
+/** Tests how an idle worker finds out that a job is due. */
 import { beforeEach, expect, test } from "bun:test";
 import { DueJobs } from "../../../../src/library/recipes/queue/worker/due-jobs.ts";
 import { failure, keys, stamp, useScriptedHost } from "./scripted-host.ts";
@@ -21,7 +21,7 @@ test.each([
   [70_000, 60_010, 1],
   [null, Infinity, 1],
 ])(
-  "with the next job in %p ms, a worker asks at %p, and has %d watches",
+  "if the next job is due in %p ms, a worker asks again at time %p and has %d watch(es) open",
   (nextMs, dueAt, count) => {
     s.block(10);
     for (const revision of [5, 6]) {
@@ -42,7 +42,7 @@ test.each([
   ["the end of a pause", true, resumed, 6, "rate"],
   ["a freed place", true, { type: "put", key: keys.wake }, 6, "rate"],
 ])(
-  "%s wakes a worker, also before the reply to its request: %p",
+  "whether %s wakes a worker, even before the reply to its take arrives: %p",
   async (_, isNews, change, revision, blockedBy) => {
     due.onTaken({ ...empty, blockedBy });
     await emit(revision, change);
@@ -53,7 +53,7 @@ test.each([
   },
 );
 
-test("after a jump of the time, one reply does not count", () => {
+test("after a time jump wakes a worker, the next empty reply is ignored", () => {
   due.wake();
   due.onTaken(empty);
   expect([due.dueAt, wakes]).toEqual([0, 1]);
@@ -61,7 +61,7 @@ test("after a jump of the time, one reply does not count", () => {
   expect(due.dueAt).toBe(Infinity);
 });
 
-test("the watch ends after 200 changes without an empty queue, unless the rate is reached", async () => {
+test("the watch closes after 200 changes without the queue running empty, unless the worker is rate limited", async () => {
   for (const [blockedBy, count] of [
     ["rate", 201],
     [undefined, 200],
@@ -81,7 +81,7 @@ test.each([
   ["another store", failure("replaced"), true],
   ["a foreign error", Object.assign(new Error(), { code: "compacted" }), true],
 ])(
-  "after %s, the next watch begins without the revisions of the last",
+  "after a watch fails with %s, the next watch starts without the old revisions",
   async (_, error, isReported) => {
     due.onTaken({ ...empty, revision: 8 });
     await emit(8, added, resumed);

@@ -1,4 +1,4 @@
-/** `cancel` and `reschedule` of a job whose state changes during the call. */
+/** Tests `cancel` and `reschedule` on a job whose state changes during the call. */
 
 import { expect, test } from "bun:test";
 import { rescheduleJob } from "../../../../src/library/recipes/queue/job-changes.ts";
@@ -47,7 +47,7 @@ test.each([
     expect(options.timeoutMs).toBe(7);
 });
 
-test("`reschedule` waits three times for a running job, if it can wait and is not aborted", async () => {
+test("`reschedule` waits up to three times for a running job, unless it cannot sleep or is aborted", async () => {
   s.store(pointer, running);
   const result = observe(queue().reschedule("a", { delayMs: 1 }));
   await s.advance(300);
@@ -72,7 +72,7 @@ test.each([
   [{ keepIdMs: 9, overlap: "skip" }, 0, {}, 1],
   [{ keepIdMs: 9, overlap: "skip" }, 5, {}, 5],
 ])(
-  "a job with %j that is rescheduled by %d ms gets %j, and waits %d ms",
+  "rescheduling a job with %j by %d ms sets %j and delays it by %d ms",
   async (fields, delayMs, changes, waitMs) => {
     s.store(pointer, entry(waiting.key, { ...job, ...fields }));
     const result = observe(queue().reschedule("a", { delayMs }));
@@ -92,7 +92,7 @@ test.each([
   ["runs", takeOne, ["a"]],
   ["starts during the call", () => s.beforeTxn(takeOne), ["a"]],
 ])(
-  "`cancel` removes a job that %s, and signals the running jobs %#",
+  "`cancel` removes a job that %s, and signals workers to abort it only if it is running (case %#)",
   async (_, prepare, cancelled) => {
     const store = s.useStore();
     await queue().add(1, { id: "a" });
@@ -104,7 +104,7 @@ test.each([
   },
 );
 
-test("`cancel` needs only one attempt if a running job reports its progress meanwhile", async () => {
+test("`cancel` does not need to retry if a running job reports progress during the call", async () => {
   const store = s.useStore();
   await queue().add(1, { id: "a" });
   const [{ key }] = (await takeOne()).entries;
@@ -112,7 +112,7 @@ test("`cancel` needs only one attempt if a running job reports its progress mean
   expect(await queue().cancel("a")).toBe(true);
 });
 
-test("`pause` stops the takes and signals the workers, until `resume`", async () => {
+test("`pause` signals the workers and prevents jobs from being claimed until `resume`", async () => {
   const store = s.useStore();
   await queue().add(1);
   await queue().pause();
@@ -122,7 +122,7 @@ test("`pause` stops the takes and signals the workers, until `resume`", async ()
   expect((await takeOne()).entries).toHaveLength(1);
 });
 
-test.each(["pause", "resume", "cancel"])("`%s` needs level 3", async (call) => {
+test.each(["pause", "resume", "cancel"])("`%s` requires feature level 3", async (call) => {
   s.useStore({ level: 2 });
   await queue().add(1, { id: "a" });
   await expect(call === "cancel" ? queue().cancel("a") : queue()[call]()).rejects.toMatchObject({
@@ -130,7 +130,7 @@ test.each(["pause", "resume", "cancel"])("`%s` needs level 3", async (call) => {
   });
 });
 
-test("`cancel` does not follow another run, and leaves a job that has ended meanwhile", async () => {
+test("`cancel` returns false for a job that completes during the call, and ignores other running jobs", async () => {
   s.store(pointer, running);
   const result = observe(queue().cancel("a"));
   await settle();
