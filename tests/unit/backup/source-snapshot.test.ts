@@ -1,4 +1,7 @@
-/** How `BackupSource` fetches a snapshot in place of a list. The nodes and the decoder are stand-ins. */
+/**
+ * Tests how `BackupSource` falls back from listing the keys to fetching a snapshot. The nodes and
+ * the snapshot decoder are stubs.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { KeyCopy } from "../../../src/backup/key-copy.ts";
 import { BackupSource } from "../../../src/backup/source.ts";
@@ -11,7 +14,10 @@ import { restoreStubs, stub } from "../../harness/stubs.ts";
 
 afterEach(restoreStubs);
 
-/** The list has revision 9, and a key whose lease has ended. The snapshot has revision 12 and six chunks. Node 1 is behind. */
+/**
+ * Copies the keys of a fake cluster. By default, the listing is at revision 9 and contains a key
+ * whose lease has expired. The snapshot is at revision 12 and has six chunks. Node 1 is lagging.
+ */
 async function copy({
   key = { lease: 5 },
   leases = [],
@@ -103,6 +109,6 @@ test.each([
       },
     },
   ],
-])("a copy with %j", async (given, expected) => {
+])("a copy falls back to a snapshot only when necessary, given %j", async (given, expected) => {
   expect(await copy(given)).toMatchObject(expected);
 });

@@ -1,4 +1,7 @@
-/** `BackupSource` on three simulated nodes, whose answers a test can change: which node it asks, and what it does after each failure. */
+/**
+ * Tests `BackupSource` against three simulated nodes whose responses a test can override. The tests
+ * check which node it queries and how it handles each kind of failure.
+ */
 import { afterAll, beforeAll, beforeEach, expect, test } from "bun:test";
 import { BackupSource } from "../../../src/backup/source.ts";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -10,10 +13,10 @@ let world: Awaited<ReturnType<typeof simulatedEtcd>>;
 let leader: number;
 let followers: number[];
 let revision: number;
-/** The questions to nodes, other than for their status. */
+/** The queries sent to the nodes, excluding status queries. */
 let asked: { node: number; kind: string; query: object }[];
 let progress: { kind: string }[];
-/** Returns the result in place of that of the node. */
+/** Returns a result that replaces the node's real one, or undefined to keep it. */
 let change: (node: number, kind: string, result) => unknown;
 let isCompacted: boolean;
 let isAborted: boolean;
@@ -85,13 +88,13 @@ beforeAll(async () => {
 
 afterAll(() => world.cluster.close());
 
-test("a copy is listed, and asks no node while its revision is not compacted", async () => {
+test("a copy is made by listing the keys, without a snapshot, as long as its revision is not compacted", async () => {
   expect(await copyOf()).toBe("a=A b=B c=C");
   expect(asked).toEqual([]);
   expect(progress).toEqual([{ kind: "listing", bytes: expect.any(Number) }]);
 });
 
-test("after a compaction, a copy comes from the snapshot of a follower, and has only its range", async () => {
+test("after a compaction, a copy is read from a follower's snapshot and contains only the requested range", async () => {
   // No node has a snapshot of this revision yet.
   await world.store.request(putOperation("a", encodeUtf8("A")));
   revision = world.store.revision;
@@ -104,7 +107,7 @@ test("after a compaction, a copy comes from the snapshot of a follower, and has 
   expect(progress.at(-1)).toEqual({ kind: "fetching", bytes, totalBytes: bytes });
 });
 
-test("a copy of a named revision is not replaced by a later snapshot", async () => {
+test("a copy of a specific revision does not fall back to a later snapshot", async () => {
   isCompacted = true;
   await expect(copyOf({ revision: 2 })).rejects.toMatchObject({
     details: {
@@ -129,14 +132,17 @@ test.each([
     "chunk",
     withBytes((bytes) => bytes.map((byte, at) => (at === bytes.length >> 1 ? ~byte : byte))),
   ],
-])("if a node %s, the other follower and then the leader are asked", async (_, failing, result) => {
-  isCompacted = true;
-  change = (node, kind, real) => (node !== leader && kind === failing ? result(real) : undefined);
-  expect(await copyOf()).toBe("a=A b=B c=C");
-  expect([...new Set(nodesAsked("snapshot"))]).toEqual([...followers, leader]);
-});
+])(
+  "if a node %s, the other follower is tried next, and then the leader",
+  async (_, failing, result) => {
+    isCompacted = true;
+    change = (node, kind, real) => (node !== leader && kind === failing ? result(real) : undefined);
+    expect(await copyOf()).toBe("a=A b=B c=C");
+    expect([...new Set(nodesAsked("snapshot"))]).toEqual([...followers, leader]);
+  },
+);
 
-test("a copy fails after five transfers, and says so", async () => {
+test("a copy gives up after five failed transfers and reports the reason", async () => {
   isCompacted = true;
   change = (_, kind) => (kind === "chunk" ? silence : undefined);
   await expect(copyOf()).rejects.toMatchObject({
@@ -149,7 +155,7 @@ test("a copy fails after five transfers, and says so", async () => {
   expect(nodesAsked("chunk")).toEqual([...followers, leader, ...followers]);
 });
 
-test("nodes of the first releases are asked for nothing but their status", async () => {
+test("nodes older than release 0.2.0 receive only status queries", async () => {
   isCompacted = true;
   change = (_, __, result) => withStatus(result, /\(supported-level \d+\)/, "(supported-level 1)");
   await expect(copyOf()).rejects.toMatchObject({
@@ -159,7 +165,7 @@ test("nodes of the first releases are asked for nothing but their status", async
   expect(asked).toEqual([]);
 });
 
-test("changes come from the first node that has them, which is asked first from then on", async () => {
+test("changes are fetched from the first node that has them, and that node is tried first from then on", async () => {
   const source = createSource();
   const results = [silence, answer({ kind: "data", bytes: Uint8Array.of(0xc1) })];
   change = (node, kind) => (kind === "changes" ? results[node - 1] : undefined);
@@ -180,11 +186,11 @@ test("changes come from the first node that has them, which is asked first from 
       exitCode: exitCodes.unreachable,
     },
   });
-  // The known nodes, and then those that respond now.
+  // The source tries the nodes that it already knows, then discovers the nodes again and retries.
   expect(nodesAsked("changes")).toEqual([3, 1, 2, 1, 2, 3]);
 });
 
-test("compacted changes are not looked for at other nodes", async () => {
+test("if a node has compacted the changes, no other node is queried", async () => {
   change = (_, kind) => (kind === "changes" ? answer({ kind: "gone" }) : undefined);
   expect(await createSource().changes({ from: 2, to: revision })).toBeNull();
   expect(nodesAsked("changes")).toEqual([1]);
@@ -195,7 +201,7 @@ test.each([
   [10_000, 0],
   [12_000, 0],
 ])(
-  "a backup of the time %d is reported with the age %d to each node that responds",
+  "a backup taken at time %d is reported with an age of %d ms to every responding node",
   async (timeMs, ageMs) => {
     change = (node, kind, result) =>
       kind !== "status"
@@ -210,7 +216,7 @@ test.each([
   },
 );
 
-test("a key without the right to the data is an error, and one without the right to report is none", async () => {
+test("being denied access to the data is an error, but being denied the progress report is not", async () => {
   change = (_, kind) => (kind === "status" ? undefined : denied);
   await createSource().reportStored(revision, 0);
   await expect(createSource().changes({ from: 2, to: revision })).rejects.toMatchObject({
@@ -222,7 +228,7 @@ test("a key without the right to the data is an error, and one without the right
   });
 });
 
-test("the id of the cluster and the statuses come from the nodes that respond", async () => {
+test("the cluster ID and the statuses come from the nodes that respond", async () => {
   const source = createSource();
   change = (node) => (node === 1 ? silence : undefined);
   expect(await source.clusterId()).toBe(world.target.cluster);
@@ -232,7 +238,7 @@ test("the id of the cluster and the statuses come from the nodes that respond", 
 });
 
 test.each(["status", "snapshot", "chunk", "changes"])(
-  "an abort during the question for %s ends the work",
+  "an abort during the %s query stops the work",
   async (last) => {
     isCompacted = true;
     change = (_, kind) => {
@@ -244,7 +250,7 @@ test.each(["status", "snapshot", "chunk", "changes"])(
   },
 );
 
-test("a node whose status is missing or unreadable serves no backup", async () => {
+test("a node whose status is missing or unreadable is not used for backups", async () => {
   change = (node, _, result) => [silence, withStatus(result, /.*/s, "")][node - 1];
   expect(await createSource().servingNodes()).toMatchObject([{ status: { id: 3 } }]);
 });

@@ -11,7 +11,7 @@ afterEach(() => {
   process.env["TMPDIR"] = TMPDIR;
 });
 
-test("each part is read back, in any order and with any size of buffer", () => {
+test("every part can be read back, in any order and with any buffer size", () => {
   const parts = fc.array(fc.uint8Array({ maxLength: 20 }), { maxLength: 12 });
   fc.assert(
     fc.property(
@@ -67,7 +67,7 @@ posixTest(
 
 const lengths = (lists) => lists.map(({ length }) => length);
 
-test("the file of a spool has no name, is read ahead, and is closed once", () => {
+test("the spool's file is unlinked, is read with read-ahead, and is closed only once", () => {
   using read = spyOn(fs, "readSync");
   using close = spyOn(fs, "closeSync");
   const spool = new Spool(4);

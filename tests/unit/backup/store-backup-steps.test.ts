@@ -1,4 +1,7 @@
-/** The steps of `StoreBackup`, one at a time, with a time that the test sets and a target that fails where the test says. */
+/**
+ * Tests the steps of `StoreBackup` one at a time. Each test controls the clock and decides when the
+ * target fails.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { BackupSource } from "../../../src/backup/source.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
@@ -48,7 +51,7 @@ async function begin({ keepMs = null, ...limits } = {}) {
   return { ...world, state, backup, open, save };
 }
 
-test("a full copy is reported with its revision, keys and bytes", async () => {
+test("a full copy is reported with its revision, key count and size", async () => {
   const { backup, target, put, state, names } = await begin();
   const revision = await put("b", "22");
   expect([backup.isFullDue, backup.isCovered, backup.restorable(), backup.neededFiles()]).toEqual([
@@ -89,7 +92,7 @@ test.each([
 );
 
 test.each([0, 5000])(
-  "a full copy is due when the changes are larger than it and than %d bytes",
+  "a full copy is due once the changes exceed both the size of the last full copy and %d bytes",
   async (changeBytesMin) => {
     const { backup, target, save, put, files, names } = await begin({ changeBytesMin });
     await put("b", "x".repeat(1500));
@@ -112,7 +115,7 @@ test.each([
   ["another id", { id: 77 }, "store-replaced"],
   ["the mark of a restore", { restoreMark: {} }, "restore-incomplete"],
 ])(
-  "a store with %s is not read, and what was read meanwhile is not written",
+  "a store with %s is not read, and data that was already being read is discarded",
   async (_, fields, code) => {
     const { backup, target, put, state, files } = await begin();
     await put("a", "2");
@@ -129,7 +132,7 @@ test.each([
   },
 );
 
-test("the time of a backup is that before its last fetch, or that of the last stored one", async () => {
+test("the restorable time is the start of the latest fetch whose changes have all been stored", async () => {
   const { backup, target, put, state } = await begin();
   const first = await backup.writeFull(target);
   state.nowMs += 100;
@@ -148,7 +151,7 @@ test("the time of a backup is that before its last fetch, or that of the last st
   ]);
 });
 
-test("while the queue is full, the cluster is not asked", async () => {
+test("the cluster is not queried while the queue is full", async () => {
   const { backup, target, put, state } = await begin({ queueBytesMax: 1 });
   const fetched = await put("a", "2");
   await backup.fetch(target);
@@ -158,7 +161,7 @@ test("while the queue is full, the cluster is not asked", async () => {
   expect([backup.fetched, state.reads]).toEqual([fetched, []]);
 });
 
-test("each write is a file, until the small files are enough for a merge", async () => {
+test("each write creates a small file, until there are enough of them to merge", async () => {
   const { backup, target, save, names, load, state } = await begin({ partsMax: 2 });
   const first = (await backup.writeFull(target)) + 1;
   for (const value of "23456") await save("a", value);
@@ -173,11 +176,11 @@ test("each write is a file, until the small files are enough for a merge", async
   expect(ranges()).toEqual(["0-0", "0-2", "1-1", "3-3", "4-4"]);
   state.events = [];
   await backup.removeObsolete(target);
-  // Merged files are no loss, and are not reported.
+  // Removing files that have been merged loses nothing, so it is not reported.
   expect([ranges(), state.events, await load()]).toEqual([["0-2", "3-3", "4-4"], [], "a=6"]);
 });
 
-test("a file that cannot be read is an error, and one that has gone or is damaged is not", async () => {
+test("verification throws if a file cannot be read, but not if it is missing or damaged", async () => {
   const { backup, target, save, files, names, faults, state } = await begin();
   const full = await backup.writeFull(target);
   await save("a", "2");
@@ -200,7 +203,7 @@ test("a file that cannot be read is an error, and one that has gone or is damage
   expect([backup.isFullDue, backup.restorable()?.revision]).toEqual([true, full]);
 });
 
-test("users and named keys are written again only if their file has gone or is damaged", async () => {
+test("unchanged users and named keys are written again only if their file is missing or damaged", async () => {
   const { backup, open, target, files, names, faults } = await begin();
   await backup.writeFull(target);
   await backup.saveAccess(target);
@@ -223,7 +226,7 @@ test("users and named keys are written again only if their file has gone or is d
   }
 });
 
-test("a listing reports what has gone, and creates a missing folder again", async () => {
+test("a listing reports lost files and recreates a missing folder", async () => {
   const { backup, target, save, files, names, faults, state } = await begin();
   const full = await backup.writeFull(target);
   await save("a", "2");

@@ -1,4 +1,7 @@
-/** What `StoreBackup` makes of the files that it finds, and what it puts into new ones. The cluster and the target are stand-ins. */
+/**
+ * Tests how `StoreBackup` interprets existing files and what it writes to new ones. The cluster and
+ * the target are stubs.
+ */
 import { afterEach, expect, mock, test } from "bun:test";
 import {
   backupFileName,
@@ -29,7 +32,10 @@ const file = (kind, to, owner = {}, bytes = 1) => ({
 const unnamed = { id: 0 };
 const access = { isAuthEnabled: false, isComplete: true, roles: [], users: [], keys: [] };
 
-/** Store 7 at revision 10 and the time 100. `written` has the name and the header of each new file. */
+/**
+ * Opens a backup of store 7 at revision 10 and time 100. `written` records the parsed name and the
+ * header of each new file.
+ */
 async function open(files, { id = 7, keepMs = null, ...limits } = {}) {
   const state = {
     id,
@@ -97,7 +103,7 @@ async function open(files, { id = 7, keepMs = null, ...limits } = {}) {
   });
 }
 
-test("changes continue after the last file, and each names the one before it, also after a merge", async () => {
+test("changes resume after the last file, and each file refers to its predecessor, even after a merge", async () => {
   const files = [file("full", 4), ...[5, 6, 7].map((to) => file("changes", to)), file("full", 8)];
   const { backup, run, written } = await open(files, { partsMax: 2 });
   expect(backup.restorable()).toEqual({ revision: 8, timeMs: 7 });
@@ -112,7 +118,7 @@ test("changes continue after the last file, and each names the one before it, al
   expect((await open([file("full", 4)])).backup.fetched).toBe(4);
 });
 
-test("the revisions of a restore are skipped without a report, and need a full copy", async () => {
+test("revisions written by a restore are skipped without reporting a gap, and make a full copy due", async () => {
   const { backup, run, events, reopen } = await open([file("full", 10)]);
   await run("fetch", { revision: 11 });
   const details = {
@@ -135,7 +141,7 @@ test("the revisions of a restore are skipped without a report, and need a full c
   expect(backup.restorable()).toEqual({ revision: 11, timeMs: 100 });
 });
 
-test("a lower revision is an older store, unless the store has got another id meanwhile", async () => {
+test("a lower revision is reported as an older store, unless the store's ID has changed in the meantime", async () => {
   const world = await open([]);
   await expect(world.run("fetch", { revision: 9 })).rejects.toThrow(
     "revision 10, and the cluster is at revision 9",
@@ -153,7 +159,7 @@ test("a lower revision is an older store, unless the store has got another id me
 });
 
 test.each([0, 7])(
-  "store %d is compared with its files after a gap or a pause only if it has no id",
+  "the store is compared with its files after a gap or a pause only if it has no ID (ID %d)",
   async (id) => {
     const { run, source, written } = await open([], { id });
     const check = stub(ownership, "checkContinues", async () => {});
@@ -166,7 +172,7 @@ test.each([0, 7])(
   },
 );
 
-test("after an upgrade, the files name the store, and say so up to the first full copy", async () => {
+test("after an upgrade, file names include the store ID, and are marked as upgraded up to the first full copy", async () => {
   const files = [file("full", 9, unnamed), file("access", 9, unnamed)];
   const { backup, run, written, events, removed } = await open(files);
   await run("list");
@@ -180,7 +186,7 @@ test("after an upgrade, the files name the store, and say so up to the first ful
   }
 });
 
-test("each other store with keys is reported once", async () => {
+test("every other store that has keys in the target is reported once", async () => {
   const files = [file("full", 1, { id: 1 }), file("full", 2, { id: 2 }), file("full", 10)];
   const { run, events, storage } = await open(files);
   await run("list list", { files: [...files, file("full", 3, unnamed)] });
@@ -191,7 +197,7 @@ test("each other store with keys is reported once", async () => {
   expect(storage.prepare).toHaveBeenCalledTimes(1);
 });
 
-test("the file of users is read once, and written again when a later listing lacks it", async () => {
+test("the access file is read once, and is rewritten if a later listing does not include it", async () => {
   const files = [2, 3, 4].map((to) => file("access", to));
   const { run, written, readAccess, storage, removed } = await open(files);
   await run("saveAccess list saveAccess");
@@ -206,7 +212,7 @@ test("the file of users is read once, and written again when a later listing lac
   ]);
 });
 
-test("obsolete files, also of earlier stores, are removed once", async () => {
+test("obsolete files are removed exactly once, including the files of earlier stores", async () => {
   const earlier = [
     file("access", 2, { id: 1 }),
     file("full", 2, { id: 1 }),
@@ -223,13 +229,16 @@ test.each([
   [24 * 3_600_000, 64 << 20, false],
   [24 * 3_600_000 + 1, 1, true],
   [0, (64 << 20) + 1, true],
-])("after %d ms and %d bytes of changes, a full copy is due: %p", async (ageMs, bytes, isDue) => {
-  const world = await open([file("changes", 9), file("full", 9), file("changes", 10, {}, bytes)]);
-  world.nowMs = 9 + ageMs;
-  expect(world.backup.isFullDue).toBe(isDue);
-});
+])(
+  "whether a full copy is due after %d ms and %d bytes of changes: %p",
+  async (ageMs, bytes, isDue) => {
+    const world = await open([file("changes", 9), file("full", 9), file("changes", 10, {}, bytes)]);
+    world.nowMs = 9 + ageMs;
+    expect(world.backup.isFullDue).toBe(isDue);
+  },
+);
 
-test.each(["verify", "writeFull", "removeObsolete"])("an abort ends %s", async (step) => {
+test.each(["verify", "writeFull", "removeObsolete"])("an abort interrupts %s", async (step) => {
   const { run, stopping } = await open([file("full", 9), file("full", 10)], { keepMs: 1 });
   stopping.abort("why");
   await expect(run(step)).rejects.toBe("why");

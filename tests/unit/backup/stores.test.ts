@@ -1,4 +1,4 @@
-/** Which store of a target is meant. */
+/** Tests how a store is selected when a target contains backups of several stores. */
 import { expect, test } from "bun:test";
 import { backupFileName, parseBackupFileName } from "../../../src/backup/backup-file.ts";
 import {
@@ -11,7 +11,10 @@ import {
 import { KnownFiles } from "../../../src/backup/writing/known-files.ts";
 import { revision } from "../../../src/base/ids.ts";
 
-/** `2<1@30`: a full copy of store 2, the successor of 1, at revision and time 30. `+`: changes. `^`: upgraded. */
+/**
+ * Builds catalogs from a compact notation. `2<1@30` is a full copy of store 2, the successor of
+ * store 1, at revision 30 and time 30. `+` marks a change file, and `^` marks an upgraded store.
+ */
 const catalogs = (text: string) =>
   catalogsOf(
     text.split(" ").map((word) => {
@@ -47,7 +50,7 @@ test.each([
   [".00000000002a-upgraded", 42, null, true],
   [".00000000002a-from-000000000007", 42, 7, false],
   [".00000000002a-from-000000000000", 42, 0, false],
-])("a name with %j says its owner", (part, id, parent, isUpgraded) => {
+])("the owner is parsed from a file name that contains %j", (part, id, parent, isUpgraded) => {
   const name = `000000000000042.20260301T120000.000Z${part}.full`;
   expect(parseBackupFileName(name)?.owner).toEqual({ id, parent, isUpgraded });
 });
@@ -82,7 +85,7 @@ test.each([
   ["1@10 2<1@20", { moment: { kind: "revision", revision: 20 } }, 2],
   ["1@10 2<1@20", { moment: { kind: "revision", revision: 15 } }, 1],
 ] as [string, object, unknown][])(
-  "of %s, a restore with %j takes %p",
+  "given the files %s, the store selection for %j results in %p",
   (files, choice, expected) => {
     expect(outcome(() => chooseCatalog(catalogs(files), { location: "t", ...choice }))).toBe(
       expected,
@@ -104,14 +107,17 @@ test.each([
   ["1@10 2<1@20 1@21+", "several-stores"],
   ["1@10 2<1@20 3<1@30", "several-stores"],
   ["1@10 2@20", "several-stores"],
-])("of %s, an application and a restore of the latest moment take %p", (files, expected) => {
-  const choice = { location: "t", moment: { kind: "latest" } } as const;
-  // A restore also takes a store that has never had a key.
-  expect(outcome(() => chooseCatalog(catalogs(files), choice))).toBe(expected ?? 1);
-  expect(outcome(() => lastSuccessor(catalogs(files), "t"))).toBe(expected);
-});
+])(
+  "given the files %s, selecting the latest store results in %p for an application, and a restore follows the same rule",
+  (files, expected) => {
+    const choice = { location: "t", moment: { kind: "latest" } } as const;
+    // Unlike an application, a restore also accepts a store that has never had a key.
+    expect(outcome(() => chooseCatalog(catalogs(files), choice))).toBe(expected ?? 1);
+    expect(outcome(() => lastSuccessor(catalogs(files), "t"))).toBe(expected);
+  },
+);
 
-// The backup is that of store 9.
+// In every row, the store being backed up is store 9.
 test.each([
   ["1@10 1@11+ 9<1@20", 20, "1@10 1@11"],
   ["1@10 1@11+ 9<1@20", 19, ""],
@@ -126,20 +132,23 @@ test.each([
   ["1@10 1@11+ 1@12 9<1@20 9<1@21", 30, "1@10 1@11 1@12"],
   ["3@5 1@10 9<1@20", 20, "1@10"],
   ["1<2@10 2<1@10 9<1@20", 20, "2@10 1@10"],
-  // Stores that are unrelated, are later, or have gone on beside it.
+  // In these rows, a store is unrelated, is newer, or has kept running alongside store 9.
   ["1@10 9@20", 30, ""],
   ["9@10 1<9@20", 30, ""],
   ["1@10 1@12 9<1@20 1@21+", 30, ""],
   ["1@10 9<1@20 2<1@21", 30, "1@10"],
-])("of %s, a restore to time %d or later does not need: %s", (files, cutoffMs, expected) => {
-  const all = catalogs(files);
-  const own = all.find(({ owner }) => owner.id === 9)!;
-  const others = all.filter((catalog) => catalog !== own);
-  const obsolete = obsoleteEarlierFiles(own, others, cutoffMs);
-  expect(obsolete.map(({ owner, to }) => `${owner!.id}@${to}`).join(" ")).toBe(expected);
-});
+])(
+  "given the files %s and a retention cutoff at time %d, the obsolete files are [%s]",
+  (files, cutoffMs, expected) => {
+    const all = catalogs(files);
+    const own = all.find(({ owner }) => owner.id === 9)!;
+    const others = all.filter((catalog) => catalog !== own);
+    const obsolete = obsoleteEarlierFiles(own, others, cutoffMs);
+    expect(obsolete.map(({ owner, to }) => `${owner!.id}@${to}`).join(" ")).toBe(expected);
+  },
+);
 
-test("--store takes an id, or unnamed", () => {
+test('--store accepts a store ID or "unnamed"', () => {
   const words = ["00000000002A", "unnamed", "2a", "00000000002ab", ""];
   expect(words.map(parseStoreWord)).toEqual([42, 0, null, null, null]);
 });
@@ -152,14 +161,17 @@ test.each([
   ["1@10 1@12 1@11+ 1@12+ 1@13+", 2, 13],
   ["1@10 1@12 1@11+ 1@12+ 1@13+", 3, 13],
   ["1@10 1@12 1@11+ 1@12+ 1@13+", 4, 12],
-])("of %s with damage in file %d, a restore reaches revision %p", (files, at, expected) => {
-  const [catalog] = catalogs(files);
-  const known = new KnownFiles(catalog!);
-  known.onDamaged(catalog!.files[at]!.name);
-  expect<unknown>(known.catalog.spans().at(-1)?.to).toBe(expected);
-});
+])(
+  "given the files %s with file %d damaged, the latest restorable revision is %p",
+  (files, at, expected) => {
+    const [catalog] = catalogs(files);
+    const known = new KnownFiles(catalog!);
+    known.onDamaged(catalog!.files[at]!.name);
+    expect<unknown>(known.catalog.spans().at(-1)?.to).toBe(expected);
+  },
+);
 
-test("an error lists the stores of the target", async () => {
+test("selection errors list the stores in the target", async () => {
   const all = catalogs("1@10 1@20 1@30 2<5@40+");
   const reason =
     "store 000000000001: revisions 10 to 30 (1970-01-01T00:00:00.010Z to 1970-01-01T00:00:00.030Z); store 000000000002, successor of 000000000005: no full copy";

@@ -1,4 +1,4 @@
-/** The files and errors of a backup target. */
+/** Tests a backup target's file operations and errors. */
 
 import { expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -27,16 +27,19 @@ test.each([
   ["s3://b", "NoSuchKey", "gone", "NoSuchKey: gone", bucketAdvice, true],
   ["b", "ENOENT", "ENOENT: gone", "ENOENT: gone", folderAdvice, true],
   ["b", undefined, "down", "down", folderAdvice, false],
-])("the error of %s with the code %s", (location, code, text, reason, advice, isMissing) => {
-  const error = new TargetError("read", location, Object.assign(new Error(text), { code }));
-  expect(error).toMatchObject({
-    isMissing,
-    isRefused: false,
-    details: { message: `cannot read ${location}`, reason, suggestions: [advice] },
-  });
-});
+])(
+  "an error from the target %s with the code %s has the right reason and suggestion",
+  (location, code, text, reason, advice, isMissing) => {
+    const error = new TargetError("read", location, Object.assign(new Error(text), { code }));
+    expect(error).toMatchObject({
+      isMissing,
+      isRefused: false,
+      details: { message: `cannot read ${location}`, reason, suggestions: [advice] },
+    });
+  },
+);
 
-test("each failure and retry names its action and its path", async () => {
+test("every failure and retry message names the action and the path", async () => {
   const retried = [];
   const fail = async (...given) => {
     given.at(-1)?.onRetry?.(new Error("slow"));
@@ -57,7 +60,7 @@ test("each failure and retry names its action and its path", async () => {
   expect(messages).toEqual([...retried, "cannot write to b//", "cannot write to b//"]);
 });
 
-test("a store without an id finds its files after an upgrade", async () => {
+test("a store without an ID still finds its files after an upgrade", async () => {
   const count = async (store, isUpgraded) => {
     const list = async () => [full(1, 1000, { id: 7, parent: null, isUpgraded })];
     return (await new BackupTarget("b", { list }, { store }).list()).files.length;
@@ -91,7 +94,7 @@ posixTest(
 );
 
 test.skipIf(lacksLinux())(
-  "a file is synced before it gets its name, and its folder after that",
+  "a file is synced before it is renamed, and its folder is synced afterwards",
   async () => {
     const steps = [];
     const step = (name) => async () => void steps.push(name);
@@ -107,7 +110,7 @@ test.skipIf(lacksLinux())(
   },
 );
 
-test("a file that cannot be examined or read is an error of the target", async () => {
+test("a failure to stat or read a file is reported as a target error", async () => {
   using _names = spyOn(fs, "readdir").mockResolvedValue([full(1).name]);
   using _stat = spyOn(fs, "stat").mockImplementation(() => Promise.reject(new Error("EIO")));
   const target = new BackupTarget("/no/folder");
@@ -115,7 +118,7 @@ test("a file that cannot be examined or read is an error of the target", async (
   await expect(target.read({ name: "f" }).next()).rejects.toThrow("cannot read /no/folder/f");
 });
 
-test("a retry of a read names the file, and needs no listener", async () => {
+test("a read retry is reported with the file name, and the retry listener is optional", async () => {
   const retried = [];
   function* read(_, { onRetry }) {
     onRetry(new Error("slow"));
@@ -128,13 +131,13 @@ test("a retry of a read names the file, and needs no listener", async () => {
   expect(retried).toEqual(["cannot read b/f (slow)"]);
 });
 
-test("s3:// names a bucket only at the start", async () => {
+test("a location is a bucket only if it starts with s3:// and a bucket name", async () => {
   expect(["s3://b", "xs3://b", "s3:///b"].filter(isTargetLocation)).toEqual(["s3://b"]);
   using _list = spyOn(BucketStorage.prototype, "list").mockResolvedValue([full(2)]);
   expect(await new BackupTarget("s3://b").stores()).toHaveLength(1);
 });
 
-test("where fsync does not flush the drive, a write includes that flush", async () => {
+test("on systems where fsync does not flush the drive's cache, a write flushes it explicitly", async () => {
   const folder = mkdtempSync(join(tmpdir(), "target-"));
   using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
   const results = [null, new Error("EIO")];
@@ -144,13 +147,13 @@ test("where fsync does not flush the drive, a write includes that flush", async 
   await expect(folderStorage(folder).write("f", [])).rejects.toThrow("EIO");
 });
 
-test("a URL that is not one of S3 is no folder", () => {
+test("a URL that is not a valid S3 URL is rejected instead of being treated as a folder", () => {
   for (const word of ["", "s3://", "s3:/b", "S3://b", "gs://b", "https://b/c"])
     expect(targetType.parse(word)).toBeNull();
   for (const word of ["b", "/b", "./gs://b", "C:/b"]) expect(targetType.parse(word)).not.toBeNull();
 });
 
-test("a file that is larger than one read is read completely", async () => {
+test("a file that is larger than one chunk is read completely", async () => {
   const path = join(temporaryFolder(), "large");
   await Bun.write(path, new Uint8Array(5 << 20));
   const sizes = (await Array.fromAsync(readFileChunks(path))).map(({ length }) => length);

@@ -7,10 +7,16 @@ import { keyVersion } from "../../harness/key-versions.ts";
 import { memoryTarget } from "../../model/memory-target.ts";
 
 type Keys = Record<string, string | null>;
-/** Each item of `changes` is one revision, one second after the previous one. */
+/**
+ * Describes a store's backup. Each item in `changes` is one revision, written one second after the
+ * previous one.
+ */
 type Store = { parent?: number; second: number; keys: Keys; changes?: Keys[] };
 
-/** The stores have the ids 1, 2, and so on. Returns the ids that remain. */
+/**
+ * Writes backups of `stores` with the IDs 1, 2, and so on. Returns the IDs that remain after
+ * unchanged copies are filtered out.
+ */
 async function remainingOf(stores: Store[], damage = (_files: Map<string, Uint8Array>) => {}) {
   const files = new Map<string, Uint8Array>();
   for (const [at, { parent = null, second, keys, changes = [] }] of stores.entries()) {
@@ -48,11 +54,14 @@ test.each([
   ["another value", false, restored(latest, [{ a: "2" }])],
   ["another value with a lease", false, restored(latest, [{ session: "t" }])],
   ["a deleted key", false, restored(latest, [{ a: null }])],
-])("a successor with %s is an unchanged copy: %p", async (_, isCopy, successor) => {
-  expect(await remainingOf([original, successor])).toEqual(isCopy ? [1] : [1, 2]);
-});
+])(
+  "whether a successor store with %s counts as an unchanged copy: %p",
+  async (_, isCopy, successor) => {
+    expect(await remainingOf([original, successor])).toEqual(isCopy ? [1] : [1, 2]);
+  },
+);
 
-test("a job keeps its identity when a restore corrects its deadline", async () => {
+test("a job still counts as unchanged after a restore has corrected its deadline", async () => {
   const job = (due: string, data = "job") => ({
     "queue/q/:id/a": `${due}-000000000002-0000`,
     [`queue/q/:waiting/${due}-000000000002-0000`]: data,
@@ -62,13 +71,13 @@ test("a job keeps its identity when a restore corrects its deadline", async () =
   expect(await remainingOf([parent, restored(job("81b000000007", "other"))])).toEqual([1, 2]);
 });
 
-test("a chain of copies is left out, unless its end has changed", async () => {
+test("a chain of copies is ignored unless the last copy has changed", async () => {
   const chain = (keys: Keys) => [original, restored(latest), { parent: 2, second: 20, keys }];
   expect(await remainingOf(chain(latest))).toEqual([1]);
   expect(await remainingOf(chain({ ...latest, z: "" }))).toEqual([1, 2, 3]);
 });
 
-test("a successor stays if the files of its parent are too new, or damaged", async () => {
+test("a successor store is kept if its parent's files are too new or damaged", async () => {
   expect(await remainingOf([{ second: 11, keys: latest }, restored(latest)])).toEqual([2, 1]);
   const damage = (files) => files.values().next().value.fill(0, 40);
   expect(await remainingOf([original, restored(latest)], damage)).toEqual([1, 2]);

@@ -1,4 +1,7 @@
-/** The names of earlier releases. tests/long/releases/compatibility.test.ts compares them with the released executables. */
+/**
+ * Tests the aliases for names from earlier releases. tests/long/releases/compatibility.test.ts
+ * checks them against the released executables.
+ */
 import { describe, expect, test } from "bun:test";
 import { aliasesOf } from "../../../src/cli/aliases/alias.ts";
 import { aliasTable } from "../../../src/cli/aliases/table.ts";
@@ -16,7 +19,7 @@ const parse = (words: string | readonly string[], environment: Environment = {})
     aliasTable,
   );
 
-describe("old flags", () => {
+describe("flags from earlier releases", () => {
   test.each<[string, Environment, Record<string, string>]>([
     ["client put k v --if-rev 3", {}, { "if-revision": "3" }],
     ["client get k --no-rev", { RUSTY_BOAT_REVISION: "1" }, { revision: "false" }],
@@ -32,7 +35,7 @@ describe("old flags", () => {
     ["cluster recover", { RUSTY_BOAT_NODES: "127.0.0.1:7101" }, {}],
     ["cluster add", { RUSTY_BOAT_NODES: "127.0.0.1:7101" }, {}],
     ["inspect f --kind entry,mark", {}, { kind: "entry,batch-header" }],
-  ])("%s with %j sets %j", async (line, environment, expected) => {
+  ])("%s with the environment %j sets the flags %j", async (line, environment, expected) => {
     const { flags, error } = await parse(line, environment);
     expect(error).toBeNull();
     expect(Object.fromEntries(flags)).toEqual(expected);
@@ -48,7 +51,7 @@ describe("old flags", () => {
     expect((await parse(line)).error?.details.message).toBe(message);
   });
 
-  test("a current flag on the command line overrides the variable of a variant", async () => {
+  test("a current flag on the command line overrides an environment variable that selects an old variant of the command", async () => {
     const { command, error } = await parse("inspect f --verify", { RUSTY_BOAT_REPAIR_COPY: "d" });
     expect([error, "verify" in command.args]).toEqual([null, true]);
   });
@@ -59,7 +62,7 @@ test.each([
   ['(list "k" (hold) (values))', '(list "k" (values))'],
   ['(put "k" "v" (hold))', '(put "k" "v" (hold))'],
   ['(rev "k"', '(rev "k"'],
-])("only old words are replaced in %s", async (given, expected) => {
+])("only the old keywords are replaced in %s", async (given, expected) => {
   expect((await parse(["client", "txn", given])).positionals).toEqual([expected]);
 });
 
@@ -76,7 +79,7 @@ test.each([
   expect(stdout + stderr).not.toMatch(oldNames);
 });
 
-describe("old fields", () => {
+describe("output fields from earlier releases", () => {
   async function print(command: string, data: object, format: Format = "json"): Promise<string> {
     const sink = new TextSink();
     const aliases = aliasesOf(aliasTable, command);
@@ -85,7 +88,7 @@ describe("old fields", () => {
     return sink.text;
   }
 
-  test("follow the current ones, and do not change the text", async () => {
+  test("come after the current fields and do not affect text output", async () => {
     const data = { key: "k", revision: 7, version: 1 };
     expect(await print("client get", data)).toBe('{"key":"k","revision":7,"version":1,"rev":7}\n');
     expect(await print("client get", data, "sexpr")).toBe(
@@ -94,7 +97,7 @@ describe("old fields", () => {
     expect(await print("client get", data, "text")).toBe("text\n");
   });
 
-  test("never replace a current field", async () => {
+  test("never overwrite a current field", async () => {
     const entry = { kind: "entry", lease: 5, expiry: { lease: 6 } };
     expect(JSON.parse(await print("inspect", entry)).lease).toBe(5);
   });
@@ -104,7 +107,7 @@ describe("old fields", () => {
     expect(text).toBe('{"event":"removed","node":4}\n{"event":"forgotten","node":4}\n');
   });
 
-  // Results that the command lines of the comparison do not produce.
+  // These rows cover results that the comparison with the released executables does not produce.
   test.each<[string, object, object]>([
     ["client lock", { waiting: [{ owner: "a" }] }, { waiting: [{ by: "a" }] }],
     ["client elect", { revision: 4, leader: { owner: "a" } }, { index: 4, leader: { by: "a" } }],
@@ -133,7 +136,7 @@ describe("old fields", () => {
       { kind: "header", previous: { index: 9 }, snapshot: { last: { index: 9, term: 2 } } },
       { first: 10, snapshot: { index: 9, term: 2 } },
     ],
-  ])("%s: %j has %j", async (command, data, old) => {
+  ])("the %s result %j includes the old fields %j", async (command, data, old) => {
     expect(JSON.parse(await print(command, data))).toMatchObject(old);
   });
 });

@@ -1,4 +1,7 @@
-/** The backup services of docs/deploy: the command line accepts their words and variables, and gets as far as the cluster. */
+/**
+ * Checks the backup services in docs/deploy. The CLI must accept their arguments and environment
+ * variables, and get as far as connecting to the cluster.
+ */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -32,7 +35,7 @@ function kubernetes(): Service {
 }
 
 test.each([systemd, compose, kubernetes])(
-  "%p follows, keeps a week, and serves metrics",
+  "the service %p follows changes, keeps a week of backups and serves metrics",
   async (service) => {
     const { words, variables } = service();
     const seen = [];

@@ -1,4 +1,4 @@
-/** `client bench`: the load generator and the thresholds. */
+/** Tests the load generator and the thresholds of `client bench`. */
 
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -56,8 +56,7 @@ class TimedCluster implements ClusterClient {
   }
 
   /**
-   * Advances the clock by 0.1 ms per turn of the event loop and completes the requests that are
-   * due.
+   * Advances the clock by 0.1 ms per event loop iteration and completes the requests that are due.
    */
   #scheduleStep(): void {
     if (this.#isStepScheduled) return;
@@ -111,18 +110,19 @@ const createPlan = (overrides: Partial<LoadPlan>): LoadPlan => ({
 const measure = (cluster: ClusterClient, overrides: Partial<LoadPlan>): Promise<Measurements> =>
   new LoadGenerator(createPlan(overrides), [cluster]).run();
 
-describe("a closed loop", () => {
+describe("a closed-loop benchmark", () => {
   test("keeps each client busy, with one request in flight per client", async () => {
     const cluster = new TimedCluster(() => 5);
     const measured = await measure(cluster, {});
     expect(cluster.maxInFlight).toBe(4);
-    // 4 clients, 5 ms each, 100 ms: 80, and the clock moves in steps of 0.1 ms.
+    // Four clients at 5 ms per request complete 80 requests in 100 ms. The tolerance allows for the
+    // clock's 0.1 ms steps.
     expect(measured.latency.count).toBeGreaterThanOrEqual(76);
     expect(measured.latency.count).toBeLessThanOrEqual(84);
     expect(measured.latency.percentile(50) / 1000).toBeCloseTo(5, 0);
   });
 
-  test("sends exactly the number of requests of --ops", async () => {
+  test("sends exactly as many requests as --ops specifies", async () => {
     const cluster = new TimedCluster(() => 3);
     const measured = await measure(cluster, { end: { kind: "after-ops", count: 37 } });
     expect(measured.latency.count).toBe(37);
@@ -136,7 +136,7 @@ describe("a closed loop", () => {
     expect(slowAtFirst.requests.length).toBeGreaterThan(measured.latency.count);
   });
 
-  test("measures a request completely even if it ends after the measured time", async () => {
+  test("records the full latency of a request that finishes after the measurement period", async () => {
     const stalledAtTheEnd = new TimedCluster((at) => (at > 90 ? 500 : 2));
     const measured = await measure(stalledAtTheEnd, {});
     expect(measured.latency.max / 1000).toBeGreaterThanOrEqual(500);
@@ -175,8 +175,8 @@ describe("a closed loop", () => {
   });
 });
 
-describe("a rate", () => {
-  test("is independent of the latency while there are free clients", async () => {
+describe("a fixed-rate benchmark", () => {
+  test("keeps its rate regardless of latency as long as there are idle clients", async () => {
     const cluster = new TimedCluster(() => 7);
     const measured = await measure(cluster, {
       clients: 64,
@@ -187,8 +187,9 @@ describe("a rate", () => {
     expect(measured.unsent).toBe(0);
   });
 
-  test("measures latency from the due time, so that a stall affects all delayed requests", async () => {
-    // One client, one request per millisecond, and no response between 50 and 100 ms.
+  test("measures latency from the scheduled send time, so that a stall affects all delayed requests", async () => {
+    // A single client sends one request per millisecond, and the cluster stalls between 50 and
+    // 100 ms.
     const stalls = (at: number) => (at < 50 || at >= 100 ? 0.3 : 100 - at);
     const closed = await measure(new TimedCluster(stalls), { clients: 1 });
     const open = await measure(new TimedCluster(stalls), {
@@ -196,13 +197,14 @@ describe("a rate", () => {
       rate: 1000,
       end: { kind: "after-ms", ms: 200 },
     });
-    // The closed loop has one slow request among hundreds. With a rate, about 50 of 200 requests are delayed.
+    // The closed loop sees one slow request among hundreds. At a fixed rate, about 50 of the 200
+    // requests are delayed.
     expect(closed.latency.percentile(90) / 1000).toBeLessThan(1);
     expect(open.latency.percentile(90) / 1000).toBeGreaterThan(20);
     expect(open.latency.max / 1000).toBeGreaterThan(45);
   });
 
-  test("that is too high for the cluster ends in time and reports the unsent requests", async () => {
+  test("finishes on time and reports the unsent requests if the cluster cannot keep up", async () => {
     const cluster = new TimedCluster(() => 10);
     const measured = await measure(cluster, { clients: 1, rate: 1000 });
     expect(measured.latency.count).toBeLessThanOrEqual(11);
@@ -210,8 +212,8 @@ describe("a rate", () => {
   });
 });
 
-describe("the mix", () => {
-  test("chooses operations by weight; the same seed yields the same sequence", () => {
+describe("the operation mix", () => {
+  test("picks operations by weight, and the same seed produces the same sequence", () => {
     const generate = (seed: number) => {
       const random = seededRandom(seed);
       const workload = new BenchWorkload({
@@ -230,7 +232,7 @@ describe("the mix", () => {
   });
 });
 
-describe("bench", () => {
+describe("client bench", () => {
   const words = ["bench", "--ops", "50", "--clients", "4", "--json"];
 
   test("prints the documented JSON fields", async () => {
@@ -251,7 +253,7 @@ describe("bench", () => {
     }
   });
 
-  test("uses the keys, value size and mix of its flags", async () => {
+  test("uses the key count, value size and operation mix from its flags", async () => {
     const cluster = new FakeCluster();
     const more = ["--keys", "3", "--value-size", "1KiB", "--mix", "put:1,get:1,stale:1,del:1"];
     await client([...words, ...more], { cluster });
@@ -266,7 +268,7 @@ describe("bench", () => {
     expect(consistencies).toEqual(new Set(["linearizable", "stale"]));
   });
 
-  test("distributes the clients over --connections", async () => {
+  test("spreads the clients across the number of connections given by --connections", async () => {
     let closed = 0;
     const close = () => {
       closed += 1;
@@ -276,7 +278,7 @@ describe("bench", () => {
     expect(JSON.parse(stdout)).toMatchObject({ ops: 50, connections: 3 });
   });
 
-  test("exits 1 if a threshold is missed, after printing the result", async () => {
+  test("prints the result and then exits with 1 if a threshold is missed", async () => {
     const slow = await client([...words, "--min-ops", "1000000000"]);
     expect(slow.exit).toBe(1);
     expect(JSON.parse(slow.stdout).ops).toBe(50);
@@ -319,7 +321,7 @@ describe("bench", () => {
     expect(cluster.requests).toHaveLength(0);
   });
 
-  test("--seconds and --ops exclude each other", async () => {
+  test("--seconds and --ops are mutually exclusive", async () => {
     expect((await client([...words, "--seconds", "1"])).exit).toBe(2);
   });
 });

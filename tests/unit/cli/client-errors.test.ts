@@ -1,4 +1,4 @@
-/** Errors of the `client` commands: messages, exit codes and suggested retries. */
+/** Tests the error messages, exit codes and suggested retries of the `client` commands. */
 import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -30,7 +30,7 @@ const twoOfFiveAnswer: readonly NodeReport[] = [
 const noneAnswers = [1, 2, 3].map((id) => report(id, { kind: "refused" }));
 
 describe("a request that was not accepted", () => {
-  test("reports the state of each node and suggests to restart one", async () => {
+  test("reports the state of each node and suggests restarting one", async () => {
     const cluster = rejecting({ kind: "no-leader" }, twoOfFiveAnswer);
     const { exit, stdout, stderr } = await client(["put", "color", "blue"], { cluster });
     expect({ exit, stdout }).toEqual({ exit: 4, stdout: "" });
@@ -68,22 +68,30 @@ describe("a request that was not accepted", () => {
       4,
       "no-leader",
     ],
-  ] as const)("%j has its own exit code", async (reason, nodes, exit, code) => {
-    for (const words of [
-      ["put", "k", "v"],
-      ["get", "k"],
-      ["del", "k"],
-      ["cas", "k", "a", "b"],
-      ["ls"],
-    ]) {
-      const result = await client([...words, "--json"], { cluster: rejecting(reason, nodes) });
-      expect(result.exit).toBe(exit);
-      expect(result.error).toMatchObject({ code, exitCode: exit, applied: "no", retryable: true });
-    }
-  });
+  ] as const)(
+    "the rejection %j maps to the right error code and exit code",
+    async (reason, nodes, exit, code) => {
+      for (const words of [
+        ["put", "k", "v"],
+        ["get", "k"],
+        ["del", "k"],
+        ["cas", "k", "a", "b"],
+        ["ls"],
+      ]) {
+        const result = await client([...words, "--json"], { cluster: rejecting(reason, nodes) });
+        expect(result.exit).toBe(exit);
+        expect(result.error).toMatchObject({
+          code,
+          exitCode: exit,
+          applied: "no",
+          retryable: true,
+        });
+      }
+    },
+  );
 });
 
-describe("an unknown outcome", () => {
+describe("a request with an unknown outcome", () => {
   test("suggests a retry that is applied at most once", async () => {
     const cluster = new FakeCluster();
     cluster.behavior = "loses-answers";
@@ -94,7 +102,7 @@ describe("an unknown outcome", () => {
     expect(retry).toBe("rusty-boat client put 'my key' 'it'\\''s' --if-absent --request-id 1-1");
     cluster.behavior = "answers";
     const retried = await client([...words, "--request-id", "1-1", "--json"], { cluster });
-    // The first attempt was applied at revision 2. With a new request id, the condition fails.
+    // The first attempt was applied at revision 2. With a new request ID, the condition would fail.
     expect(JSON.parse(retried.stdout)).toMatchObject({ ok: true, revision: 2 });
     expect((await client(words, { cluster })).exit).toBe(1);
   });
@@ -116,7 +124,7 @@ describe("an unknown outcome", () => {
     ]);
   });
 
-  test("cannot be determined if the session has expired; a retry is not suggested", async () => {
+  test("does not suggest a retry if the session has expired", async () => {
     const { exit, stderr } = await client(["put", "k", "v", "--request-id", "77-1"]);
     expect(exit).toBe(5);
     expect(stderr).toContain("the session of request 77-1 does not exist or has expired");
@@ -124,8 +132,10 @@ describe("an unknown outcome", () => {
   });
 });
 
-describe("outcome", () => {
-  /** Runs a command whose response is lost, after another command. */
+describe("client outcome", () => {
+  /**
+   * Runs the command `words` and drops its response. If `before` is given, that command runs first.
+   */
   async function loseResponse(words: readonly string[], before: readonly string[] = []) {
     const cluster = new FakeCluster();
     if (before.length > 0) await client(before, { cluster });
@@ -135,7 +145,7 @@ describe("outcome", () => {
     return { cluster, id: String(error["requestId"]) };
   }
 
-  test("reports an applied request, also when called again", async () => {
+  test("reports that a request was applied, even when called twice", async () => {
     const { cluster, id } = await loseResponse(["put", "k", "v"]);
     for (let call = 0; call < 2; call++) {
       const { exit, stdout } = await client(["outcome", id, "--json"], { cluster });
@@ -149,7 +159,7 @@ describe("outcome", () => {
     }
   });
 
-  test("cancels a request that was not applied: a late retry has no effect", async () => {
+  test("cancels a request that was not applied, so that a late retry has no effect", async () => {
     const cluster = new FakeCluster();
     await client(["put", "other", "v"], { cluster });
     const outcome = await client(["outcome", "1-9"], { cluster });
@@ -178,13 +188,13 @@ describe("outcome", () => {
     expect((await client(["outcome", absent.id], absent)).exit).toBe(1);
   });
 
-  test("exits 5 if the session has expired", async () => {
+  test("exits with 5 if the session has expired", async () => {
     const { exit, stderr } = await client(["outcome", "77-1"]);
     expect(exit).toBe(5);
     expect(stderr).toContain("request 77-1 may or may not have been applied");
   });
 
-  test("a request id of another request has no effect", async () => {
+  test("reusing a request ID for a different request is rejected and has no effect", async () => {
     const { cluster, id } = await loseResponse(["put", "k", "v"]);
     const { error } = await client(["del", "k", "--request-id", id, "--json"], { cluster });
     expect(error).toMatchObject({ code: "request-id-reused", applied: "no", exitCode: 2 });
@@ -258,7 +268,7 @@ describe("an invalid command line sends nothing", () => {
     [["get", "k", "--timeout", "5"], 2, "bad-value"],
     [["get", "k", "--timeout", "0"], 2, "bad-value"],
     [["put", "k", "v", "--til", "5s"], 2, "unknown-flag"],
-  ] as const)("%j", async (words, exit, code) => {
+  ] as const)("%j is rejected", async (words, exit, code) => {
     const setting: ClientTestOptions = { cluster: new FakeCluster(), stdin: manyBytes };
     const result = await client([...words, "--json"], setting);
     expect(result.error).toMatchObject({ code, exitCode: exit, applied: "no" });
@@ -271,7 +281,7 @@ describe("an invalid command line sends nothing", () => {
   });
 });
 
-test("a signal ends a request that was not accepted, with the exit code of the signal", async () => {
+test("a signal interrupts a request that has not been accepted, and the exit code reflects the signal", async () => {
   const cluster = new FakeCluster();
   cluster.behavior = "hangs";
   let signal: SignalName | null = null;
@@ -289,7 +299,7 @@ test("a signal ends a request that was not accepted, with the exit code of the s
   });
 });
 
-test("a flag on the command line overrides the environment and does not conflict with it", async () => {
+test("a flag on the command line overrides the environment instead of conflicting with it", async () => {
   const cluster = new FakeCluster();
   const environment = {
     RUSTY_BOAT_STALE: "1",
