@@ -1,4 +1,4 @@
-/** `client export` and `client import`. */
+/** Tests `client export` and `client import`. */
 
 import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -34,7 +34,7 @@ const contents = (cluster: FakeCluster): string =>
     .sort()
     .join(" ");
 
-test("a line of an export is parsed back into the same key and value", () => {
+test("an export line is parsed back into the same key and value", () => {
   const bytes = fc.uint8Array({ maxLength: 30 }).map((one) => new Uint8Array(one));
   fc.assert(
     fc.property(bytes, bytes, (key, value) => {
@@ -55,8 +55,8 @@ test("a line of an export is parsed back into the same key and value", () => {
   );
 });
 
-describe("export", () => {
-  test("prints a first line with the revision, one line per key, and a last line with the count", async () => {
+describe("client export", () => {
+  test("prints a first line with the revision, one line per key, and a last line with the key count", async () => {
     const cluster = await clusterWith({ b: "2", a: "1" });
     await client(["put", "bytes", "--stdin"], { cluster, stdin: new Uint8Array([255, 0]) });
     const { exit, stdout } = await client(["export"], { cluster });
@@ -70,7 +70,7 @@ describe("export", () => {
     );
   });
 
-  test("contains the lease of each key, and an import grants it again with a new id", async () => {
+  test("includes each key's lease, which an import recreates with a new ID", async () => {
     const cluster = await clusterWith({ a: "1" });
     await client(["lease", "grant", "1m"], { cluster });
     const [id] = cluster.store.leases.byId.keys();
@@ -84,7 +84,7 @@ describe("export", () => {
     expect(leases[0]!.id).toBeGreaterThan(2 ** 40);
   });
 
-  test("exports one revision despite concurrent writes, and --at exports it again until it is compacted", async () => {
+  test("reads a single revision despite concurrent writes, and --at reproduces it until it is compacted", async () => {
     const cluster = new FakeCluster();
     const script = Array.from({ length: 1500 }, (_, at) => `put key${at} v`).join("\n");
     await client([], { cluster, stdin: script });
@@ -108,7 +108,7 @@ describe("export", () => {
     expect((await client(["export", "--at", "0"], { cluster })).exit).toBe(2);
   });
 
-  test("fails without a last line if its revision is compacted", async () => {
+  test("fails and omits the last line if its revision is compacted during the export", async () => {
     const cluster = new FakeCluster();
     const script = Array.from({ length: 1500 }, (_, at) => `put key${at} v`).join("\n");
     await client([], { cluster, stdin: script });
@@ -129,7 +129,7 @@ describe("export", () => {
   });
 });
 
-/** Keys and values at the limits of the store, and those that JSON, a terminal or a decoder could change. */
+/** Strings that JSON encoding, a terminal or a text decoder could alter. */
 const oddTexts = [
   "\ufeffmark",
   "line\nline\r\n",
@@ -145,7 +145,7 @@ const oddTexts = [
 const oddBytes = [new Uint8Array([0xff]), new Uint8Array([0xed, 0xa0, 0x80]), new Uint8Array(0)];
 const { keyBytesMax, valueBytesMax } = storeLimits;
 
-test("whatever export writes, import reads: the largest and the strangest keys and values", async () => {
+test("import accepts everything that export writes, including the largest and most unusual keys and values", async () => {
   const from = new FakeCluster();
   const values = [
     ...oddTexts.map(encodeUtf8),
@@ -153,7 +153,7 @@ test("whatever export writes, import reads: the largest and the strangest keys a
     ...[0, 0x22, 0x7f, 0xff].map((byte) => new Uint8Array(100_000).fill(byte)),
   ];
   const keys = [...values.filter(({ length }) => length > 0 && length <= keyBytesMax)];
-  // JSON has six characters for this byte.
+  // JSON escapes this byte as six characters, so this is the longest possible line.
   from.writeBytes("\x01".repeat(keyBytesMax), new Uint8Array(valueBytesMax).fill(1));
   for (const [at, value] of values.entries()) from.writeBytes(`value${at}`, value);
   for (const key of keys) from.writeBytes(toBinaryString(key), encodeUtf8("v"));
@@ -165,7 +165,7 @@ test("whatever export writes, import reads: the largest and the strangest keys a
   expect(contents(to) === contents(from)).toBe(true);
 });
 
-describe("import", () => {
+describe("client import", () => {
   const lines = '{"key":"a","value":"1"}\n{"key":"b","value":{"b64":"/wA="}}\n';
 
   test("writes the exported keys and does not change other keys", async () => {
@@ -178,7 +178,7 @@ describe("import", () => {
     expect(contents(to)).toBe("a=1 b=two\nlines other=stays");
   });
 
-  test("continues above the revision of the export, also if the clock is behind it", async () => {
+  test("raises the revision above the export's revision, even if the clock is behind it", async () => {
     const tomorrow = chooseJump({ unixMs: Date.now() + 86_400_000, knownRevision: 0 }).revision;
     for (const revision of [500, tomorrow]) {
       const cluster = new FakeCluster();
@@ -189,7 +189,7 @@ describe("import", () => {
     }
   });
 
-  test("warns of a changed export, or refuses it if asked, and accepts keys in another order", async () => {
+  test("warns about a modified export, rejects it with --require-checksum, and accepts reordered keys", async () => {
     const source = await clusterWith({ a: "one", b: "two" });
     await client(["put", "c", "3", "--ttl", "1m"], { cluster: source });
     const exported = (await client(["export"], { cluster: source })).stdout;
@@ -225,7 +225,7 @@ describe("import", () => {
     expect([stderr, contents(cluster)]).toEqual(["", "a=one b=two c=3"]);
   });
 
-  test("jumps over a revision far ahead of the clock only if the checksum confirms it", async () => {
+  test("jumps past a revision that is far ahead of the clock only if the checksum is valid", async () => {
     const revision = 2 ** 48 - 2 ** 45;
     const exported = new ExportLines();
     const sound = [exported.first({ prefix: "", revision, cluster: null }), exported.last()]
@@ -244,7 +244,7 @@ describe("import", () => {
     }
   });
 
-  test("writes the last value of a key, although batches overtake each other", async () => {
+  test("keeps the last value of a key even if batches are reordered in flight", async () => {
     const cluster = new FakeCluster();
     const { submit } = cluster;
     let isFirst = true;
@@ -259,7 +259,7 @@ describe("import", () => {
     expect(contents(cluster)).toStartWith("k0=new ");
   });
 
-  test("leaves out a key whose lease has expired during the import", async () => {
+  test("skips a key whose lease expires during the import", async () => {
     const cluster = new FakeCluster();
     const { submit } = cluster;
     cluster.submit = (request, done) => {
@@ -275,14 +275,14 @@ describe("import", () => {
     expect(contents(cluster)).toBe("a=1 b=\xff\0");
   });
 
-  test("names no revision if the export has no keys", async () => {
+  test("does not print a revision if the export has no keys", async () => {
     const cluster = new FakeCluster();
     const { stdout: stdin } = await client(["export"], { cluster });
     const { stdout } = await client(["import", "-"], { cluster, stdin });
     expect(stdout).toMatch(/^ok {2}0 keys written in 0 entries {2}\([\d.]+ ms\)/);
   });
 
-  test("reads standard input, and accepts a file without first and last line", async () => {
+  test("reads standard input, and does not require the first and last lines of an export", async () => {
     const cluster = new FakeCluster();
     const { stdout } = await client(["import", "-", "--json"], { cluster, stdin: lines });
     expect(JSON.parse(stdout)).toMatchObject({ ok: true, keys: 2, entries: 1, line: 2 });
@@ -317,7 +317,7 @@ describe("import", () => {
     writer.kill();
   });
 
-  test("rejects an empty input: the command that should write it has probably failed", async () => {
+  test("rejects empty input, because the command that produced it has probably failed", async () => {
     for (const input of ["-", fileOf("")]) {
       const { exit, stdout, stderr } = await client(["import", input], { stdin: "" });
       expect({ exit, stdout }).toEqual({ exit: 2, stdout: "" });
@@ -325,7 +325,7 @@ describe("import", () => {
     }
   });
 
-  test("splits the keys into several log entries within the size limit", async () => {
+  test("splits the keys into several log entries to stay within the size limit", async () => {
     const cluster = new FakeCluster();
     const many = Array.from({ length: 1300 }, (_, at) => `{"key":"k${at}","value":"v"}`);
     const large = JSON.stringify({ key: "large", value: "x".repeat(storeLimits.valueBytesMax) });
@@ -373,7 +373,7 @@ describe("import", () => {
     });
   }
 
-  test("reports the last written line if it fails, and can be repeated", async () => {
+  test("reports the last line written if it fails, and can be rerun", async () => {
     const cluster = new FakeCluster();
     const many = Array.from({ length: 1300 }, (_, at) => `{"key":"k${at}","value":"v"}`);
     const path = fileOf(many.join("\n"));
@@ -382,7 +382,7 @@ describe("import", () => {
     cluster.submit = (request, done) => {
       entries += 1;
       const reason = { kind: "no-leader" } as const;
-      // The first entry is the jump.
+      // The first log entry is the revision jump, so this rejects the third batch.
       if (entries === 4) done({ kind: "rejected", reason, requestId: null, nodes: [] });
       else submit.call(cluster, request, done);
     };
@@ -395,7 +395,7 @@ describe("import", () => {
     expect(cluster.store.keys.size).toBe(1300);
   });
 
-  test("exits 7 if the file does not exist", async () => {
+  test("exits with 7 if the file does not exist", async () => {
     expect((await client(["import", join(folder, "none")])).exit).toBe(7);
     expect((await client(["import", join(import.meta.path, "below-a-file")])).exit).toBe(7);
   });

@@ -1,8 +1,11 @@
-/** `client history`. */
+/** Tests `client history`. */
 import { expect, test } from "bun:test";
 import { client, FakeCluster } from "./client-support.ts";
 
-/** A key that was written, deleted and written again, and another one. */
+/**
+ * Returns a cluster in which the key `k` was written, deleted and written again. It also contains
+ * the key `kk`.
+ */
 async function clusterWithHistory(): Promise<FakeCluster> {
   const cluster = new FakeCluster();
   for (const words of [
@@ -15,12 +18,12 @@ async function clusterWithHistory(): Promise<FakeCluster> {
   return cluster;
 }
 
-test("prints the newest version first, and none of other keys", async () => {
+test("history prints only the given key's versions, newest first", async () => {
   const { exit, stdout } = await client(["history", "k"], { cluster: await clusterWithHistory() });
   expect({ exit, stdout }).toEqual({ exit: 0, stdout: '5  "three\\nlines"\n4  (deleted)\n2  1\n' });
 });
 
-test("prints JSON, and whether there are more versions", async () => {
+test("history --json includes whether there are more versions", async () => {
   const cluster = await clusterWithHistory();
   const history = async (...words: readonly string[]) =>
     JSON.parse((await client(["history", "k", "--json", ...words], { cluster })).stdout);
@@ -36,7 +39,7 @@ test("prints JSON, and whether there are more versions", async () => {
   expect(await history("--limit", "2")).toMatchObject({ more: true, versions });
 });
 
-test("contains the versions since the last compaction, and the one that was current then", async () => {
+test("history includes the versions since the last compaction, plus the version that was current at that point", async () => {
   const cluster = await clusterWithHistory();
   await client(["compact", "3"], { cluster });
   expect((await client(["history", "k"], { cluster })).stdout).toContain("2  1\n");
@@ -44,7 +47,7 @@ test("contains the versions since the last compaction, and the one that was curr
   expect((await client(["history", "k"], { cluster })).stdout).toBe('5  "three\\nlines"\n');
 });
 
-test("prints nothing and exits 0 for a key that never existed", async () => {
+test("history prints nothing and exits with 0 for a key that never existed", async () => {
   const result = await client(["history", "none"], { cluster: await clusterWithHistory() });
   expect(result).toMatchObject({ exit: 0, stdout: "" });
 });
@@ -54,14 +57,14 @@ test("an empty key or an invalid limit is a usage error", async () => {
   expect((await client(["history", ""])).exit).toBe(2);
 });
 
-test("says on a terminal that the limit has cut off older versions", async () => {
+test("on a terminal, history mentions that --limit has cut off older versions", async () => {
   const options = { cluster: await clusterWithHistory(), stderr: "terminal" } as const;
   const hint = "there are more versions";
   expect((await client(["history", "k", "--limit", "2"], options)).stderr).toContain(hint);
   expect((await client(["history", "k", "--limit", "3"], options)).stderr).not.toContain(hint);
 });
 
-test("a key that is absent at an earlier revision is not said to be absent now", async () => {
+test("get --at reports that the key did not exist at that revision, not that it is missing now", async () => {
   const { stderr } = await client(["get", "k", "--at", "4"], {
     cluster: await clusterWithHistory(),
   });
@@ -69,14 +72,14 @@ test("a key that is absent at an earlier revision is not said to be absent now",
   expect(stderr).toContain("client history k");
 });
 
-test("a list cannot be read both at a revision and in its latest state", async () => {
+test("ls rejects --at combined with --latest", async () => {
   const result = await client(["ls", "--at", "2", "--latest"], {
     cluster: await clusterWithHistory(),
   });
   expect(result).toMatchObject({ exit: 2, stderr: expect.stringContaining("conflicting-flags") });
 });
 
-test("a transaction says that its list is incomplete", async () => {
+test("a transaction's output mentions that a list was truncated", async () => {
   const words = ["txn", '(do (list "k" (limit 1)))'];
   const { stdout } = await client(words, { cluster: await clusterWithHistory() });
   expect(stdout).toContain('there are more keys; continue with (after "KEY")');
@@ -87,7 +90,7 @@ test("a put with lease 0 in a transaction is printed without a lease", async () 
   expect(stdout).toContain("m = 1\n");
 });
 
-test("a transaction that fails suggests a command that shows values", async () => {
+test("a failed transaction suggests a command that shows the values", async () => {
   const { stderr } = await client(["txn", '(do (put "b" "x") (incr "b"))']);
   expect(stderr).toContain("client ls --values");
 });

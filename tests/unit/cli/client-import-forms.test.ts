@@ -1,4 +1,4 @@
-/** `client import` of JSON as people and other stores write it. */
+/** Tests `client import` with handwritten JSON and with exports from other stores. */
 import { describe, expect, test } from "bun:test";
 import { parseExportLine } from "../../../src/backup/export-format.ts";
 import { JsonRecords, recordCharactersMax } from "../../../src/backup/json-records.ts";
@@ -23,7 +23,7 @@ const layoutsOf = (records: readonly object[]): readonly string[] => [
   ` \n${records.map((record) => JSON.stringify(record)).join(",\n \t\n\ufeff")}\n\n`,
 ];
 
-test("records stand in lines, over several lines or in an array", async () => {
+test("records can be one per line, span several lines, or be items of an array", async () => {
   const records = [
     { key: "a", value: '}]\\"[{' },
     { key: "b", value: "2", kvs: [{ key: "c" }] },
@@ -48,7 +48,7 @@ test.each([
   expect((await importText(`{"x":{"value":0}, "value" : ${json} ,"key":"k"}`)).keys).toEqual({ k });
 });
 
-describe("etcd", () => {
+describe("importing from etcd", () => {
   const revisions = { create_revision: 2, mod_revision: 2, version: 1 };
   const header = { cluster_id: 1, member_id: 2, revision: 5, raft_term: 2 };
   const kvs = [
@@ -57,7 +57,7 @@ describe("etcd", () => {
     { key: "/wD+", ...revisions, value: "/wD+", lease: 7 },
   ];
 
-  test("its records are decoded, whole or by lines, and the lease is reported", async () => {
+  test("records are decoded from a whole response or line by line, with a warning about leases", async () => {
     const whole = [
       JSON.stringify({ header, kvs, count: 3 }),
       JSON.stringify({ count: 3, header, kvs }, null, 2),
@@ -75,7 +75,7 @@ describe("etcd", () => {
     }
   });
 
-  test("a response that is not complete is reported", async () => {
+  test("an incomplete response causes a warning", async () => {
     for (const response of [
       { header, kvs, more: true, count: 9 },
       { header, count: 9 },
@@ -87,7 +87,7 @@ describe("etcd", () => {
     expect(await importText(JSON.stringify({ header }))).toEqual({ exit: 0, stderr: "", keys: {} });
   });
 
-  test("a line may be longer than the limit of a record", () => {
+  test("a line may exceed the size limit for a single record", () => {
     const records = new JsonRecords();
     const piece = `{"key":"${"a".repeat(recordCharactersMax / 4)}"},`;
     const pieces = ['{"header":{},"kvs":[', ...Array<string>(5).fill(piece), "{}]}"];
@@ -96,8 +96,8 @@ describe("etcd", () => {
   });
 });
 
-describe("Consul", () => {
-  test("its values are decoded, whole or by lines, and flags are reported", async () => {
+describe("importing from Consul", () => {
+  test("values are decoded from an array or line by line, with a warning about flags", async () => {
     const records = [
       { key: "app/", flags: 0, value: "" },
       { key: "app/name", flags: 42, value: "Ymx1ZQ==" },
@@ -112,7 +112,7 @@ describe("Consul", () => {
     }
   });
 
-  test("the response of its HTTP API is decoded, and sessions are reported", async () => {
+  test("a response from the HTTP API is decoded, with a warning about sessions", async () => {
     const text =
       '[{"Key":"a","Flags":0,"Value":null},{"Key":"b","Flags":0,"Value":"Zm9v","Session":"adf4"}]';
     const { keys, stderr } = await importText(text);
@@ -131,11 +131,11 @@ test.each([
   [{ key: { b64: "aw==" }, value: { b64: "Ymx1ZQ==" }, create_revision: 2 }, "blue"],
   [{ key: "k", value: "two words", flags: 0 }, "two words"],
   [{ key: "k", value: "blue", flags: 0 }, "blue"],
-])("%j is a line of our own format", async (record, k) => {
+])("%j is recognized as the native format", async (record, k) => {
   expect((await importText(byLines([record]))).keys).toEqual({ k });
 });
 
-test("lines of etcd that are decoded already stay text, with a warning", async () => {
+test("etcd records that are already decoded are imported as text, with a warning", async () => {
   const { keys, stderr } = await importText(
     byLines([
       { key: "port", mod_revision: 2, value: "8080" },
@@ -149,7 +149,7 @@ test("lines of etcd that are decoded already stay text, with a warning", async (
 test.each([
   ["an object with a field toString", '{"toString":0}'],
   ["a deep array", `${"[".repeat(100_000)}${"]".repeat(100_000)}`],
-])("%s in place of a revision or of flags is ignored", async (_, field) => {
+])("%s in a revision or flags field is ignored", async (_, field) => {
   const records = [
     `{"header":{"revision":${field}}}`,
     `{"key":"YQ==","value":"MQ==","mod_revision":${field}}`,
@@ -158,7 +158,7 @@ test.each([
   expect(await importText(records.join("\n"))).toMatchObject({ exit: 0, keys: { a: "1", b: "2" } });
 });
 
-test("--format overrides the fields", async () => {
+test("--format overrides format detection", async () => {
   const keysOf = async (text: string, format: string) =>
     (await importText(text, ["--format", format])).keys;
   expect(await keysOf('{"key":"Zm9v","value":"YmFy"}', "etcd")).toEqual({ foo: "bar" });
@@ -183,7 +183,7 @@ test.each([
     "line 2 is a record of Consul",
   ],
   [" \n\t\n", "the input is empty"],
-])("%j is refused", async (text, message) => {
+])("%j is rejected", async (text, message) => {
   expect(await importText(text)).toEqual({
     exit: 2,
     stderr: expect.stringContaining(message),
@@ -191,7 +191,7 @@ test.each([
   });
 });
 
-describe("the expiry of a record", () => {
+describe("a record's expiry", () => {
   const record = (fields: object): string => JSON.stringify({ key: "k", value: "v", ...fields });
   const expiresAt = Date.parse("2040-01-31T17:00:00Z");
 
@@ -212,7 +212,7 @@ describe("the expiry of a record", () => {
     ],
     [{ expiresAt: "2040-01-31 17:00:00+00:00" }, { id: 0, ttlMs: 0, expiresAt }],
     [{ expiresAt: "2040-01-31T18:00:00+0100" }, { id: 0, ttlMs: 0, expiresAt }],
-  ])("%j is %j", (fields, lease) => {
+  ])("%j is parsed as the lease %j", (fields, lease) => {
     expect(parseExportLine(record(fields)).lease).toEqual(lease);
   });
 
@@ -224,7 +224,7 @@ describe("the expiry of a record", () => {
     [{ expiresAt: "2040-01-31 17:00" }, 'an invalid "expiresAt": it has no time zone'],
     [{ expiresAt: "soon" }, 'an invalid "expiresAt": write milliseconds since 1970'],
     [{ expiresAt: {} }, 'an invalid "expiresAt": write milliseconds since 1970'],
-  ])("%j is refused", async (fields, cause) => {
+  ])("%j is rejected", async (fields, cause) => {
     const stderr = expect.stringContaining(cause);
     expect(await importText(record(fields))).toEqual({ exit: 2, stderr, keys: {} });
   });

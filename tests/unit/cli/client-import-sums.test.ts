@@ -1,4 +1,7 @@
-/** `client import` with lines that are small, but together larger than a log entry. */
+/**
+ * Tests `client import` with lines that are small individually but together exceed the size of a
+ * log entry.
+ */
 
 import { expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
@@ -13,7 +16,7 @@ test.each([
   ["values", { lines: 24, keyBytes: 10, valueBytes: valueBytesMax / 16 }],
   ["keys and values", { lines: 520, keyBytes: keyBytesMax, valueBytes: 1100 }],
   ["keys", { lines: 520, keyBytes: keyBytesMax, valueBytes: 0 }],
-])("an import fills each entry with up to 256 KiB of %s", async (_, sizes) => {
+])("an import fills each log entry with up to 256 KiB of %s", async (_, sizes) => {
   const { lines, keyBytes, valueBytes } = sizes;
   const lineOf = (at: number) =>
     JSON.stringify({ key: `${at}`.padStart(keyBytes, "0"), value: "v".repeat(valueBytes) });
@@ -29,7 +32,7 @@ test.each([
   expect(cluster.store.keys.size).toBe(lines);
 });
 
-test("a file with an invalid line in a later batch imports nothing", async () => {
+test("nothing is imported from a file that has an invalid line, even if that line is in a later batch", async () => {
   using folder = new Folder();
   const file = folder.file("export.jsonl");
   const lines = Array.from({ length: 3000 }, (_, at) =>

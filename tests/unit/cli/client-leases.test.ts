@@ -1,8 +1,8 @@
-/** `put --ttl`, `put --lease` and `client lease`. */
+/** Tests `put --ttl`, `put --lease` and `client lease`. */
 import { describe, expect, test } from "bun:test";
 import { client, FakeCluster } from "./client-support.ts";
 
-/** A cluster after these `client` commands. */
+/** Returns a new cluster on which the given `client` commands have been run. */
 async function clusterAfter(...commands: readonly (readonly string[])[]): Promise<FakeCluster> {
   const cluster = new FakeCluster();
   for (const words of commands) expect((await client(words, { cluster })).exit).toBe(0);
@@ -10,7 +10,7 @@ async function clusterAfter(...commands: readonly (readonly string[])[]): Promis
 }
 
 describe("put with a lease", () => {
-  test("prints the TTL of put --ttl", async () => {
+  test("prints the TTL given with --ttl", async () => {
     const cluster = new FakeCluster();
     const { stdout } = await client(["put", "color", "blue", "--ttl", "90s"], { cluster });
     expect(stdout).toBe("ok  color = blue, expires in 90s  (revision 2, 1.9 ms)\n");
@@ -20,7 +20,7 @@ describe("put with a lease", () => {
     expect(cluster.store.leases.byId.get(2)?.ttlMs).toBe(90_000);
   });
 
-  test("--expires-at takes a time, which get shows; it excludes --ttl, and refuses a duration", async () => {
+  test("--expires-at sets an expiry time that get shows, and rejects durations and --ttl", async () => {
     const [flag, expiresAt] = ["--expires-at=2130-01-31T18:00+01:00", "2130-01-31T17:00:00.000Z"];
     const cluster = await clusterAfter(["put", "a", "", flag], ["incr", "b", flag]);
     for (const key of ["a", "b"])
@@ -40,7 +40,7 @@ describe("put with a lease", () => {
     );
   });
 
-  test("prints the lease of put --lease", async () => {
+  test("prints the lease given with --lease", async () => {
     const cluster = await clusterAfter(["lease", "grant", "30s"]);
     const { stdout } = await client(["put", "color", "blue", "--lease", "2"], { cluster });
     expect(stdout).toBe("ok  color = blue, with lease 2  (revision 2, 1.9 ms)\n");
@@ -54,7 +54,7 @@ describe("put with a lease", () => {
     expect(cluster.store.keys.size).toBe(0);
   });
 
-  test("checks its condition", async () => {
+  test("still checks its condition", async () => {
     const cluster = await clusterAfter(["put", "color", "blue"]);
     const words = ["put", "color", "red", "--if-absent", "--ttl", "5s", "--json"];
     const result = await client(words, { cluster });
@@ -62,7 +62,7 @@ describe("put with a lease", () => {
     expect(result.error).toMatchObject({ code: "condition-failed" });
   });
 
-  test("suggests a retry with the same TTL and the request id if the response was lost", async () => {
+  test("suggests a retry with the same TTL and request ID if the response was lost", async () => {
     const cluster = await clusterAfter(["put", "other", "x"]);
     cluster.behavior = "loses-answers";
     const lost = await client(["put", "color", "blue", "--ttl", "90s"], { cluster });
@@ -70,17 +70,17 @@ describe("put with a lease", () => {
   });
 });
 
-describe("put that keeps", () => {
+describe("put with --keep-lease or --keep-value", () => {
   const leased = () => clusterAfter(["lease", "grant", "30s"], ["put", "k", "v", "--lease", "2"]);
 
-  test("the lease changes only the value", async () => {
+  test("--keep-lease changes only the value", async () => {
     const cluster = await leased();
     const { stdout } = await client(["put", "k", "w", "--keep-lease"], { cluster });
     expect(stdout).toBe("ok  k = w, with lease 2  (revision 3, 1.9 ms)\n");
     expect(cluster.store.keys.get("k")).toMatchObject({ lease: 2, value: Uint8Array.of(119) });
   });
 
-  test("the value removes the lease, unless another one is given", async () => {
+  test("--keep-value removes the lease, unless a new one is given", async () => {
     const cluster = await leased();
     const { stdout } = await client(["put", "k", "--keep-value"], { cluster });
     expect(stdout).toBe("ok  k keeps its value  (revision 3, 1.9 ms)\n");
@@ -96,7 +96,7 @@ describe("put that keeps", () => {
     [["k", "w", "--keep-value"], "conflicting-flags"],
     [["k", "w", "--keep-lease", "--ttl", "5s"], "conflicting-flags"],
     [["k", "w", "--keep-lease", "--if-absent"], "conflicting-flags"],
-  ])("fails for %j with %s, and writes nothing", async (words, code) => {
+  ])("%j fails with %s and writes nothing", async (words, code) => {
     const cluster = await leased();
     const { error } = await client(["put", ...words, "--json"], { cluster });
     expect(error).toMatchObject({ code, applied: "no" });
@@ -104,7 +104,7 @@ describe("put that keeps", () => {
   });
 });
 
-describe("lease", () => {
+describe("client lease", () => {
   test("grant prints the lease id", async () => {
     const text = await client(["lease", "grant", "30s"]);
     expect(text.stdout).toBe("ok  lease 2 granted, expires in 30s  (1.9 ms)\n");
@@ -112,14 +112,14 @@ describe("lease", () => {
     expect(json.stdout).toBe('{"ok":true,"lease":2,"ttlMs":30000,"ms":1.9}\n');
   });
 
-  test("grant --lease sets the id, which must be unused", async () => {
+  test("grant --lease sets the lease ID, which must not be in use", async () => {
     const cluster = new FakeCluster();
     const grant = () => client(["lease", "grant", "30s", "--lease", "77", "--json"], { cluster });
     expect(JSON.parse((await grant()).stdout)).toMatchObject({ ok: true, lease: 77 });
     expect(await grant()).toMatchObject({ exit: 1, error: { code: "lease-exists" } });
   });
 
-  test("keep-alive renews the full TTL; revoke deletes the keys", async () => {
+  test("keep-alive resets the lease to its full TTL, and revoke deletes its keys", async () => {
     const cluster = await clusterAfter(
       ["lease", "grant", "30s"],
       ["put", "a", "1", "--lease", "2"],
@@ -166,7 +166,7 @@ describe("lease", () => {
     expect(JSON.parse(stdout).items).toHaveLength(1005);
   });
 
-  test("works at the prompt, also as s-expressions", async () => {
+  test("works at the prompt, including with s-expressions", async () => {
     const cluster = new FakeCluster();
     const stdin = '(lease-grant 5000)\n(put "a" "1" (lease 2))\n(leases)\nlease revoke 2\n';
     const { exit, stdout } = await client([], { cluster, stdin });

@@ -1,4 +1,7 @@
-/** `ls` and `get` for a person, and under a named key, on a simulated cluster. */
+/**
+ * Tests the terminal output of `ls` and `get`, and their behavior with a named key, on a simulated
+ * cluster.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { describeExpiry, KeyLines } from "../../../src/cli/commands/client/key-lines.ts";
 import { noColors } from "../../../src/cli/output/output.ts";
@@ -24,7 +27,7 @@ async function commandLine(options = {}) {
   };
 }
 
-test("a terminal gets TTLs and one line for a queue, and a pipe only keys", async () => {
+test("on a terminal, ls shows TTLs and collapses each queue into one line, while a pipe gets only the keys", async () => {
   await t.boat.put("a", "1");
   await t.boat.put("b", "2", { expiresAt: Date.parse("2140-01-31T17:00Z") });
   await t.boat.put("queue/z", "3");
@@ -49,19 +52,19 @@ test("a terminal gets TTLs and one line for a queue, and a pipe only keys", asyn
   expect(await run("get b", { stderr: "terminal" })).toMatchObject({ stdout: "2", stderr: "" });
 });
 
-test("the line of a queue counts the keys of all pages", () => {
+test("a queue's summary line counts its keys across all pages", () => {
   const lines = new KeyLines({ isTerminal: true, colors: noColors }, "");
   const page = [{ key: "queue/a/:clock", value: null, lease: 0 }];
   expect(lines.format(page, { isLast: false })).toBe("");
   expect(lines.format(page, { isLast: true })).toStartWith("queue/a/:  (2 keys");
 });
 
-test("an expiry is a lease, or a moment if that has passed", () => {
+test("an expiry is described by its lease, or by its timestamp if that is in the past", () => {
   expect(describeExpiry({ lease: 7 })).toBe("expires with lease 7");
   expect(describeExpiry({ lease: 7, expiresAt: 5 })).toBe("expires at 1970-01-01T00:00:00.005Z");
 });
 
-test("a named key lists and counts the keys that it may read", async () => {
+test("with a named key, ls lists and counts only the readable keys", async () => {
   for (const key of ["a/1", "a/2", "b/1", "c/1", "c/2", "d"]) await t.boat.put(key, "v");
   const run = await commandLine({
     secret: await t.boat.createKey("k", { write: "a/", read: "c/" }),
@@ -88,7 +91,7 @@ test.each([
   [{ kind: "count" }, "a@0 c@9 e@9"],
   [{ kind: "list", after: "c1" }, "c@0 e@9"],
   [{ kind: "list", after: "c1", isReversed: true }, "c@0 a@9"],
-])("the parts of %j are read at one revision", async (fields, expected) => {
+])("all readable ranges for %j are read at the same revision", async (fields, expected) => {
   const asked: string[] = [];
   const read = async ({ kind, from, revision }) => {
     asked.push(`${from}@${revision}`);

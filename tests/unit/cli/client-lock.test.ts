@@ -1,6 +1,6 @@
 /**
- * `client lock` and `client elect`: command line, --show and --observe. Running commands is tested
- * in tests/cluster/lock.test.ts.
+ * Tests the argument checks of `client lock` and `client elect`, as well as --show and --observe.
+ * Running a command under a lock is tested in tests/cluster/lock.test.ts.
  */
 
 import { describe, expect, test } from "bun:test";
@@ -12,10 +12,10 @@ import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
-/** A cluster in which these owners wait for the lock, in this order. */
+/** Returns a cluster in which `owners` are queued for the lock, in the given order. */
 function clusterWithQueue(lock: LockName, ...owners: readonly string[]): FakeCluster {
   const cluster = new FakeCluster();
-  // The order of the keys differs from the order of the queue.
+  // The keys deliberately sort in a different order than the queue.
   for (const [at, owner] of owners.entries()) {
     cluster.write(waiterKey(queuePrefix(lock), 9 - at), owner);
   }
@@ -38,7 +38,7 @@ describe("an invalid command line sends nothing", () => {
     [["elect", "a", "--as", "x".repeat(1025)], "bad-value"],
   ];
   for (const [words, code] of invalid) {
-    test(`${words.join(" ").slice(0, 40)}: ${code}`, async () => {
+    test(`${words.join(" ").slice(0, 40)} fails with ${code}`, async () => {
       const cluster = new FakeCluster();
       const result = await client([...words.slice(0, 1), "--json", ...words.slice(1)], { cluster });
       expect({ exitCode: result.exit, code: result.error["code"] }).toEqual({ exitCode: 2, code });
@@ -53,7 +53,7 @@ describe("an invalid command line sends nothing", () => {
     expect(cluster.requests).toEqual([]);
   });
 
-  test("a command is not run with an argument whose bytes the runtime has replaced", async () => {
+  test("a command is not run if one of its arguments was not valid UTF-8", async () => {
     const cluster = new FakeCluster();
     const result = await client(["lock", "a", "--", "echo", "caf\ufffd"], { cluster });
     expect(result.stderr).toContain("error[bad-utf8]");
@@ -61,7 +61,7 @@ describe("an invalid command line sends nothing", () => {
   });
 });
 
-/** Its clock starts with the first request. */
+/** A fake cluster whose clock follows the system clock, starting at the first request. */
 class ClusterInRealTime extends FakeCluster {
   #startedAt: number | null = null;
 
@@ -71,7 +71,7 @@ class ClusterInRealTime extends FakeCluster {
   }
 }
 
-test("if a queue entry may be left, the error does not claim that nothing was written", async () => {
+test("if a lock queue entry may have been left behind, the error does not claim that nothing was written", async () => {
   const cluster = new ClusterInRealTime();
   const requestId = { session: 1, sequence: 1 };
   const at = { index: logIndex(7), term: term(1), requestId };
@@ -88,7 +88,7 @@ test("if a queue entry may be left, the error does not claim that nothing was wr
   expect(result.stderr).toContain("the queue entry, if there is one, expires with its lease");
 });
 
-describe("--show", () => {
+describe("lock --show", () => {
   const lock = { kind: "lock", name: "a" } as const;
   const show = (...format: readonly string[]) =>
     client(["lock", "a", "--show", ...format], { cluster: clusterWithQueue(lock, "one", "two") });
@@ -105,7 +105,7 @@ describe("--show", () => {
     );
   });
 
-  test("of a semaphore prints all holders", async () => {
+  test("prints all holders of a semaphore", async () => {
     const lock = { kind: "semaphore", name: "a" } as const;
     const cluster = clusterWithQueue(lock, "one", "two", "three");
     const words = ["lock", "a", "--limit", "2", "--show"];
@@ -117,7 +117,7 @@ describe("--show", () => {
     });
   });
 
-  test("exits 1 if the lock is not held, even if a lock with a longer name is", async () => {
+  test("exits with 1 if the lock is not held, even if a lock with a longer name is", async () => {
     const cluster = clusterWithQueue({ kind: "lock", name: "a/b" }, "one");
     const result = await client(["lock", "a", "--show", "--json"], { cluster });
     expect(result.exit).toBe(1);
@@ -126,7 +126,7 @@ describe("--show", () => {
   });
 });
 
-test("--observe prints the leader and every change of it once", async () => {
+test("--observe prints the current leader and then each leadership change once", async () => {
   const lock = { kind: "elect", name: "a" } as const;
   const cluster = clusterWithQueue(lock, "one", "two");
   const event = (revision: number, nonce: number, value: string | null) =>

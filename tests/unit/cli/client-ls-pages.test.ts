@@ -1,4 +1,4 @@
-/** `ls` over more keys than one response has. */
+/** Tests `ls` with more keys than fit in one response. */
 import { expect, test } from "bun:test";
 import { storeLimits } from "../../../src/store/operations/command.ts";
 import { client, FakeCluster } from "./client-support.ts";
@@ -12,7 +12,7 @@ test.each([
   [2.2 * listKeysMax, true],
   [3 * listKeysMax, false],
 ])(
-  "with --limit %d, it prints every page, and says that more keys follow: %p",
+  "ls --limit %d prints every page and reports whether more keys follow: %p",
   async (limit, hasMore) => {
     const { stdout, stderr } = await client(["ls", "--limit", `${Math.round(limit)}`], {
       cluster,

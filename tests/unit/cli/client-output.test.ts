@@ -1,4 +1,7 @@
-/** Output of the `client` commands as text, JSON and s-expression (docs/reference/client.md). */
+/**
+ * Tests the output of the `client` commands as text, JSON and s-expressions
+ * (docs/reference/client.md).
+ */
 
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -11,13 +14,13 @@ import { fc } from "../../harness/properties.ts";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
 describe("put", () => {
-  test("prints the value, the log entry and the duration", async () => {
+  test("prints the value, the revision and the duration", async () => {
     const { exit, stdout } = await client(["put", "color", "blue"]);
     expect(exit).toBe(0);
     expect(stdout).toBe("ok  color = blue  (revision 2, 1.9 ms)\n");
   });
 
-  test("prints JSON and an s-expression", async () => {
+  test("prints its result as JSON or as an s-expression", async () => {
     const json = await client(["put", "color", "blue", "--json"]);
     expect(json.stdout).toBe('{"ok":true,"key":"color","revision":2,"ms":1.9}\n');
     const sexpr = await client(["put", "color", "blue", "--sexpr"]);
@@ -32,7 +35,7 @@ describe("put", () => {
     expect((await client(["get", "--", "--help"], { cluster })).stdout).toBe("-");
   });
 
-  test("writes the exact bytes of standard input", async () => {
+  test("writes the exact bytes from standard input", async () => {
     const cluster = new FakeCluster();
     const bytes = new Uint8Array([0, 255, 10, 13, 10]);
     await client(["put", "k", "--stdin"], { cluster, stdin: bytes });
@@ -50,7 +53,7 @@ describe("put", () => {
 });
 
 describe("get", () => {
-  test("prints only the value, with a newline only on a terminal", async () => {
+  test("prints only the value, and adds a newline only on a terminal", async () => {
     const cluster = await clusterWith({ color: "blue" });
     expect((await client(["get", "color"], { cluster })).stdout).toBe("blue");
     expect((await client(["get", "color"], { cluster, stdout: "terminal" })).stdout).toBe("blue\n");
@@ -71,7 +74,7 @@ describe("get", () => {
     );
   });
 
-  test("prints nothing on stdout and exits 1 if the key does not exist", async () => {
+  test("prints nothing to stdout and exits with 1 if the key does not exist", async () => {
     for (const format of [[], ["--json"], ["--sexpr"]]) {
       const { exit, stdout } = await client(["get", "nope", ...format]);
       expect({ exit, stdout }).toEqual({ exit: 1, stdout: "" });
@@ -86,7 +89,7 @@ describe("get", () => {
     expect(put.exit).toBe(0);
   });
 
-  test("sends the consistency of its flags", async () => {
+  test("uses the consistency level that its flags select", async () => {
     const cluster = await clusterWith({ k: "v" });
     const flagSets = [
       [],
@@ -141,7 +144,7 @@ describe("get", () => {
   });
 });
 
-test("del --prefix deletes all keys in the range at one index, and prints how many", async () => {
+test("del --prefix atomically deletes all keys in the range and prints their count", async () => {
   const keys = Object.fromEntries(["a", "u/1", "u/2", "u/3", "u/4", "v"].map((key) => [key, "x"]));
   const cluster = await clusterWith(keys);
   const part = await client(["del", "--prefix", "u/", "--from", "u/2", "--to", "u/4"], { cluster });
@@ -155,7 +158,7 @@ test("del --prefix deletes all keys in the range at one index, and prints how ma
   expect(expression.stdout).toStartWith("ok  1 key deleted");
 });
 
-test("del deletes nothing without a key or --prefix, with both, or if the range is too large", async () => {
+test("del deletes nothing if given neither or both of a key and --prefix, or if the range is too large", async () => {
   const cluster = await clusterWith({ a: "1" });
   for (const flags of [
     [],
@@ -172,7 +175,7 @@ test("del deletes nothing without a key or --prefix, with both, or if the range 
   expect(cluster.store.keys.size).toBe(storeLimits.rangeKeysMax + 1);
 });
 
-test("an empty end of a range is an error, and does not select all keys", async () => {
+test("an empty range end is an error instead of selecting all keys", async () => {
   const cluster = await clusterWith({ a: "1" });
   for (const words of [["del", "--prefix", "a"], ["ls"], ["export"]])
     expect((await client([...words, "--to", ""], { cluster })).exit).toBe(2);
@@ -180,7 +183,7 @@ test("an empty end of a range is an error, and does not select all keys", async 
   expect(cluster.store.keys.size).toBe(1);
 });
 
-test("a deletion of a range whose outcome is unknown can be retried with its request id", async () => {
+test("a range deletion with an unknown outcome can be retried with its request ID", async () => {
   const cluster = await clusterWith({ "it's": "1" });
   cluster.behavior = "loses-answers";
   const lost = await client(["del", "--prefix", "it's", "--to", "z", "--json"], { cluster });
@@ -221,11 +224,11 @@ describe("ls", () => {
     );
   });
 
-  test("prints nothing and exits 0 if there are no keys", async () => {
+  test("prints nothing and exits with 0 if there are no keys", async () => {
     expect(await client(["ls"])).toMatchObject({ exit: 0, stdout: "" });
   });
 
-  test("reads all pages, for text and for JSON", async () => {
+  test("reads all pages for both text and JSON output", async () => {
     const cluster = new FakeCluster();
     const script = Array.from({ length: 2345 }, (_, at) => `put key${at} v`).join("\n");
     await client([], { cluster, stdin: script });
@@ -248,7 +251,7 @@ describe("ls", () => {
     expect(await ls("--from", "c", "--to", "b")).toBe("");
   });
 
-  test("prints one revision despite writes between its pages", async () => {
+  test("lists a single revision even if there are writes between pages", async () => {
     const cluster = new FakeCluster();
     const script = Array.from({ length: 2500 }, (_, at) => `put key${at} v`).join("\n");
     await client([], { cluster, stdin: script });
@@ -270,7 +273,7 @@ describe("ls", () => {
     expect(latest.stdout).toContain("key9999\n");
   });
 
-  test("exits 1 if the node drops the snapshot between two pages", async () => {
+  test("exits with 1 if its revision is compacted between two pages", async () => {
     const dropSnapshot = (cluster: FakeCluster) => {
       cluster.write("key9999", "moved on");
       cluster.store.keys.compact(cluster.store.keys.revision);
@@ -291,7 +294,8 @@ describe("ls", () => {
     expect(text.stdout.split("\n")).toHaveLength(1001);
     expect(text.stderr).toContain("error[revision-unavailable]");
     pages = 0;
-    // JSON is printed only when complete, so the list is read again, three times in total.
+    // JSON is printed only once it is complete, so the command can start over. It makes three
+    // attempts in total.
     const json = await client(["ls", "--json"], { cluster });
     expect({ exit: json.exit, stdout: json.stdout, pages }).toEqual({
       exit: 1,
@@ -301,7 +305,7 @@ describe("ls", () => {
     expect((await client(["ls", "--latest"], { cluster })).exit).toBe(0);
   });
 
-  test("prints each key on one line, and every argument for a key accepts that text", async () => {
+  test("prints each key on one line, in a form that every key argument accepts", async () => {
     const cluster = new FakeCluster();
     const keys = [
       "plain",
@@ -337,7 +341,7 @@ describe("ls", () => {
     expect((await client(["get", '#x"61f"'], { cluster })).stderr).toContain("error[bad-value]");
   });
 
-  test("every key can be parsed from its text", () => {
+  test("every formatted key is parsed back into the same key", () => {
     const key = fc
       .uint8Array({ minLength: 1, maxLength: 20 })
       .map((bytes) => toBinaryString(bytes));
@@ -348,7 +352,7 @@ describe("ls", () => {
   });
 });
 
-test("status prints the nodes; its exit code depends on their state", async () => {
+test("status prints the nodes, and its exit code reflects their state", async () => {
   const unreachable = await client(["status", "--nodes", "127.0.0.1:9"], {
     status: [{ kind: "refused" }],
   });

@@ -1,4 +1,4 @@
-/** The prompt: parsing of lines, commands from a pipe, completion and history. */
+/** Tests the interactive prompt: line parsing, piped commands, completion and history. */
 
 import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -19,7 +19,7 @@ import { keyVersion } from "../../harness/key-versions.ts";
 import { posixTest } from "../../harness/skip.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
-describe("a line", () => {
+describe("parsing a line", () => {
   const wordsOf = (text: string): readonly string[] => {
     const line = parseLine(text);
     return line.kind === "words" ? line.words : [line.kind];
@@ -62,11 +62,11 @@ describe("a line", () => {
     ["put k it's", "open-quote"],
     ['put k "\\q"', "malformed"],
     ["(Noop)", "expression"],
-  ])("%s is %s", (text, kind) => {
+  ])('"%s" is classified as %s', (text, kind) => {
     expect(parseLine(text).kind).toBe(kind as ReturnType<typeof parseLine>["kind"]);
   });
 
-  test("that is invalid is reported with the position", () => {
+  test("an invalid line is reported with the position of the error", () => {
     expect(parseLine("put k 'v")).toEqual({
       kind: "open-quote",
       reason: "at column 7: the closing quote is missing",
@@ -74,7 +74,7 @@ describe("a line", () => {
   });
 });
 
-test("a command of several lines is saved as one line, unless that would change its meaning", () => {
+test("a multi-line command is saved as one line, unless that would change its meaning", () => {
   expect(toOneLine("put k \\\n  v")).toBe("put k   v");
   expect(toOneLine('(do\n  (put "a" "1"))')).toBe('(do   (put "a" "1"))');
   expect(toOneLine("txn '(do\n(get \"a\"))'")).toBeNull();
@@ -91,7 +91,7 @@ describe("commands from a pipe", () => {
     expect((await client([], { cluster, stdin: "put k \\\n" })).exit).toBe(2);
   });
 
-  test("run line by line without a prompt until the end", async () => {
+  test("run line by line, without a prompt, until .exit", async () => {
     const stdin = `# colours
 put color blue
 (Set "size" "large")
@@ -121,7 +121,7 @@ size = large
     );
   });
 
-  test("stop at the first error with its exit code", async () => {
+  test("stop at the first error and return its exit code", async () => {
     const cluster = new FakeCluster();
     const stdin = "put a 1\nget nope\nput b 2\n";
     const { exit, stderr } = await client([], { cluster, stdin });
@@ -143,7 +143,7 @@ size = large
     ["get k --nodes 10.0.0.1:7101", "other-cluster"],
     ["put k v --data elsewhere", "other-cluster"],
     ["lease ls --data elsewhere", "other-cluster"],
-  ])("%s stops them with exit code 2", async (line, code) => {
+  ])("stop with exit code 2 at the line: %s", async (line, code) => {
     const { exit, error } = await client(["--json"], { stdin: `put a 1\n${line}\n` });
     expect(exit).toBe(2);
     expect(error["code"]).toBe(code);
@@ -158,7 +158,7 @@ size = large
     expect(closedAfter).toEqual([3]);
   });
 
-  test("use the format and timeout of the prompt unless they have their own", async () => {
+  test("inherit the session's output format and timeout unless they specify their own", async () => {
     const cluster = new FakeCluster();
     const stdin = "put k v\nget k\nget k --sexpr\nget k --timeout 9s\n";
     const { stdout } = await client(["--json", "--timeout", "7s"], { cluster, stdin });
@@ -169,7 +169,7 @@ size = large
     expect(timeouts).toEqual([7, 7, 7, 9]);
   });
 
-  test("support bytes in hex and multi-byte characters that are split between two reads", async () => {
+  test("support hex bytes, and multi-byte characters that are split across two reads", async () => {
     const cluster = new FakeCluster();
     const stdin = '(put #x"00ff" #x"fe")\nput schlüssel 漢字🚤\nget schlüssel';
     expect((await client([], { cluster, stdin })).stdout).toEndWith("漢字🚤\n");
@@ -177,7 +177,7 @@ size = large
     expect(JSON.parse(json.stdout)).toMatchObject({ key: { b64: "AP8=" }, value: { b64: "/g==" } });
   });
 
-  test("that are not valid UTF-8 are rejected", async () => {
+  test("are rejected if they are not valid UTF-8", async () => {
     const cluster = new FakeCluster();
     const stdin = new Uint8Array([...Buffer.from("put k "), 0xff, 0x0a]);
     const { exit, error } = await client(["--json"], { cluster, stdin });
@@ -185,7 +185,7 @@ size = large
     expect(cluster.requests).toHaveLength(0);
   });
 
-  test("flags of client may precede the command", async () => {
+  test("the flags of `client` may precede the subcommand", async () => {
     const cluster = new FakeCluster();
     await client(["--timeout", "3s", "get", "k"], { cluster });
     expect(Math.round((cluster.requests[0]?.deadline ?? 0) / 1000)).toBe(3);
@@ -197,7 +197,7 @@ size = large
     expect(stdout).toContain('(put "color"');
   });
 
-  test("wait until a watch has ended before the next line runs", async () => {
+  test("wait for a watch to finish before running the next line", async () => {
     const events = [3, 5, 9].map((revision) => keyVersion("a", revision, "1"));
     const openWatch = async () => watchOf([{ kind: "events", events, next: toRevision(10) }]);
     const stdin = "watch a --from 1 --count 2\nput b 2\n";
@@ -209,7 +209,7 @@ size = large
     expect(stdout).toStartWith("3  put a = 1\n5  put a = 1\nok  b = 2");
   });
 
-  test("accept --data with the folder of the prompt, as in suggested commands", async () => {
+  test("accept --data if it names the session's data folder, as suggested commands do", async () => {
     const cluster = new FakeCluster();
     const { error } = await client(["--data", "here", "--json"], { cluster, stdin: "get k" });
     expect(error["suggestions"]).toEqual(["rusty-boat client ls --data here"]);
@@ -240,7 +240,7 @@ describe("completion", () => {
     }
   });
 
-  test("completes keys of the cluster, and nothing if the cluster does not answer", async () => {
+  test("completes keys from the cluster, and offers nothing if the cluster does not respond", async () => {
     const cluster = new FakeCluster();
     await client([], { cluster, stdin: "put color 1\nput cost 2\nput 'co op' 3\nput x 4" });
     expect(await completeLine("get co", new Connection(cluster))).toEqual([
@@ -256,7 +256,7 @@ describe("completion", () => {
   });
 });
 
-describe("the history", () => {
+describe("the input history", () => {
   const root = mkdtempSync(join(tmpdir(), "rusty-boat-history-"));
   afterAll(() => rmSync(root, { recursive: true }));
   const newFolder = () => mkdtempSync(join(root, "data-"));
@@ -278,7 +278,7 @@ describe("the history", () => {
     expect(statSync(historyPath(folder)).mode & 0o777).toBe(0o600);
   });
 
-  test("keeps the lines of two concurrent prompts", () => {
+  test("keeps the lines from two concurrent sessions", () => {
     const folder = newFolder();
     const [one, two] = [new InputHistory(folder), new InputHistory(folder)];
     one.add("get a");
@@ -299,7 +299,7 @@ describe("the history", () => {
     expect(statSync(historyPath(folder)).mode & 0o777).toBe(0o600);
   });
 
-  test("is disabled without a data folder or if it cannot be written", () => {
+  test("is disabled if there is no data folder or the file cannot be written", () => {
     const disabled = new InputHistory(join(root, "none"));
     disabled.add("get a");
     expect(disabled.problem).toBeNull();

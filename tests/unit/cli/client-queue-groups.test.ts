@@ -1,4 +1,7 @@
-/** The commands of `client queue` for groups, limits and bulk changes, beside the library on a simulated cluster. */
+/**
+ * Tests the `client queue` commands for groups, limits and bulk changes. They run alongside the
+ * library on a simulated cluster.
+ */
 import { expect, spyOn, test } from "bun:test";
 import * as questions from "../../../src/cli/confirm.ts";
 import { PermanentError } from "../../../src/index.ts";
@@ -16,7 +19,7 @@ async function flood() {
   return { queue, run: await queueCommands(t) };
 }
 
-test("a flood is found, capped, paused and cancelled", async () => {
+test("a group that floods a queue can be found, capped, paused and cancelled", async () => {
   const { queue, run } = await flood();
   await queue.setLimits({ running: 5, runningPerGroup: 2 });
   expect((await run("limits hooks --waiting-per-group 3 --rate 10/1m --running none")).stdout).toBe(
@@ -54,7 +57,7 @@ test.each([
     1,
   ],
   ["remove hooks", 'queue "hooks" with 4 jobs', 0],
-])("%s shows the count, and deletes only after a yes", async (line, what, left) => {
+])("%s shows the job count and deletes only after confirmation", async (line, what, left) => {
   const { queue, run } = await flood();
   const refused = await run(line);
   expect(refused).toMatchObject({
@@ -70,7 +73,7 @@ test.each([
   expect(confirm).toHaveBeenLastCalledWith(`Delete ${what}?`);
 });
 
-test("retry and discard obey --group, and a plain `discard --all` asks nothing, even in a terminal", async () => {
+test("retry and discard respect --group, and a plain `discard --all` does not ask for confirmation, even on a terminal", async () => {
   const { queue, run } = await flood();
   const worker = await queue.work(() => Promise.reject(new PermanentError()), { onError() {} });
   await t.cluster.advance(500);
@@ -92,7 +95,7 @@ test.each([
   expect((await run(line)).exit).toBe(2);
 });
 
-test("pausing a group without jobs warns, because its name may be mistyped", async () => {
+test("pausing a group without jobs prints a warning, because its name may be mistyped", async () => {
   const { run } = await flood();
   expect(await run("pause hooks --group acme")).toMatchObject({ exit: 0, stderr: "" });
   expect(await run("pause hooks --group acmee")).toMatchObject({
@@ -101,7 +104,7 @@ test("pausing a group without jobs warns, because its name may be mistyped", asy
   });
 });
 
-test("`add` names the queue that fills the quota of its named key", async () => {
+test("if a named key's quota is full, `add` reports which queue is using the space", async () => {
   const secret = await t.boat.createKey("web", { write: "web/", quotaBytes: 200_000 });
   const data = "x".repeat(2000);
   await t.boat.queue("web/hooks").addMany(times(60, () => ({ data, group: "acme" })));
