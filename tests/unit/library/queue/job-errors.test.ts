@@ -1,4 +1,4 @@
-/** What a job stores about the errors that its handler threw. */
+/** Tests what a job stores about the errors that its handler throws. */
 import { expect, test } from "bun:test";
 import {
   describeThrown,
@@ -12,7 +12,7 @@ import { times } from "../recipe-support.ts";
 const kept = (thrown) => describeThrown(thrown, 2, 7);
 const plain = { attempt: 2, at: 7, name: "Error" };
 
-test("any thrown value has a message", () => {
+test("any thrown value is converted to a message", () => {
   const hostile = new Proxy({}, { get: () => expect.unreachable() });
   for (const [thrown, message] of [
     ["text", "text"],
@@ -28,7 +28,7 @@ test("any thrown value has a message", () => {
     expect(kept(thrown)).toStrictEqual({ ...plain, message });
 });
 
-test("each field is cut at its limit", () => {
+test("each field of a stored error is truncated to its limit", () => {
   const long = (letter: string, length = 9000) => letter.repeat(length);
   const cause = { message: "c", stack: long("c") };
   expect(
@@ -51,7 +51,7 @@ test("each field is cut at its limit", () => {
   expect(causesOf(5)).toEqual([1000, 1000, 1000, 964]);
 });
 
-test("at most eight causes are kept, each once, the nearest first", () => {
+test("at most eight causes are stored, without duplicates and nearest first", () => {
   const inner = { message: "inner", stack: "at f", cause: "root" };
   const outer = {
     message: "outer",
@@ -70,20 +70,20 @@ test("at most eight causes are kept, each once, the nearest first", () => {
   ]);
 });
 
-test("beyond 100,000 characters, the first error and the latest remain", () => {
+test("when the errors exceed 100,000 characters, the first and the most recent are kept", () => {
   const remaining = (lengths: number[]) =>
     lengths
       .map((length, at) => `${at}`.repeat(length))
       .reduce(withError, undefined)
       .map((text) => text[0])
       .join("");
-  // The JSON of three strings has ten more characters.
+  // Encoding three strings as a JSON array adds ten characters.
   expect(remaining([99_988, 1, 1])).toBe("012");
   expect(remaining([99_989, 1, 1])).toBe("02");
   expect(remaining([1, 1, 1, 200_000])).toBe("03");
 });
 
-test("a PermanentError is also known from another copy of the library", () => {
+test("a PermanentError from another copy of the library is recognized", () => {
   const copy = { [Symbol.for("rusty-boat.PermanentError")]: true };
   expect([new PermanentError(), copy, new Error(), null].map(isPermanent)).toEqual([
     true,

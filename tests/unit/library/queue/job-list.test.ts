@@ -1,4 +1,7 @@
-/** `list` of a queue, for jobs in every state and at the edges of both time scales. */
+/**
+ * Tests a queue's `list` with jobs in every state, including boundary cases in both cluster time
+ * and real time.
+ */
 
 import { beforeEach, expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
@@ -23,7 +26,7 @@ beforeEach(() => {
 });
 
 test.each(Object.entries({ ...open, failed: [..."abvu"], completed: [..."hgfedc"] }))(
-  "pages of any size have the %s jobs in their order",
+  "%s jobs are listed in the correct order for any page size",
   async (state, ids) => {
     s.store(...everything);
     await queue().list({ state, timeoutMs: 7 });
@@ -38,7 +41,7 @@ test.each(Object.entries({ ...open, failed: [..."abvu"], completed: [..."hgfedc"
   },
 );
 
-test("a page is filled after a note without its job, and failed jobs with times are read once", async () => {
+test("a page is still filled if a recorded job is missing, and a timestamped failed job is listed only once", async () => {
   s.store(
     entry(`${keys.recent}1`, [..."abcde"]),
     ...[..."abce"].map((id) => entry(keys.id + id, "")),
@@ -51,7 +54,7 @@ test("a page is filled after a note without its job, and failed jobs with times 
   expect((await queue().list({ state: "failed", limit: 1 })).next).toBeUndefined();
 });
 
-test("a delayed job that has become due is not on the next page", async () => {
+test("a delayed job that has become due is left out of the next page of delayed jobs", async () => {
   s.store(entry(queued(cluster)));
   expect(await queue().list({ state: "delayed", after: stamp(1) })).toEqual([]);
 });
@@ -62,7 +65,7 @@ test.each([
   ["waiting", queued(2 ** 40), { times: { runAt: epoch - 100 } }],
   ["delayed", queued(cluster + 1), { times: { runAt: epoch + 1 } }],
   ["running", runningKey(), { times: { startedAt: 36 }, worker: "w" }],
-])("the times of a %s job are those of its key %s", async (state, key, shown) => {
+])("the times of a %s job are derived from its key %s", async (state, key, shown) => {
   s.store(entry(key, { ...job, end: { finishedAt: 1 } }));
   expect(await queue().list({ state })).toStrictEqual([
     { id: "a", state, data: 1, priority: 0, attempts: 0, errors: [], ...shown },

@@ -1,4 +1,4 @@
-/** How a job is found by its id. */
+/** Tests how a job is looked up by its ID. */
 import { expect, test } from "bun:test";
 import { findJob } from "../../../../src/library/recipes/queue/job-lookup.ts";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
@@ -38,16 +38,19 @@ test.each([
   ],
   ["is completed", [completed(idKey)], "completed", 0],
   ["is unknown", [entry(runningKey())], undefined, 1],
-])("the reads for a job that %s are few, and of one revision", async (_, entries, place, gets) => {
-  s.store(...entries);
-  const found = await findJob(s.root, keys, "a", { timeoutMs: 7 });
-  expect([found.job?.place, s.sent("get").length]).toEqual([place, gets]);
-  for (const [range, options] of [...s.sent("get"), ...s.sent("list").slice(1)]) {
-    expect(options).toMatchObject({ timeoutMs: 7, at: 9 });
-    // A list of values must have a limit.
-    if (range.prefix !== undefined) expect(options.keysOnly || options.limit > 0).toBe(true);
-  }
-});
+])(
+  "looking up a job that %s takes only a few reads, all at one revision",
+  async (_, entries, place, gets) => {
+    s.store(...entries);
+    const found = await findJob(s.root, keys, "a", { timeoutMs: 7 });
+    expect([found.job?.place, s.sent("get").length]).toEqual([place, gets]);
+    for (const [range, options] of [...s.sent("get"), ...s.sent("list").slice(1)]) {
+      expect(options).toMatchObject({ timeoutMs: 7, at: 9 });
+      // Any list that reads values must have a limit.
+      if (range.prefix !== undefined) expect(options.keysOnly || options.limit > 0).toBe(true);
+    }
+  },
+);
 
 test.each([
   [[], 1, null, null],
@@ -55,7 +58,7 @@ test.each([
   [[], undefined, null, "failed"],
   [[pointer], 1, null, "failed"],
 ])(
-  "only a failed job with a TTL and without an id key is read again (%#)",
+  "a failed job is re-read only if it has a TTL and no ID key (case %#)",
   async (entries, expiresAt, present, place) => {
     s.store(...entries);
     s.replies.get = (key, { at }) => (at === 0 ? present : { ...entry(key), expiresAt });
@@ -68,12 +71,15 @@ test.each([
   ["a".repeat(24), 3],
   ["a".repeat(25), 1],
   ["g".repeat(24), 1],
-])("only a random id is searched: %s", async (id, lists) => {
-  s.store();
-  expect([await queue().get(id), s.sent("list").length]).toEqual([null, lists]);
-});
+])(
+  "the queue is scanned for a missing job only if its ID looks generated: %s",
+  async (id, lists) => {
+    s.store();
+    expect([await queue().get(id), s.sent("list").length]).toEqual([null, lists]);
+  },
+);
 
-test("a job of a level 2 producer is found on the second page, and the search ends there", async () => {
+test("the scan for a level 2 producer's job finds it on the second page and stops there", async () => {
   const id = "a".repeat(24);
   const jobs = Array.from({ length: 3500 }, (_, at) =>
     entry(keys.waiting + stamp(at), at === 1500 ? { ...job, id } : job),
@@ -90,7 +96,7 @@ test("a job of a level 2 producer is found on the second page, and the search en
   expect(listed).toBeLessThan(3000);
 });
 
-test("the search for a job of a level 2 producer does not read the jobs of later levels", async () => {
+test("the scan for a level 2 producer's job skips jobs from later feature levels", async () => {
   const id = "a".repeat(24);
   s.store(entry(keys.waiting + stamp(due), { ...job, id }));
   expect((await findJob(s.root, keys, id, {})).job).toBeNull();

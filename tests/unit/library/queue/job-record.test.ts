@@ -1,10 +1,10 @@
-/** Parsing the stored record of a job. */
+/** Tests parsing a job's stored record. */
 import { expect, test } from "bun:test";
 import { parseJob } from "../../../../src/library/recipes/queue/jobs.ts";
 
 const record = { id: "a", failures: 1, expiries: 2, data: "d" };
 
-test("a value with a wrong field is no job", () => {
+test("parseJob returns null for a record with an invalid field", () => {
   const parse = (fields) => parseJob({ json: () => ({ ...record, ...fields }) });
   for (const fields of [
     { id: "" },

@@ -1,4 +1,4 @@
-/** How `result` waits for a job, and what it cleans up afterwards. */
+/** Tests how `result` waits for a job, and what it cleans up afterward. */
 import { expect, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import { TimeoutError } from "../../../../src/library/errors.ts";
@@ -79,25 +79,28 @@ test.each([
   ["only the job's key shows its end", emit(waiting.key, deleted, pointer), "result-not-kept"],
   ["the job's key is written", emit(waiting.key, { type: "put" }, pointer), stillWaits],
   ["the watch of the id is behind", emit(waiting.key, deleted), stillWaits],
-])("`result` if %s; it leaves no watch, timer or listener", async (_, happen, expected) => {
-  s.store(pointer, waiting);
-  const result = observe(queue().result("a", { signal: s.signal, timeoutMs: 9000 }));
-  await settle();
-  expect([...s.watches].map(({ options }) => options)).toMatchObject(
-    [idKey, resultKey, failedKey, waiting.key].map((key) => ({ key, after: 9, atLeader: true })),
-  );
-  await happen();
-  await s.advance(500);
-  expect(result.value ?? result.error?.code ?? result.error ?? stillWaits).toBe(expected);
-  if (expected === stillWaits) await s.abort();
-  expect([s.watches.size, s.timers(), getEventListeners(s.host.closed, "abort")]).toEqual([
-    0,
-    [],
-    [],
-  ]);
-});
+])(
+  "`result` reacts correctly and leaks no watch, timer or listener when %s",
+  async (_, happen, expected) => {
+    s.store(pointer, waiting);
+    const result = observe(queue().result("a", { signal: s.signal, timeoutMs: 9000 }));
+    await settle();
+    expect([...s.watches].map(({ options }) => options)).toMatchObject(
+      [idKey, resultKey, failedKey, waiting.key].map((key) => ({ key, after: 9, atLeader: true })),
+    );
+    await happen();
+    await s.advance(500);
+    expect(result.value ?? result.error?.code ?? result.error ?? stillWaits).toBe(expected);
+    if (expected === stillWaits) await s.abort();
+    expect([s.watches.size, s.timers(), getEventListeners(s.host.closed, "abort")]).toEqual([
+      0,
+      [],
+      [],
+    ]);
+  },
+);
 
-test("`result` follows a job to its next key, with pauses that double up to 16 s", async () => {
+test("`result` follows a job from key to key, with a backoff that doubles up to 16 s", async () => {
   s.store(pointer, waiting);
   void observe(queue().result("a"));
   await settle();
@@ -117,7 +120,7 @@ test("`result` follows a job to its next key, with pauses that double up to 16 s
   ]);
 });
 
-test("the time of `result` also ends a lookup", async () => {
+test("the timeout of `result` also aborts a lookup in progress", async () => {
   s.store(pointer, waiting);
   const result = observe(queue().result("a", { timeoutMs: 50 }));
   await settle();

@@ -1,4 +1,4 @@
-/** How a worker takes jobs at each feature level. */
+/** Tests how a worker claims jobs at each feature level. */
 
 import { expect, test } from "bun:test";
 import { readQueueTime } from "../../../../src/library/recipes/queue/older-levels.ts";
@@ -32,7 +32,7 @@ const addJobs = (count: number) =>
 const dataOf = ({ entries }) => entries.map((entry) => entry.json().data);
 
 test.each([2, 3, 4, 5])(
-  "at level %d, a take leases the oldest jobs, up to its count",
+  "at level %d, a take leases the oldest jobs, up to the requested count",
   async (level) => {
     const store = s.useStore({ level });
     await addJobs(7);
@@ -55,7 +55,7 @@ test.each([
   [3, 60_000],
   [4, null],
   [5, null],
-])("at level %d, a worker with an empty queue asks again after %p ms", async (level, nextMs) => {
+])("at level %d, the polling interval for an empty queue is %p ms", async (level, nextMs) => {
   s.useStore({ level });
   expect((await take(false)).nextMs).toBe(nextMs);
   for (const [, options] of s.sent("txn")) expect(options).toEqual(untilAnswered);
@@ -66,7 +66,7 @@ test.each([
   [3, true, ["ranked", "plain"]],
   [2, false, ["ranked", "grouped", "plain"]],
 ])(
-  "a worker that only knows of level %d, with a backlog: %p, takes the jobs %j after an upgrade",
+  "after an upgrade, a worker that still assumes level %d (backlog: %p) claims the jobs %j",
   async (known, hasBacklog, expected) => {
     s.useStore();
     await queue().add("plain");
@@ -77,14 +77,17 @@ test.each([
   },
 );
 
-test.each([2, 3, 4, 5])("at level %d, a backlog costs one request for each take", async (level) => {
-  s.useStore({ level });
-  await take(true);
-  expect(s.sent("txn")).toHaveLength(1);
-});
+test.each([2, 3, 4, 5])(
+  "at level %d, each take from a backlog needs only one request",
+  async (level) => {
+    s.useStore({ level });
+    await take(true);
+    expect(s.sent("txn")).toHaveLength(1);
+  },
+);
 
 test.each([2, 3, 4, 5])(
-  "at level %d, a worker starts only the jobs that its rate admits",
+  "at level %d, a worker starts only as many jobs as its rate limit admits",
   async (level) => {
     s.useStore({ level });
     await addJobs(20);
@@ -100,7 +103,7 @@ test.each([2, 3, 4, 5])(
   },
 );
 
-test("a running job names its worker in printable ASCII, cut to fit into the key", async () => {
+test("a running job records its worker's name in printable ASCII, truncated to fit in the key", async () => {
   s.useStore();
   s.host.holder = `é ~\n${"h".repeat(200)}`;
   await addJobs(1);
@@ -110,7 +113,7 @@ test("a running job names its worker in printable ASCII, cut to fit into the key
   expect(times.startedAt).toBe(epoch);
 });
 
-test("in a full store, a take does not make the store grow", async () => {
+test("a take still works in a full store, and does not make it grow", async () => {
   const store = s.useStore();
   await addJobs(1);
   const size = async () =>
@@ -158,7 +161,7 @@ test.each([
   ],
   [0, 1000, [[4, failure("store-full")]]],
 ])(
-  "below level 4, a `limit` admits %d jobs, and the next take is in %d ms (%#)",
+  "below level 4, `limit` admits %d jobs and schedules the next take in %d ms (case %#)",
   async (admittedCount, nextMs, exchanges) => {
     s.host.supports = () => false;
     const [taken, entries] = [observe(take(true, rate)), [1, 2, 3, 4]];
@@ -174,16 +177,19 @@ test.each([
 test.each([
   [true, ["", undefined]],
   [false, [undefined]],
-])("a take keeps labels only if the cluster may have them: %p", async (isKnown, expected) => {
-  const labels = [];
-  const send = async (label) => (labels.push(label) && label === "" ? Promise.reject(tooLow) : 1);
-  expect([await keepingLabels({ supports: () => isKnown }, send), labels]).toStrictEqual([
-    1,
-    expected,
-  ]);
-});
+])(
+  "a take tries to keep labels only if the cluster may support them: %p",
+  async (isKnown, expected) => {
+    const labels = [];
+    const send = async (label) => (labels.push(label) && label === "" ? Promise.reject(tooLow) : 1);
+    expect([await keepingLabels({ supports: () => isKnown }, send), labels]).toStrictEqual([
+      1,
+      expected,
+    ]);
+  },
+);
 
-test("below level 3, the time of day is that of the client", async () => {
+test("below level 3, the wall-clock time comes from the client", async () => {
   Object.assign(s.replies, { readClock: () => 3, readTime: () => tooLow });
   expect(await readQueueTime(s.host, keys, {})).toEqual({
     cluster: 3,

@@ -1,4 +1,4 @@
-/** What is stored about a job after it has completed. */
+/** Tests what is retained about a job after it completes. */
 
 import { expect, test } from "bun:test";
 import { keysOfQueue } from "../../../../src/library/recipes/queue/jobs.ts";
@@ -17,7 +17,7 @@ const end = { finishedAt: 5 };
 const completed = (fields, result?, storedBytes = 20_000) =>
   decode(encodeCompleted({ ...record, ...fields }, { result, end, storedBytes }));
 
-test("a completed job keeps what `get` shows, and 16 KiB of data", () => {
+test("a completed job retains the fields that `get` returns, with size limits on its data and result", () => {
   const shown = { addedAt: 1, priority: 2, group: "g", schedule: "s", errors: [], progress: 3 };
   expect(completed({ ...shown, attempts: 4 })).toEqual({ ...record, ...shown, expiries: 0, end });
   expect(completed({ data: "é".repeat(8191) }).data).toHaveLength(8191);
@@ -42,13 +42,13 @@ test("a completed job keeps what `get` shows, and 16 KiB of data", () => {
   });
 });
 
-/** Applies the steps to a store in which the ids "a", "b" and "c" are taken. */
+/** Applies `steps` to a store in which the job IDs "a", "b" and "c" are already in use. */
 async function storeAfter(steps) {
   let now = 0;
   const store = createMemoryStore({ now: () => now });
   for (const id of "abc") await store.put(keys.id + id, "pointer");
   const { results } = await store.calls.txn({ do: steps });
-  /** The values of the notes below the prefix that are due at this time. */
+  /** Returns the values of the completion records under `prefix` that are due at time `ms`. */
   async function dueAt(prefix: string, ms: number) {
     now = ms;
     const take = { take: prefix, clock: keys.clock, into: "due/", limit: 9 };
@@ -67,27 +67,31 @@ test.each([
   ["with `keepIdMs` 9 in a full store", { keepIdMs: 9 }, null, "pointer", [keys.done, 9, "a"]],
   ["with a random id", recent, kept, "kept", [keys.recent, 300_000, '["a"]']],
   ["with a random id in a full store", recent, null, undefined, null],
-])("what remains of a completed job %s, and for how long", async (_, fields, value, id, note) => {
-  const store = await storeAfter(keepSteps(keys, { ...record, ...fields }, value));
-  expect(store.id).toBe(id);
-  if (note !== null) {
-    const [prefix, ms, text] = note;
-    expect([await store.dueAt(prefix, ms - 1), await store.dueAt(prefix, ms)]).toEqual([
-      [],
-      [text],
-    ]);
-  }
-  for (const prefix of [keys.done, keys.recent]) expect(await store.dueAt(prefix, 1e6)).toEqual([]);
-});
+])(
+  "a completed job %s leaves the expected keys for the expected time",
+  async (_, fields, value, id, note) => {
+    const store = await storeAfter(keepSteps(keys, { ...record, ...fields }, value));
+    expect(store.id).toBe(id);
+    if (note !== null) {
+      const [prefix, ms, text] = note;
+      expect([await store.dueAt(prefix, ms - 1), await store.dueAt(prefix, ms)]).toEqual([
+        [],
+        [text],
+      ]);
+    }
+    for (const prefix of [keys.done, keys.recent])
+      expect(await store.dueAt(prefix, 1e6)).toEqual([]);
+  },
+);
 
-test("recent jobs that are completed together share one note", async () => {
+test("recent jobs that complete in the same batch share one completion record", async () => {
   const completions = [
     { ...recent, id: "a" },
     { keepIdMs: 9, id: "c" },
     { ...recent, id: "b" },
   ].map((fields) => keepSteps(keys, { ...record, ...fields }, kept));
   const { steps, at } = joinCompletions(keys, completions);
-  // `at` tells each completion where its results begin.
+  // `at` holds the index of each completion's first step, which is also where its results begin.
   expect(at.map((first) => steps[first])).toEqual(completions.map(([first]) => first));
   const store = await storeAfter(steps);
   expect(await store.dueAt(keys.recent, 300_000)).toEqual(['["a","b"]']);

@@ -1,9 +1,9 @@
-/** Longer leases for jobs that have blocked the event loop. */
+/** Tests the extended leases given to jobs that have blocked the event loop. */
 import { expect, test } from "bun:test";
 import { LongLeases } from "../../../../src/library/recipes/queue/worker/long-leases.ts";
 import { times } from "../recipe-support.ts";
 
-test("the last thousand blocked jobs get a lease of twice their block and lease", () => {
+test("the last 1,000 jobs that blocked the event loop get a lease of 2 * (blocked time + TTL)", () => {
   const leases = new LongLeases();
   const block = (addedAt) => leases.onBlocked({ id: "a", addedAt }, { blockedMs: 30, ttlMs: 100 });
   const ttlOf = (addedAt, id = "a") => leases.ttlMsOf({ id, addedAt });

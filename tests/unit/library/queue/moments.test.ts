@@ -1,4 +1,4 @@
-/** Moving delayed jobs after the time of day has been corrected. */
+/** Tests how delayed jobs are moved after the wall-clock time has been corrected. */
 
 import { expect, test } from "bun:test";
 import { moveMoments } from "../../../../src/library/recipes/queue/moments.ts";
@@ -27,7 +27,7 @@ test.each([
   ["another worker has checked", time(9000), "8000", 8000, 0],
   ["the last check is outdated", time(9000), "7999", 9000, 4],
 ])(
-  "the delayed jobs are read only after a new shift: %s",
+  "delayed jobs are scanned only after a clock shift that has not been handled yet: %s",
   async (_, reply, mark, checkedAt, reads) => {
     Object.assign(s.replies, {
       readTime: () => reply,
@@ -48,7 +48,7 @@ const queue = () => new Queue(s.host, "q", undefined);
 const runAt = epoch + hourMs;
 const dueTimeOf = async (id: string) => (await queue().get(id)).times.runAt;
 
-test("after the clocks are set back, jobs with `runAt` keep their time, on every page", async () => {
+test("after the clocks are set back, jobs with `runAt` keep their wall-clock time, across all pages", async () => {
   const store = s.useStore();
   await queue().addMany(Array.from({ length: 201 }, (_, at) => ({ data: 1, id: `${at}`, runAt })));
   await queue().add(1, { id: "ranked", runAt, priority: 1 });
@@ -62,7 +62,7 @@ test("after the clocks are set back, jobs with `runAt` keep their time, on every
   ]);
   expect((await queue().counts()).delayed).toBe(204);
 
-  // The long scan has left a mark, which spares the next worker its own scan.
+  // The long scan left a marker, so the next worker does not have to scan again.
   const reads = s.sent("list").length;
   expect([await moveMoments(s.root, keys, 0), s.sent("list").length]).toEqual([9000, reads]);
 });
@@ -70,7 +70,7 @@ test("after the clocks are set back, jobs with `runAt` keep their time, on every
 test.each([
   [1000, runAt - 1000],
   [1001, runAt],
-])("a job is moved only if it is more than a second off: %d ms", async (offMs, dueAt) => {
+])("a job is moved only if it is off by more than one second: %d ms", async (offMs, dueAt) => {
   const store = s.useStore();
   await queue().add(1, { id: "a", runAt });
   store.setTimeOfDay(epoch - offMs);

@@ -1,9 +1,9 @@
-/** How many jobs a worker prefetches. */
+/** Tests how many jobs a worker prefetches. */
 import { expect, test } from "bun:test";
 import { Prefetch } from "../../../../src/library/recipes/queue/worker/prefetch.ts";
 import { times } from "../recipe-support.ts";
 
-test("the jobs taken ahead double up to those of one request, and halve behind completions", () => {
+test("prefetching doubles until it covers one round trip, and halves when completions back up", () => {
   const prefetch = new Prefetch({ concurrency: 2, prefetch: 50 });
   const take = (requestMs = 10, unsent = 0) => {
     prefetch.onTaken({ requestMs, unsent });

@@ -1,4 +1,4 @@
-/** The calls with which an operator manages a queue. */
+/** Tests the calls that an operator uses to manage a queue. */
 import { expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import { everything, failed } from "./queue-contents.ts";
@@ -20,12 +20,12 @@ test("`setLimits` stores only finite limits, and wakes the workers each time", a
   }
 });
 
-test("`setLimits` needs level 4", async () => {
+test("`setLimits` requires feature level 4", async () => {
   s.useStore({ level: 3 });
   await expect(queue().setLimits({ running: 1 })).rejects.toMatchObject({ code: "level-too-low" });
 });
 
-test("`failed` returns the jobs after an id, up to the limit", async () => {
+test("`failed` returns the jobs after a given ID, up to the limit", async () => {
   s.store(...everything, ...failed("0", 1));
   for (const [after, ids] of [
     [undefined, "0a"],
@@ -36,7 +36,7 @@ test("`failed` returns the jobs after an id, up to the limit", async () => {
     expect((await queue().failed({ after, limit: 2 })).map(({ id }) => id)).toEqual([...ids]);
 });
 
-test("`retry` gives a job all its attempts, unless it has changed or is unknown", async () => {
+test("`retry` resets a failed job's attempts, but skips a job that is unknown or changes during the call", async () => {
   const store = s.useStore();
   const fail = () =>
     store.put(`${keys.failed}a`, { ...job, failures: 3, expiries: 1, error: "no", progress: 1 });

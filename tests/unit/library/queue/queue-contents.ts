@@ -1,4 +1,4 @@
-/** The keys of a queue that has jobs in every state. */
+/** Test fixture: the keys of a queue that has jobs in every state. */
 import { expect } from "bun:test";
 import {
   formatTurn,
@@ -18,7 +18,10 @@ export const turn = (state: string) =>
 export const groupedRunning = (leaseEnd: number) =>
   runningKey(leaseEnd).replace(keys.running, keys.groupedRunning);
 
-/** In the order of `list`. Each key is also the id of its job. */
+/**
+ * The keys of unfinished jobs by state, in the order that `list` returns them. Each key is also its
+ * job's ID.
+ */
 export const open = {
   waiting: [
     queued(realTime, -1),
@@ -59,7 +62,7 @@ export const everything = [
   entry(keys.wake, ""),
 ];
 
-/** The first list chooses the revision. */
+/** Checks that the first list request picks a revision and that all later reads use it. */
 export function expectOneRevision(s) {
   const [first, ...lists] = s.sent("list");
   expect(first[1]).toMatchObject({ timeoutMs: 7, limit: 1, keysOnly: true });

@@ -1,9 +1,9 @@
-/** How the names of all queues are found. */
+/** Tests how the names of all queues are discovered. */
 import { expect, test } from "bun:test";
 import { queueNames } from "../../../../src/library/recipes/queue/queue-admin.ts";
 import { useScriptedHost } from "./scripted-host.ts";
 
-test("`queues` ends at a key after which no range can begin", async () => {
+test("`queues` stops paging when the next page cannot start past the last key", async () => {
   const page = ["queue/b/:clock", "queue/a/:clock", "queue/x"].map((key) => ({ key }));
   const starts = [];
   const list = async ({ from }) => {
@@ -18,7 +18,7 @@ test("`queues` ends at a key after which no range can begin", async () => {
 
 const s = useScriptedHost();
 
-test("`queues` skips the rest of a long queue, and sorts by name", async () => {
+test("`queues` skips the remaining keys of a large queue, and sorts by name", async () => {
   const long = Array.from({ length: 450 }, (_, at) => `a/:id/${at}`);
   s.store(
     ...["a-b/:clock", ...long, "a/b/:clock", "b/:clock"].map((rest) => ({ key: `queue/${rest}` })),

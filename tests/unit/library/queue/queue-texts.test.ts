@@ -1,4 +1,4 @@
-/** The texts that describe the state and the limits of a queue. */
+/** Tests the messages that describe a queue's state and limits. */
 import { expect, test } from "bun:test";
 import {
   describeBlock,
@@ -25,12 +25,12 @@ test.each([
     "running limit",
     "the running limit of each group with waiting jobs is reached",
   ]),
-])("the label and the reason of %j", (fields, label, reason) => {
+])("a queue summary with %j gets the right label and blocking reason", (fields, label, reason) => {
   const summary = { running: 2, ...fields };
   expect([labelOfQueue(summary), describeBlock(summary)]).toEqual([label, reason]);
 });
 
-test("the words for limits and overlaps", () => {
+test("limits and overlap settings are described in words", () => {
   expect(describeLimits({})).toEqual([]);
   expect(
     describeLimits({

@@ -1,4 +1,4 @@
-/** One attempt of a job: what it writes and reports for each way in which it can end. */
+/** Tests a single job attempt: what it writes and reports for each possible outcome. */
 import { expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import { Completions } from "../../../../src/library/recipes/queue/worker/completions.ts";
@@ -36,7 +36,9 @@ const thrown = new Error("no");
 const fail = () => Promise.reject(thrown);
 const returned = "put waiting";
 
-/** For each transaction, what it does besides deleting the running job. */
+/**
+ * Summarizes each transaction's steps, leaving out the first step, which deletes the running job.
+ */
 const writes = () =>
   s.sent("txn").map(([change]) =>
     change.do
@@ -45,7 +47,7 @@ const writes = () =>
       .join(", "),
   );
 
-/** The handler gets its context and the taken job. */
+/** Runs one attempt of a job. `handler` receives the job context and the `TakenJob`. */
 async function run(
   handler,
   { fields = {}, fullStore = new FullStore(s.host, s.signal), waitedMs = 0, ...options } = {},
@@ -79,7 +81,7 @@ test.each([
   [{ keepIdMs: 9 }, true, "put id, schedule done", "schedule done"],
   [recent, true, "put id, schedule recent", "delete id"],
 ])(
-  "in a full store, the completion of %j shrinks twice (level 3: %p)",
+  "in a full store, the completion of %j is retried twice with less data (level 3: %p)",
   async (fields, hasLevel, steps, smallest) => {
     if (!hasLevel) s.host.supports = () => false;
     const { handled, keptBytes, taken } = await run(() => 7, { fields, onError: s.onError });
@@ -89,57 +91,66 @@ test.each([
   },
 );
 
-test.each([recent, { keepIdMs: 9 }])("only the size of a recent job counts: %j", async (fields) => {
-  const { keptBytes } = await run(() => 7, { fields });
-  const { value } = (await s.answer("txn", committed()))[0].do[1];
-  expect([value.result, keptBytes]).toEqual([
-    7,
-    fields.isRecent ? [JSON.stringify(value).length] : [],
-  ]);
-});
+test.each([recent, { keepIdMs: 9 }])(
+  "a completed job's size is tracked only if it is kept as a recent job: %j",
+  async (fields) => {
+    const { keptBytes } = await run(() => 7, { fields });
+    const { value } = (await s.answer("txn", committed()))[0].do[1];
+    expect([value.result, keptBytes]).toEqual([
+      7,
+      fields.isRecent ? [JSON.stringify(value).length] : [],
+    ]);
+  },
+);
 
 test.each([
   ["a", "delete id, schedule waiting, put result", [1, 1, { entries: [] }, 1]],
   ["b", "schedule waiting, put id, schedule recent", [1, { entries: [] }, 1, { entries: [1] }]],
-])("the handler of job a adds job %s, and is told of a duplicate", async (id, steps, results) => {
-  await run(({ tx }) => tx.add({ name: "q", add: fail }, 1, { id, onDuplicate: s.onError }), {
-    fields: recent,
-  });
-  await s.answer("txn", committed(...results));
-  expect([writes(), s.errors]).toEqual([[steps], [id]]);
-});
+])(
+  "`onDuplicate` is called if the handler of job a adds job %s and it is a duplicate",
+  async (id, steps, results) => {
+    await run(({ tx }) => tx.add({ name: "q", add: fail }, 1, { id, onDuplicate: s.onError }), {
+      fields: recent,
+    });
+    await s.answer("txn", committed(...results));
+    expect([writes(), s.errors]).toEqual([[steps], [id]]);
+  },
+);
 
 test.each([
   ["has room", () => s.answer("txn", committed()), []],
   ["has a conflict", () => s.answer("txn", conflict), [returned]],
   ["is full when the worker stops", () => s.answer("txn", full).then(s.abort), [returned]],
-])("a job waits for a full store without running again, until that %s", async (_, end, last) => {
-  let runs = 0;
-  const { handled, fullStore, outcome } = await run(({ tx }) => tx.get(`${runs++}`));
-  for (let count = 0; count < 4; count++) await s.answer("txn", full);
-  expect([handled, fullStore.count, s.timers()[0]]).toEqual([[true], 1, 1000]);
-  await s.advance(1000);
-  s.replies.txn = () => committed();
-  await end();
-  expect([writes().slice(4), runs, fullStore.count, outcome]).toStrictEqual([
-    ["put result", ...last],
-    1,
-    0,
-    { value: undefined },
-  ]);
-  expect(warned()).toEqual([
-    `store-full: ${jobName} and others that must write wait until the store has room: store-full`,
-  ]);
-});
+])(
+  "a job waits for space without rerunning its handler, until the store %s",
+  async (_, end, last) => {
+    let runs = 0;
+    const { handled, fullStore, outcome } = await run(({ tx }) => tx.get(`${runs++}`));
+    for (let count = 0; count < 4; count++) await s.answer("txn", full);
+    expect([handled, fullStore.count, s.timers()[0]]).toEqual([[true], 1, 1000]);
+    await s.advance(1000);
+    s.replies.txn = () => committed();
+    await end();
+    expect([writes().slice(4), runs, fullStore.count, outcome]).toStrictEqual([
+      ["put result", ...last],
+      1,
+      0,
+      { value: undefined },
+    ]);
+    expect(warned()).toEqual([
+      `store-full: ${jobName} and others that must write wait until the store has room: store-full`,
+    ]);
+  },
+);
 
-test("of the jobs that wait for room, only the first warns and sends requests", async () => {
+test("when several jobs wait for space, only the first one warns and keeps sending requests", async () => {
   s.replies.txn = () => full;
   const { fullStore } = await run(() => 1);
   await run(() => 1, { fullStore });
   expect([warnings.length, writes().length, fullStore.count]).toEqual([1, 4 + 3, 2]);
 });
 
-test("another refusal of the completion costs an attempt", async () => {
+test("a completion that is rejected for any other reason uses up an attempt", async () => {
   await run(() => 1);
   await s.answer("txn", failure("forbidden"));
   expect([writes(), warned()]).toEqual([["put result", "schedule waiting"], []]);
@@ -164,7 +175,7 @@ test.each([
   ["block", "returns", ["put result"], ["completed"], undefined],
   ["block", "throws", [returned], [["job-lost", false]], "Error"],
 ])(
-  "after a %s, a handler %s: the writes, the reports and the trace",
+  "after a %s event, a handler that %s causes the expected writes, reports and trace",
   async (event, end, steps, reports, errorType) => {
     s.replies.txn = () => committed();
     const types = [];
@@ -205,7 +216,7 @@ test.each([
     [],
   ],
 ])(
-  "a job without its key %s, and is looked for only if its handler saw no abort (%#)",
+  "a job whose key is gone %s, and is looked up only if its handler saw no abort (case %#)",
   async (consequence, reason, handler, reads, shared) => {
     Object.assign(s.replies, { txn: () => refused(), get: () => null });
     const { handled } = await run(handler);
@@ -224,26 +235,29 @@ test.each([
 test.each([
   ["is cut off", cut],
   ["loses its client", () => s.close()],
-])("a job that %s during its completion is not reported here", async (_, end) => {
-  await end((await run(() => 1)).taken);
-  await s.answer("txn", refused());
-  expect(warned()).toEqual([]);
-});
+])(
+  "a job that %s while its completion is in flight causes no warning from the run",
+  async (_, end) => {
+    await end((await run(() => 1)).taken);
+    await s.answer("txn", refused());
+    expect(warned()).toEqual([]);
+  },
+);
 
 test.each([
   ["whose lease has ended goes back, also before its timer", { waitedMs: 30_000 }, returned],
   ["that is malformed is failed", { fields: { id: 5 } }, "put failed, put failure"],
-])("without its handler, a job %s", async (_, options, steps) => {
+])("the handler is not called, and a job %s", async (_, options, steps) => {
   await run(s.onError, options);
   await s.answer("txn", committed());
   expect([writes(), s.errors]).toEqual([[steps], []]);
 });
 
-test("the pause after a conflict doubles up to a second, and the tenth conflict ends the attempt", async () => {
+test("the backoff after a conflict doubles up to one second, and the tenth conflict fails the attempt", async () => {
   await run(({ tx }) => tx.get("k"), { onError: s.onError });
   for (const ms of [4, 8, 16, 32, 64, 128, 256, 512, 1000]) {
     await s.answer("txn", conflict);
-    // Half of the pause is random, and this host draws the middle.
+    // Half of the backoff is random jitter, and this host always picks the midpoint.
     expect(s.timers()[0]).toBe(0.75 * ms);
     await s.advance(ms);
   }
@@ -257,7 +271,7 @@ test("the pause after a conflict doubles up to a second, and the tenth conflict 
 test.each([
   ["abort", events.loss],
   ["block", () => s.block(30_000) ?? s.advance(0)],
-])("an %s in the pause after a conflict returns the job", async (_, end) => {
+])("a job is requeued if its backoff after a conflict is interrupted: %s", async (_, end) => {
   const { taken } = await run(({ tx }) => tx.get("k"));
   await s.answer("txn", conflict);
   await end(taken);
@@ -277,14 +291,17 @@ test.each([
   [() => -2, 0, 0],
   [(attempt, error) => error === thrown && attempt, 3, 4],
   [() => "wrong", 2, 4000],
-])("a backoff of %p after %d earlier failures is %p", async (backoffMs, failures, delayMs) => {
-  await run(fail, { backoffMs, attempts: Infinity, fields: { failures } });
-  const [, step] = (await s.answer("txn", committed()))[0].do;
-  expect([step.delayMs, step.value.failures]).toEqual([delayMs, failures + 1]);
-  expect(warned().includes(`job-failed: ${jobName} has failed: no`)).toBe(delayMs === undefined);
-});
+])(
+  "backoffMs %p after %d earlier failures gives a delay of %p",
+  async (backoffMs, failures, delayMs) => {
+    await run(fail, { backoffMs, attempts: Infinity, fields: { failures } });
+    const [, step] = (await s.answer("txn", committed()))[0].do;
+    expect([step.delayMs, step.value.failures]).toEqual([delayMs, failures + 1]);
+    expect(warned().includes(`job-failed: ${jobName} has failed: no`)).toBe(delayMs === undefined);
+  },
+);
 
-test("`runTimeoutMs` aborts a handler, and ends with one that returns", async () => {
+test("`runTimeoutMs` aborts a handler that hangs, and its timer is cleared if the handler returns", async () => {
   const options = { runTimeoutMs: 50, onError: s.onError };
   await run(() => 7, options);
   expect([(await s.answer("txn", committed()))[0].do[1].value.result, s.timers()]).toEqual([7, []]);
@@ -294,7 +311,7 @@ test("`runTimeoutMs` aborts a handler, and ends with one that returns", async ()
   expect([...s.errors, taken.signal.reason].map(whole)).toEqual([error, error]);
 });
 
-test("an error of `progress` is one of the worker, and the job is completed with its times", async () => {
+test("a `progress` error is reported as a worker error, and the job still completes with its timings", async () => {
   await run(({ progress }) => progress(1).then(() => s.block(30) ?? 7), {
     attempts: 1,
     waitedMs: 20,

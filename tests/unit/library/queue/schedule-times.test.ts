@@ -1,4 +1,4 @@
-/** How a cron expression and its time zone are parsed, and when the schedule runs. */
+/** Tests how cron expressions and time zones are parsed, and when a schedule runs. */
 import { expect, test } from "bun:test";
 import {
   checkTiming,
@@ -25,11 +25,14 @@ test.each([
   [" 0  7 28 * * ", "2030-10-26T12:00Z", ["10-28T06:00"]],
   ["@weekly", "2030-10-26T12:00Z", ["10-26T22:00", "11-02T23:00"]],
   ["0 7 * * *", "2030-03-30T00:00Z", ["03-30T06:00", "03-31T05:00"]],
-])("%s in Berlin has each moment once when the clocks change after %s", (cron, start, expected) => {
-  let last = Date.parse(start);
-  const next = () => (last = nextRun({ cron, timeZone: "Europe/Berlin" }, { last, now: last })!);
-  expect(expected.map(() => new Date(next()).toISOString().slice(5, 16))).toEqual(expected);
-});
+])(
+  "%s in Berlin neither skips nor repeats a run around a daylight saving change, starting at %s",
+  (cron, start, expected) => {
+    let last = Date.parse(start);
+    const next = () => (last = nextRun({ cron, timeZone: "Europe/Berlin" }, { last, now: last })!);
+    expect(expected.map(() => new Date(next()).toISOString().slice(5, 16))).toEqual(expected);
+  },
+);
 
 test.each([
   ["5/10 * * * *", "5-59/10 * * * *", 0],
@@ -38,7 +41,7 @@ test.each([
   ["0 0 * * 1/2", "0 0 * * 1-7/2", 0],
   ["*/90 2-5/25 */32 * *", "0 2 1 * *", 3],
   ["*/60  */24 1-9/31 */12 */7", "*/60  */24 1-9/31 */12 */7", 0],
-])("the steps of %p are stored as %p", (cron, stored, warningCount) => {
+])("the cron steps in %p are stored as %p", (cron, stored, warningCount) => {
   expect(checkTiming({ cron }, epoch)).toEqual({ cron: stored, timeZone: "UTC" });
   expect(warnings.map(({ code }) => code)).toEqual(Array(warningCount).fill("cron-step"));
 });
@@ -47,7 +50,7 @@ test.each([
   ["0 7 * *", "* 0 7 * *", "cron-fields"],
   ["MON", "* * * * MON", "cron-fields"],
   ["0 0 ?/40 * *", "0 0 1 * *", "cron-step"],
-])("%p is read as BullMQ reads it, %p, with a warning", (cron, stored, code) => {
+])("%p is interpreted as %p, as in BullMQ, with a warning", (cron, stored, code) => {
   expect(checkTiming({ cron }, epoch)).toEqual({ cron: stored, timeZone: "UTC" });
   expect(warnings.map((warning) => warning.code)).toEqual([code]);
 });
@@ -77,11 +80,11 @@ test.each([
   " 0  0 * * * ",
   "0 0 1-31 * ?",
   "0 0 0 1 1 * 2040",
-])("%p is stored as it is", (cron) => {
+])("%p is stored unchanged, without a warning", (cron) => {
   expect([checkTiming({ cron }, epoch).cron, warnings]).toEqual([cron, []]);
 });
 
-test("an empty expression is refused", () => {
+test("an empty cron expression is rejected", () => {
   expect(() => checkTiming({ cron: " " }, 0)).toThrow("`cron` is invalid");
 });
 
@@ -97,19 +100,22 @@ test.each([
   [{ cron: "30 0 12 1 1 * 2030" }, "01-01T12:00", null, "06-01T03:00", null],
   [{ everyMs: hourMs }, "01-01T12:00", null, "01-01T13:01", null],
   [{ everyMs: hourMs }, "01-01T12:00", null, "01-01T13:02", "01-01T13:00"],
-])("%j at %s, last at %s and next at %s, is moved to %s", (timing, now, last, next, moved) => {
-  const record = { timing, lastAt: at(last) ?? undefined, nextAt: at(next) };
-  expect(rewoundRun(record, at(now))).toBe(at(moved));
-});
+])(
+  "with %j at %s, last run %s and next run %s, the next run is moved back to %s",
+  (timing, now, last, next, moved) => {
+    const record = { timing, lastAt: at(last) ?? undefined, nextAt: at(next) };
+    expect(rewoundRun(record, at(now))).toBe(at(moved));
+  },
+);
 
 test.each(["5/10x * * * *", "-5/10 * * * *", "5/10 0 0 1 1 * 2040"])(
-  "%p is not rewritten to a valid expression",
+  "the invalid expression %p is rejected rather than rewritten",
   (cron) => {
     expect(() => checkTiming({ cron }, epoch)).toThrow("`cron` is invalid");
   },
 );
 
-test("the name of a zone gets no warning", () => {
+test("an unambiguous time zone name causes no warning", () => {
   for (const timeZone of ["UTC", "CET", "Europe/London"])
     checkTiming({ ...nightly, timeZone }, epoch);
   expect(warnings).toEqual([]);
@@ -130,8 +136,8 @@ test.each(
     PST: ["-8", "+8"],
     SST: ["+8", "-11"],
   }),
-)("for %s, a warning suggests zones with these offsets in January: %j", (timeZone, offsets) => {
-  // Node.js accepts all these abbreviations, and Bun only two.
+)("the warning for %s suggests time zones whose January offsets are %j", (timeZone, offsets) => {
+  // Node.js accepts all of these abbreviations, but Bun accepts only two, so `Intl` is stubbed.
   const { DateTimeFormat } = Intl;
   Intl.DateTimeFormat = class extends DateTimeFormat {
     constructor(locale, options) {

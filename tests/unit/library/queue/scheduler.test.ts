@@ -1,4 +1,4 @@
-/** When a worker reads the schedules of its queue. */
+/** Tests when a worker reads its queue's schedules. */
 import { beforeEach, expect, test } from "bun:test";
 import { Scheduler } from "../../../../src/library/recipes/queue/worker/scheduler.ts";
 import { timedNameKey } from "../../../../src/store/operations/queue-keys.ts";
@@ -30,7 +30,7 @@ function startScheduler(entries: object[]) {
   return settle().then(() => scheduler);
 }
 
-test("a queue without schedules costs two bounded reads of keys, and no timer", async () => {
+test("a queue without schedules needs only two bounded key-only reads, and no timer", async () => {
   await startScheduler([]);
   const bounded = { limit: expect.any(Number), keysOnly: true };
   expect(s.sent("list").map(([, options]) => options)).toMatchObject([bounded, bounded]);
@@ -41,18 +41,21 @@ test.each([
   ["runs", committed(), 60_000],
   ["is reserved", refused({}), 1000],
   ["fails", failure("forbidden"), 1000],
-])("the next look after a trigger that %s", async (_, reply, waitMs) => {
-  const entries = [{ key: tick(1e6) }, { key: tick(50, keys.groupedTrigger) }];
-  await startScheduler(entries);
-  expect(s.timers()).toEqual([50]);
-  await s.advance(50);
-  entries.pop();
-  await s.answer("get", null);
-  await s.answer("txn", reply);
-  expect([s.timers(), s.errors]).toEqual([[waitMs], reply instanceof Error ? [reply] : []]);
-});
+])(
+  "the scheduler waits the right time before checking again after a trigger that %s",
+  async (_, reply, waitMs) => {
+    const entries = [{ key: tick(1e6) }, { key: tick(50, keys.groupedTrigger) }];
+    await startScheduler(entries);
+    expect(s.timers()).toEqual([50]);
+    await s.advance(50);
+    entries.pop();
+    await s.answer("get", null);
+    await s.answer("txn", reply);
+    expect([s.timers(), s.errors]).toEqual([[waitMs], reply instanceof Error ? [reply] : []]);
+  },
+);
 
-test("the schedules are read again after one was moved back, and after a step of over a minute", async () => {
+test("schedules are re-read after one is moved back, and after a clock step of more than a minute", async () => {
   const entries = [{ key: tick(1e6) }, stored({ nextAt: epoch + 1e6 })];
   const scheduler = await startScheduler(entries);
   const reads = () => s.sent("list").filter(([{ prefix }]) => prefix === keys.repeat).length;

@@ -1,4 +1,4 @@
-/** The transactions that create, trigger and remove schedules. */
+/** Tests the transactions that create, trigger and remove schedules. */
 
 import { beforeEach, expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
@@ -46,7 +46,7 @@ beforeEach(() => {
   s.replies.readTime = () => ({ unixMs: s.host.unixMs(), realTime: s.host.clock.now() });
 });
 
-/** A real store that has the schedule with these fields, and its trigger. */
+/** Returns a real store that contains the schedule, overridden with `fields`, and its trigger. */
 async function storeWith(fields = {}) {
   const store = s.useStore();
   const value = { ...schedule, ...fields };
@@ -62,7 +62,7 @@ test.each([
   [{}, keys.trigger, 3],
   [{ group: "g" }, keys.groupedTrigger, 4],
 ])(
-  "a new schedule with %j gets its trigger, wakes the workers, and needs its feature level",
+  "a new schedule with %j gets a trigger, wakes the workers, and requires the right feature level",
   async (options, prefix, level) => {
     const older = s.useStore({ level: level - 1 });
     s.replies.readTime = () => ({ unixMs: epoch });
@@ -98,19 +98,22 @@ test.each([
   [{ data: 2, nextAt: epoch + 1e6 }, true, epoch + 1000],
   [{ timing: {}, lastAt: epoch - 50 }, true, epoch + 1000],
   [{ timing: {}, lastAt: epoch + 50 }, true, epoch + 1000],
-])("`repeat` of a schedule that had %j", async (fields, changed, nextAt) => {
-  const store = await storeWith(fields);
-  expect(await repeat()).toEqual({ changed, nextAt });
-  expect(await triggersIn(store)).toEqual(nextAt === null ? [] : [tick(nextAt - epoch)]);
-  expect(await wasSignalled(store)).toBe(changed);
-});
+])(
+  "`repeat` picks the next run, and signals only on a change, for an existing schedule with %j",
+  async (fields, changed, nextAt) => {
+    const store = await storeWith(fields);
+    expect(await repeat()).toEqual({ changed, nextAt });
+    expect(await triggersIn(store)).toEqual(nextAt === null ? [] : [tick(nextAt - epoch)]);
+    expect(await wasSignalled(store)).toBe(changed);
+  },
+);
 
-test("after a small step back of the clocks, a new `cron` begins after the last job", async () => {
+test("after the clocks step back slightly, a new `cron` expression starts after the last run", async () => {
   Object.assign(s.replies, { get: () => stored({ lastAt: epoch + 5000 }), txn: committed });
   expect((await repeat({ everyMs: undefined, cron: "* * * * * *" })).nextAt).toBe(epoch + 6000);
 });
 
-test("after two losses, `repeat` reserves the schedule for its longest attempt, until its time ends", async () => {
+test("after two conflicts, `repeat` reserves the schedule based on its slowest attempt, then times out", async () => {
   s.replies.get = () => null;
   s.block(500);
   const result = observe(repeat({ timeoutMs: 60 }));
@@ -130,7 +133,7 @@ test("after two losses, `repeat` reserves the schedule for its longest attempt, 
   );
 });
 
-test("with `overlap`, the name must fit into a group", async () => {
+test("with `overlap`, the schedule's name must be short enough to use as a group name", async () => {
   await expect(repeat({ overlap: "skip" }, "s".repeat(247))).rejects.toThrow(
     "repeat: `name` must be at most 246 bytes",
   );
@@ -143,7 +146,7 @@ test.each([
     { lastAt: 3, group: "g" },
   ],
   [{ rules: { overlap: "skip" } }, { overlap: "skip", skipped: 0 }],
-])("a schedule with %j shows %j", async (fields, shown) => {
+])("a schedule stored with %j is listed with %j", async (fields, shown) => {
   await storeWith(fields);
   expect(await listSchedules(s.host, keys, {})).toStrictEqual([
     { name: "s", data: 1, everyMs: 1000, nextAt: epoch, ...shown },
@@ -154,18 +157,21 @@ test.each([
   [{ nextAt: epoch + 1e6 }, epoch + 1e6],
   [{ nextAt: epoch + 1e6, rewoundFrom: 3 }, 3],
   [{ nextAt: null, lastAt: epoch + 1e6 }, undefined],
-])("a schedule with %j is moved back, and remembers %p", async (fields, rewoundFrom) => {
-  const store = await storeWith(fields);
-  await store.put(`${keys.repeat}malformed`, "text");
-  expect(await rewindSchedules(s.root, keys)).toBe(true);
-  expect(await store.values(key)).toEqual([
-    { ...schedule, ...fields, nextAt: epoch + 1000, rewoundFrom },
-  ]);
-  expect([await triggersIn(store), await wasSignalled(store)]).toEqual([[tick(1000)], true]);
-  expect(await rewindSchedules(s.root, keys)).toBe(false);
-});
+])(
+  "a schedule with %j is moved back, and records %p as `rewoundFrom`",
+  async (fields, rewoundFrom) => {
+    const store = await storeWith(fields);
+    await store.put(`${keys.repeat}malformed`, "text");
+    expect(await rewindSchedules(s.root, keys)).toBe(true);
+    expect(await store.values(key)).toEqual([
+      { ...schedule, ...fields, nextAt: epoch + 1000, rewoundFrom },
+    ]);
+    expect([await triggersIn(store), await wasSignalled(store)]).toEqual([[tick(1000)], true]);
+    expect(await rewindSchedules(s.root, keys)).toBe(false);
+  },
+);
 
-test("a schedule that is removed while it is moved back stays removed", async () => {
+test("a schedule that is removed while it is being moved back stays removed", async () => {
   const store = await storeWith({ nextAt: epoch + 1e6 });
   s.beforeTxn(() => removeSchedule(s.host, keys, "s", {}));
   await rewindSchedules(s.root, keys);
@@ -181,7 +187,7 @@ test.each([
   ["is reserved", (store) => store.put(reserved), false, [tick()]],
   ["is created meanwhile", (store) => s.beforeTxn(() => store.put(key, schedule)), true, [tick()]],
 ])(
-  "an outdated trigger whose schedule %s adds no job; it is settled: %p",
+  "a stale trigger whose schedule %s adds no job (settled: %p)",
   async (_, prepare, isSettled, triggers) => {
     const store = s.useStore();
     await store.put(tick());
@@ -197,7 +203,7 @@ test.each([
   [60_001, epoch + 70_000, { nextAt: epoch + 70_000 }],
   [60_001, epoch + 1e6, { nextAt: epoch + 61_000, lastAt: epoch }],
 ])(
-  "a trigger that is %d ms late, and was moved back from %p, leaves %j",
+  "a trigger that is %d ms late and was moved back from %p updates the schedule to %j",
   async (lateMs, rewoundFrom, fields) => {
     const result = trigger(lateMs);
     await s.answer("get", stored({ rewoundFrom }));
@@ -217,7 +223,7 @@ test.each([
   ["skip", "waiting", 1, 1],
   ["skip", "running", 1, 1],
 ])(
-  "with the overlap %p and a previous job that is %s, there are %d jobs and %p skipped runs",
+  "overlap %p with a previous job that is %s results in %d job(s) and %p skipped run(s)",
   async (overlap, state, jobs, skipped) => {
     s.useStore();
     await repeat({ overlap });
@@ -236,7 +242,7 @@ test.each([
 );
 
 test.each([undefined, "wait", "skip"])(
-  "with the overlap %p, neither a reservation nor a faster worker counts as a skipped run",
+  "with overlap %p, losing to a reservation or to a faster worker does not count as a skipped run",
   async (overlap) => {
     const store = await storeWith({ rules: { overlap }, skipped: 4 });
     await store.put(reserved);
@@ -249,7 +255,7 @@ test.each([undefined, "wait", "skip"])(
   },
 );
 
-test("a run is not counted as skipped if the schedule is reserved before that is stored", async () => {
+test("a skipped run is counted only once, even if a reservation delays recording it", async () => {
   const store = await storeWith({ rules: { overlap: "skip" }, skipped: 4 });
   await runTick();
   let count = 0;
@@ -268,7 +274,7 @@ test.each([
   ["gone", 500, 0, 3],
   ["completed", 500, 0, 0],
 ])(
-  "a previous job that is %s and %d ms old gives three moments %d warnings and %d lookups",
+  "if the previous job is %s and %d ms old, three runs cause %d warning(s) and %d lookups",
   async (state, ageMs, count, lookups) => {
     const previous = { ...job, id: "s@2029-12-31T23:59:59.000Z", addedAt: epoch - ageMs };
     const pointer = entry(keys.id + previous.id, state === "completed" ? previous : stamp(1));
@@ -295,7 +301,7 @@ test.each([
   },
 );
 
-test("`removeSchedule` deletes a schedule with its trigger, even if it has just changed", async () => {
+test("`removeSchedule` deletes a schedule and its trigger, even if the schedule has just changed", async () => {
   const store = await storeWith();
   s.beforeTxn(() => store.put(key, { ...schedule, data: 2 }));
   const remove = () => removeSchedule(s.host, keys, "s", {});

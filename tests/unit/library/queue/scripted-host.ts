@@ -14,13 +14,15 @@ export const keys = queueKeysOf("q");
 export const job = { id: "a", failures: 0, expiries: 0, data: 1 };
 export const jobName = 'job "a" of the queue "q"';
 export const untilAnswered = { timeoutMs: Infinity };
-/** The time of day at which the clock of the host is 0. */
+/** The wall-clock time at which the host's clock reads 0. */
 export const epoch = Date.parse("2030-01-01T00:00Z");
 
 export const failure = (code: string, applied = "no") => new BoatError(code, { code, applied });
 export const whole = ({ message, code, applied }) => [message, code, applied];
 export const stamp = (time: number, arrival = 1) => `${formatDue(time)}-${formatDue(arrival)}-0000`;
-/** The key of a job that was due at `due`, and that the worker "w" has started at 36. */
+/**
+ * Returns the key of a running job that was due at `due` and was started by worker "w" at time 36.
+ */
 export const runningKey = (leaseEnd = 900, arrival = 1, due = 7) =>
   `${keys.running}${stamp(leaseEnd, arrival)}~${formatDue(due)}~10~w`;
 export const page = (entries: object[] = [], hasMore = false) =>
@@ -39,10 +41,10 @@ export function entry(key: string, value: unknown = job, revision = 5) {
   };
 }
 
-/** Resolves when all promises that can settle have. */
+/** Resolves after all pending promise callbacks have run. */
 export const settle = () => new Promise(setImmediate);
 
-/** Gets `value` or `error` when the promise settles. */
+/** Returns an object whose `value` or `error` is set when the promise settles. */
 export function observe(promise: Promise<unknown>) {
   const outcome = {};
   promise.then(
@@ -52,7 +54,7 @@ export function observe(promise: Promise<unknown>) {
   return outcome;
 }
 
-/** Drops symbols, and parses bytes as JSON. */
+/** Returns a copy of `value` for comparisons, with symbol keys dropped and bytes parsed as JSON. */
 export function readable(value) {
   if (value instanceof Uint8Array) return JSON.parse(Buffer.from(value).toString());
   if (Array.isArray(value)) return value.map(readable);
@@ -82,7 +84,7 @@ function createWatch(options, open: Set<unknown>) {
     batches: items,
     [Symbol.asyncIterator]: items,
     start: () => ready.resolve() ?? settle(),
-    /** An error ends the watch. */
+    /** Delivers an item to the watch. If the item is an `Error`, the watch throws it and ends. */
     emit: (item) => next.resolve(item) ?? settle(),
   };
   open.add(watch);
@@ -93,7 +95,10 @@ function createScript() {
   const [timers, watches, replacedListeners, skipListeners] = [0, 1, 2, 3].map(() => new Set());
   const [log, open, errors] = [[], [], []];
   const [closing, stopping] = [new AbortController(), new AbortController()];
-  /** Functions by the name of a call. A request without a reply from them stays open for `answer`. */
+  /**
+   * Reply functions, keyed by call name. If no function supplies a reply, the request stays pending
+   * until the test calls `answer`.
+   */
   const replies = {
     queryQueue: () => failure("level-too-low"),
     sweepQueue: () => failure("level-too-low"),
@@ -153,15 +158,17 @@ function createScript() {
     onError: (error: unknown) => void errors.push(error),
     abort: () => stopping.abort() ?? settle(),
     close: () => closing.abort() ?? settle(),
-    /** The time until each timer. */
+    /** Returns the milliseconds until each pending timer fires, soonest first. */
     timers: () => sortedTimers().map(({ at }) => at - now),
     open: () => open.map(({ call }) => call),
     watchOf: (key: string) =>
       [...watches].find(({ options }) => (options.key ?? options.prefix) === key),
-    /** The arguments of all requests of this call. */
+    /** Returns the arguments of every request made with this call. */
     sent: (call: string) =>
       log.filter((one) => one.call === call).map(({ given }) => readable(given)),
-    /** Answers the oldest open request, which must be of this call. Returns its arguments. */
+    /**
+     * Answers the oldest pending request, which must be a `call` request. Returns its arguments.
+     */
     async answer(call: string, reply: unknown) {
       await settle();
       const request = open.shift();
@@ -170,7 +177,7 @@ function createScript() {
       await settle();
       return readable(request.given);
     },
-    /** From now on, a real store answers all requests. Returns that store. */
+    /** Makes a real store answer all further requests, and returns that store. */
     useStore({ level = 5 } = {}) {
       const store = createMemoryStore({ level, now: () => now, epoch });
       Object.assign(replies, store.calls);
@@ -180,12 +187,13 @@ function createScript() {
         "queue-limits": 4,
         "job-selectors": 5,
       };
-      // A named key may be allowed to read only the keys of its queue.
+      // Lists outside the queue are rejected, because a named key may only have rights to its
+      // queue's keys.
       replies.list = (range, options) =>
         (range.prefix ?? range.from)?.startsWith(keys.all)
           ? store.calls.list(range, options)
           : failure("not-permitted");
-      // Random ids must differ.
+      // Generated IDs must be distinct.
       let drawn = 0;
       host.random.below = (bound: number) => drawn++ % bound;
       host.supports = (feature) => level >= features[feature];
@@ -217,7 +225,7 @@ function createScript() {
         return page(found.slice(0, limit), found.length > limit);
       };
     },
-    /** Time passes, and no timer runs. */
+    /** Advances the clock without running any timers, as if the event loop were blocked. */
     block(ms: number) {
       now += ms;
     },
@@ -234,7 +242,7 @@ function createScript() {
   };
 }
 
-/** Each test gets a new host. */
+/** Returns a scripted host that is reset before each test. */
 export function useScriptedHost(): ReturnType<typeof createScript> {
   const script = createScript();
   beforeEach(() => void Object.assign(script, createScript()));

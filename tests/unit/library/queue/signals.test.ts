@@ -1,4 +1,4 @@
-/** The watch through which a worker receives signals from other processes. */
+/** Tests the watch through which a worker receives signals from other processes. */
 import { expect, test } from "bun:test";
 import { followSignals } from "../../../../src/library/recipes/queue/worker/signals.ts";
 import { entry, failure, keys, observe, useScriptedHost } from "./scripted-host.ts";
@@ -6,7 +6,7 @@ import { entry, failure, keys, observe, useScriptedHost } from "./scripted-host.
 const s = useScriptedHost();
 
 test.each(["abort", "close"])(
-  "signals are followed until %s; a malformed one and an interruption are empty signals",
+  "signals are delivered until %s, and a malformed signal or an interrupted watch yields an empty one",
   async (end) => {
     const [seen, { signal }] = [[], s];
     const onSignal = (...given) => seen.push(given);
@@ -25,9 +25,10 @@ test.each(["abort", "close"])(
     await s.advance(1000);
     const second = s.watchOf(keys.signal);
     await second.start();
-    // The second watch begins at the present, so the worker must assume that it has missed a signal.
+    // The second watch starts at the current revision, so the worker must assume it missed a
+    // signal.
     expect([first.options.after, second.options.after, seen]).toEqual([3, undefined, [[{}, 0]]]);
-    // A follower would deliver the signal later.
+    // Both watches use the leader, because a follower would deliver signals later.
     expect([first.options.atLeader, second.options.atLeader]).toEqual([true, true]);
     await second.emit(failure("closed"));
     await s[end]();

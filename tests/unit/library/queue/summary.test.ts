@@ -1,4 +1,4 @@
-/** `summary` of a queue: its counts, its oldest job, and whether a limit blocks it. */
+/** Tests a queue's `summary`: its counts, its oldest job, and whether a limit is blocking it. */
 
 import { beforeEach, expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
@@ -22,7 +22,7 @@ beforeEach(() => {
   });
 });
 
-test("`summary` counts each key once, and lists nothing more if no job waits", async () => {
+test("`summary` counts each key once, and sends only one list request for an empty queue", async () => {
   s.store();
   const none = {
     waiting: 0,
@@ -56,7 +56,7 @@ test.each([
   ["not sorted into its group", [queued(old, 1, "later", "g")]],
   ["of an open group", [queued(old, 1, "ready", "g"), turn("open"), `${keys.turns}open/x`]],
   ["of a full group", [queued(old, 1, "ready", "g"), turn("full")]],
-])("`summary` finds the oldest job from a few keys: %s", async (_, names) => {
+])("`summary` finds the oldest waiting job by reading only a few keys: %s", async (_, names) => {
   s.store(...[...names, keys.clock].map((key) => entry(key)));
   expect((await queue().summary({ timeoutMs: 7 })).oldestWaitingMs).toBe(50);
   expectOneRevision(s);
@@ -79,7 +79,7 @@ test.each([
   ["running", 1000, [held, turn("full")]],
   ["running", 0, [free, runningKey(1), runningKey(2)]],
 ])(
-  "a queue with two places is blocked by %p, %p ms after its last start (%#)",
+  "a queue with two slots reports blockedBy %p, %p ms after its last job started (case %#)",
   async (blockedBy, idleMs, names) => {
     const clock = idleMs === null ? [] : [entry(keys.clock, stamp(cluster - idleMs))];
     s.store(...names.map((key) => entry(key)), ...clock, entry(keys.limits, { running: 2 }));
@@ -94,9 +94,9 @@ test.each([
   ["the queue", 0, { jobs: 3, windowMs: 1000 }, 200, "no-worker"],
   ["the queue", 0, undefined, 200, "no-worker"],
 ])(
-  "a window of %s blocks while it is full (%#)",
+  "the rate window of %s is reported as blocking only while it is full (case %#)",
   async (_, windowMs, rate, remainingMs, blockedBy) => {
-    // The first of two starts leaves the window 100 ms before the key expires.
+    // The first of the two starts drops out of the window 100 ms before the key expires.
     const window = {
       ...entry(keys.limit + windowMs, "limit=2 100:1 0:1/1000"),
       expiresAt: epoch + remainingMs,
