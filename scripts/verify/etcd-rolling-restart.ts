@@ -1,4 +1,7 @@
-/** `bun run verify etcd-rolling-restart`: restarts each of three members while the client in etcd/rolling-restart runs. */
+/**
+ * `bun run verify etcd-rolling-restart`: restarts each of three members in sequence while the
+ * client in etcd/rolling-restart is running.
+ */
 import { openSync } from "node:fs";
 import { join } from "node:path";
 import type { Subprocess } from "bun";
@@ -11,7 +14,9 @@ import { buildExecutable, executable, fail, say, stopAtExit } from "../shared/pr
 
 const ids = [1, 2, 3];
 const stopMsMax = 30_000;
-/** Between the restarts. The client reconnects to a member after a backoff of 1 s or more. */
+/**
+ * Delay between restarts. The client backs off for at least 1 s before it reconnects to a member.
+ */
 const pauseMs = 3000;
 
 const { flags } = parseCommandLine({
@@ -38,7 +43,7 @@ or a duplicate, or a write has failed or has an unknown outcome.`,
 const peerAddress = (id: number): string => `127.0.0.1:${basePort + id}`;
 const clientAddress = (id: number): string => `127.0.0.1:${basePort + 5 + id}`;
 
-/** In the format of the client's faults. */
+/** Prints a timestamped line, in the same format that the client uses to report failures. */
 const report = (line: string): void => say(`${new Date().toISOString().slice(11, 23)} ${line}`);
 
 type Command = readonly string[];
@@ -68,7 +73,7 @@ async function etcdCommands(): Promise<readonly Command[]> {
 const childrenOf = ({ pid }: Subprocess): readonly number[] =>
   (`${Bun.spawnSync(["pgrep", "-P", `${pid}`]).stdout}`.match(/\d+/g) ?? []).map(Number);
 
-/** Returns whether the process still existed. */
+/** Kills a process. Returns false if it had already exited. */
 function kill(pid: number): boolean {
   try {
     return process.kill(pid, "SIGKILL");
@@ -77,9 +82,9 @@ function kill(pid: number): boolean {
   }
 }
 
-/** Returns the exit code of the client. */
+/** Starts the servers and the client, performs the restarts, and returns the client's exit code. */
 async function run(program: string, commands: readonly Command[]): Promise<number> {
-  // The client must not write to the server of another program.
+  // Fail if a port is in use, so that the client cannot write to an unrelated server.
   for (const id of ids) freePort(Number(clientAddress(id).split(":")[1]));
   const log = flags.log === undefined ? "ignore" : openSync(flags.log, "a");
   const startServer = (command: Command): Subprocess =>
@@ -110,7 +115,8 @@ async function run(program: string, commands: readonly Command[]): Promise<numbe
     const limit = setTimeout(() => fail(`node ${id} still runs after ${stopMsMax} ms`), stopMsMax);
     await server.exited;
     clearTimeout(limit);
-    // As systemd and containers do. Otherwise a gateway could finish calls that it cannot finish there.
+    // Kill leftover child processes, as systemd and container runtimes do. Otherwise a gateway
+    // could finish calls here that would be cut off in production.
     const survivors = children.filter(kill).length;
     if (survivors > 0)
       report(`node ${id}: ${survivors} of its processes still ran, and are killed`);
@@ -119,7 +125,7 @@ async function run(program: string, commands: readonly Command[]): Promise<numbe
     await waitUntilHealthy(clientAddress(id));
     report(`node ${id}: is healthy`);
   }
-  // A lease that is no longer renewed must have time to expire.
+  // Wait long enough for a lease to expire if its renewals have stopped.
   await Bun.sleep(1000 * flags.ttl + pauseMs);
   await client.stdin.end();
   for await (const chunk of lines) process.stdout.write(chunk);

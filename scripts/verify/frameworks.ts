@@ -1,4 +1,7 @@
-/** `bun run verify frameworks`: the packed library in the tools that reload modules, bundle them, fake timers, or start several processes. */
+/**
+ * `bun run verify frameworks`: tests the packed library with tools that reload modules, bundle
+ * them, fake timers or run several processes.
+ */
 
 import { packLibrary } from "../shared/application.ts";
 import { parseCommandLine, pattern, toggle } from "../shared/command-line.ts";

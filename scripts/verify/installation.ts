@@ -1,6 +1,6 @@
 /**
- * `bun run verify installation`: what a new user does, with each package manager. It runs on Linux,
- * macOS and Windows, so its commands go through Bun's shell.
+ * `bun run verify installation`: follows a new user's first steps with each package manager.
+ * Commands go through Bun's shell, so that the script works on Linux, macOS and Windows.
  */
 import assert from "node:assert/strict";
 import { lstatSync, readdirSync, writeFileSync } from "node:fs";
@@ -30,10 +30,10 @@ type Words = readonly string[];
 type Manager = {
   readonly name: string;
   readonly install: Words;
-  /** Runs a command of an installed package. */
+  /** The command prefix that runs an installed package's executable. */
   readonly execute: Words;
   readonly runtime: string;
-  /** The flags that docs/reference/package.md names for an installation from git. */
+  /** The flags that docs/reference/package.md recommends for installing from git. */
   readonly gitFlags?: Words;
 };
 
@@ -58,7 +58,10 @@ const managers: readonly Manager[] = [
   { name: "Bun", install: [bun, "add"], execute: [bun, "x", "--bun"], runtime: bun },
 ];
 
-/** A user's shell has neither the variables of `npm run` nor the tools of this checkout. */
+/**
+ * An environment like a user's shell, without the variables set by `npm run` and without this
+ * checkout's tools on the PATH.
+ */
 const userEnvironment = Object.fromEntries(
   Object.entries(process.env)
     .filter(([name]) => !/^npm_(?!config_(registry|cache|prefix)$)/i.test(name))
@@ -77,14 +80,14 @@ async function run(folder: string, ...words: Words): Promise<string> {
   return stdout.toString();
 }
 
-/** Counts a hard link each time, and a symbolic link not at all. */
+/** Returns the total size of the files under `path`. Each hard link counts, and symlinks do not. */
 function bytesIn(path: string): number {
   const stats = lstatSync(path);
   if (!stats.isDirectory()) return stats.isFile() ? stats.size : 0;
   return readdirSync(path).reduce((sum, name) => sum + bytesIn(join(path, name)), 0);
 }
 
-/** Returns the folder of a new project with these packages. */
+/** Creates a new project, installs the packages into it, and returns its folder. */
 async function install(manager: Manager, words: Words): Promise<string> {
   const folder = temporaryFolder();
   writeFileSync(join(folder, "package.json"), "{}");

@@ -1,4 +1,7 @@
-/** `bun run verify`: the tests, and the checks that take too long for them or need other programs. */
+/**
+ * `bun run verify`: runs the test suite, and the checks that are too slow for it or that need other
+ * programs.
+ */
 import { runSubcommand } from "../shared/command-line.ts";
 
 await runSubcommand({

@@ -1,4 +1,7 @@
-/** `bun run verify platforms`: the packed library and the executable on other runtimes, processors, operating systems and machines. */
+/**
+ * `bun run verify platforms`: tests the packed library and the executable on other runtimes, CPU
+ * architectures, operating systems and machine configurations.
+ */
 
 import { packLibrary } from "../shared/application.ts";
 import { integer, parseCommandLine, pattern, toggle } from "../shared/command-line.ts";

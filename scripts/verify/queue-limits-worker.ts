@@ -1,10 +1,10 @@
-/** A worker process of `verify queue-limits`. Its argument is the JSON of `WorkerSettings`. */
+/** A worker process for `verify queue-limits`. Its only argument is `WorkerSettings` as JSON. */
 import { connect } from "../../src/index.ts";
 
 export type WorkerSettings = {
   readonly connection: { readonly nodes: string; readonly secretFile: string };
   readonly queue: string;
-  /** Each job raises this key with its completion. */
+  /** The key that each job increments when it completes. */
   readonly counter: string;
   readonly concurrency: number;
   readonly ttlMs: number;
@@ -25,6 +25,6 @@ await boat
     tx.increment(counter);
   }, options)
   .catch((error) => {
-    // SIGTERM has come during the start.
+    // A `closed` error means that SIGTERM arrived while the worker was starting.
     if (error.code !== "closed") throw error;
   });

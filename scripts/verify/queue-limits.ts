@@ -1,4 +1,7 @@
-/** `bun run verify queue-limits`: the limits and the turns of a queue, with processes that are killed. */
+/**
+ * `bun run verify queue-limits`: checks a queue's limits and its fairness between groups while
+ * workers and leaders are being killed.
+ */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { type Boat, type ChangeBatch, connect } from "../../src/index.ts";
@@ -10,7 +13,7 @@ import { buildExecutable, machine, output, root, say } from "../shared/programs.
 import type { WorkerSettings } from "./queue-limits-worker.ts";
 
 const groupCount = 50;
-/** Each kill with a multiple of this number hits the leader, and the others hit a worker. */
+/** Every Nth kill targets the leader. All other kills target a worker. */
 const leaderKillPeriod = 5;
 
 const { flags } = parseCommandLine({
@@ -40,19 +43,25 @@ const limits = {
   runningPerGroup: flags["per-group"],
   rate: { jobs: flags.rate, windowMs: 1000 },
 };
-/** The queue has stalled if no job is completed for this time. */
+/** The queue is considered stalled if no job completes for this long. */
 const stallMs = 60_000;
 
-/** What the keys of the running jobs show. These include every job that holds its lease. */
+/**
+ * Collects statistics by following the keys of running jobs. Every job that holds a lease has such
+ * a key.
+ */
 class Observer {
   readonly most = { running: 0, runningPerGroup: 0, rate: 0 };
-  /** Of the large group, when the last job of the small groups has started. */
+  /** Number of jobs from the large group that started before the last job of the small groups. */
   largeStartsBeforeSmall = 0;
   smallStarts = 0;
   repeatedStarts = 0;
   readonly #running = new Map<string, { readonly id: string; readonly group: string }>();
   readonly #started = new Set<string>();
-  /** The starts in the last window, by the time of day. Cluster time stops during a failover. */
+  /**
+   * The start times within the last rate window. They are wall-clock times, because cluster time
+   * pauses during a failover.
+   */
   readonly #window: number[] = [];
 
   onRevision({ changes }: ChangeBatch): void {
@@ -103,7 +112,7 @@ async function killLeader(cluster: Cluster): Promise<void> {
     await output([cluster.program, "cluster", action, `${leader.id}`, "--data", cluster.folder]);
 }
 
-/** The runs of handlers that workers have reported at their orderly end. */
+/** Total number of handler runs that workers reported when they shut down gracefully. */
 let handlerRuns = 0;
 
 async function endWorker(worker: Program): Promise<void> {
@@ -111,7 +120,9 @@ async function endWorker(worker: Program): Promise<void> {
   handlerRuns += Number(/^(\d+) runs$/m.exec(worker.text)?.[1] ?? 0);
 }
 
-/** Returns the number of kills. */
+/**
+ * Runs workers until the queue is empty, killing processes periodically. Returns the kill count.
+ */
 async function workWithKills(cluster: Cluster, boat: Boat): Promise<number> {
   const settings: WorkerSettings = {
     connection: await connectOptionsOf(cluster),
@@ -151,7 +162,7 @@ async function runTrial(cluster: Cluster) {
   const observer = new Observer();
   const watch = boat.watch({ prefix: keys.anyRunning });
   await watch.ready;
-  // This key tells the observer that it has seen everything.
+  // Writing this key tells the observer that there are no more changes to wait for.
   const endKey = `${keys.anyRunning}.end`;
   const observe = async (): Promise<void> => {
     for await (const batch of watch.batches()) {
@@ -186,7 +197,7 @@ for (const name of ["running", "runningPerGroup"] as const)
   await report(`${name}: at most ${most[name]}, with a limit of ${limits[name]}`, async () =>
     assert.equal(most[name], limits[name]),
   );
-// A slow machine does not reach the rate.
+// Check only the upper bound, because a slow machine may never reach the rate limit.
 await report(`rate: at most ${most.rate} in a second, with a limit of ${flags.rate}`, async () =>
   assert.ok(most.rate <= flags.rate),
 );
@@ -194,7 +205,7 @@ await report(
   `the ${smallStarts} jobs of the small groups started beside ${largeStartsBeforeSmall} of the large one`,
   async () => {
     assert.equal(smallStarts, smallCount);
-    // The large group has one turn in each round. It has a few more if a small one is at its limit.
+    // The large group starts one job per round, plus a few more when a small group is at its limit.
     const rounds = Math.ceil(smallCount / (groupCount - 1));
     assert.ok(largeStartsBeforeSmall <= 1.1 * rounds + flags.running);
   },

@@ -1,6 +1,7 @@
 /**
- * `npm test` and `npm run test:all`. Bun's runner finds, schedules and reports the tests. This script
- * only builds what they share, and starts `bun test` for each tier with the right JIT options.
+ * The script behind `npm test` and `npm run test:all`. Bun's test runner finds, schedules and
+ * reports the tests. This script only builds the programs that they share, and starts `bun test`
+ * for each tier with suitable JIT options.
  */
 
 import { availableParallelism } from "node:os";
@@ -32,8 +33,8 @@ const tiers = new Set(operands.length > 0 ? operands : ["quick", "cluster"]);
 type Environment = Readonly<Record<string, string>>;
 
 /**
- * The long tests start hundreds of nodes and commands that exit within seconds. Delaying the JIT
- * compiler's middle tier saves a third of their CPU time.
+ * JIT options for the long tests, which start hundreds of nodes and commands that exit within
+ * seconds. Delaying the JIT compiler's middle tier saves a third of their CPU time.
  */
 const shortProcessEnvironment: Environment = {
   ...shortRunEnvironment,
@@ -52,7 +53,10 @@ type Suite = {
   readonly environment: Environment;
 };
 
-/** Files without real processes share their worker's modules, which are then compiled only once. */
+/**
+ * Flags for tests that spawn no processes. Their files share modules within a worker, so each
+ * module is compiled only once.
+ */
 const inProcess = [`--parallel=${cores}`, "--no-isolate"];
 
 /** Tests with real processes mostly wait, so they get more workers than there are cores. */
@@ -67,7 +71,7 @@ const quick: Suite = {
   environment: shortRunEnvironment,
 };
 
-/** No JIT options, so that the executable runs with the settings that it ships with. */
+/** The cluster tier. It sets no JIT options, so the executable runs with its shipped settings. */
 const cluster: Suite = {
   name: "cluster",
   args: [...withProcesses, "./tests/cluster"],
@@ -81,8 +85,9 @@ const longSimulation: Suite = {
 };
 
 /**
- * These tests need timely responses, so no other real cluster runs next to them. Linux shares the
- * CPU equally among sessions, so all their nodes together would get as much as one node of `cluster up`.
+ * The tests in long/hosts, which are sensitive to latency and so never run alongside another real
+ * cluster. Linux divides the CPU equally among sessions, so all their nodes together would get only
+ * as much CPU time as a single node started by `cluster up`.
  */
 const longHosts: Suite = {
   name: "long/hosts",
@@ -114,7 +119,10 @@ async function run({ name, args, environment }: Suite): Promise<void> {
   if (!hasPassed) process.exitCode = 1;
 }
 
-/** Otherwise several workers would build the same thing at once. If a build fails, a test reports it. */
+/**
+ * Builds shared programs up front, so that test workers do not all build them at the same time.
+ * Build failures are ignored here, because a test reports them.
+ */
 async function buildPrograms(): Promise<void> {
   const releases = tiers.has("long") ? releaseNames.filter(hasRelease) : [];
   await Promise.allSettled([buildExecutable().then(buildLibrary), ...releases.map(buildRelease)]);

@@ -1,6 +1,7 @@
 /**
- * Sends requests of etcd's API with gRPC or as JSON over HTTP. Requests and responses have the same form in both: bytes in base64, 64-bit
- * integers as text, and no fields with default values.
+ * A client that sends etcd API requests over gRPC or as JSON over HTTP. Messages have the same form
+ * on both transports: bytes are base64, 64-bit integers are strings, and fields with default values
+ * are omitted.
  */
 import { createRequire } from "node:module";
 import { dirname } from "node:path";
@@ -20,7 +21,8 @@ export type EtcdResponse =
   | { readonly kind: "response"; readonly fields: Fields }
   | { readonly kind: "error"; readonly code: number; readonly message: string };
 
-// By default, the loader's copy of protobufjs refuses transactions that are nested half as deep as etcd allows.
+// Raise the recursion limit in the loader's copy of protobufjs. By default, it rejects transactions
+// that are nested only half as deep as etcd allows.
 const protobuf = createRequire(Bun.resolveSync("@grpc/proto-loader", import.meta.dir))(
   "protobufjs",
 );
@@ -66,7 +68,7 @@ export class EtcdClient {
     this.#address = address;
     const { KV, Lease, Watch } = services;
     const insecure = credentials.createInsecure();
-    // As etcd's own client.
+    // Accept responses of any size, as etcd's own client does.
     const options = { "grpc.max_receive_message_length": -1 };
     this.#kv = new KV(address, insecure, options);
     this.#lease = new Lease(address, insecure, options);
@@ -100,7 +102,7 @@ export class EtcdClient {
     });
   }
 
-  /** A keep-alive is a stream. This sends one request and closes it after the response. */
+  /** Opens a keep-alive stream, sends one request, and closes the stream after the response. */
   #keepAlive({ fields }: EtcdRequest): Promise<EtcdResponse> {
     const service = this.#lease as unknown as {
       LeaseKeepAlive: () => ClientDuplexStream<Fields, Fields>;

@@ -1,18 +1,25 @@
 /**
- * The command lines with which `etcdctl` compares rusty-boat with etcd, in order. A shell runs them. These variables are set:
- * `REV` is the current revision, `LEASE1` the first granted lease, `LEASE2` the second, and so on,
- * `MEMBER` the id of the leader, `ENDPOINTS` the address of the server. `post` sends a request to the JSON API.
+ * The `etcdctl` command lines used to compare rusty-boat with etcd. They run in order, in a shell
+ * that provides:
+ *
+ * - `REV`: the current revision.
+ * - `LEASE1`, `LEASE2` and so on: the leases granted so far.
+ * - `MEMBER`: the leader's ID.
+ * - `ENDPOINTS`: the server's address.
+ * - `post`: a command that sends a request to the JSON API.
  */
 
 export type CommandLine = {
   readonly line: string;
-  /** The command runs until its output contains this text, and then gets SIGINT. */
+  /** If set, the command is stopped with SIGTERM as soon as its output contains this text. */
   readonly until?: string;
-  /** Why the output differs from etcd's. docs/reference/etcd-api.md has the same reason. */
+  /**
+   * Why the output is expected to differ from etcd's, as documented in docs/reference/etcd-api.md.
+   */
   readonly differs?: string;
 };
 
-/** One command a line, without empty lines. */
+/** Splits text into one command per line, skipping blank lines. */
 const lines = (text: string): readonly CommandLine[] =>
   text
     .split("\n")
@@ -20,13 +27,15 @@ const lines = (text: string): readonly CommandLine[] =>
     .filter((line) => line !== "")
     .map((line) => ({ line }));
 
-/** Prints all events from a revision until one has this value. */
+/** Returns an `etcdctl watch` command that runs until its output contains `until`. */
 const watch = (words: string, until: string): CommandLine => ({
   line: `etcdctl watch ${words}`,
   until,
 });
 
-/** The input of `etcdctl txn`: comparisons, then what happens if all are true, then what happens otherwise. */
+/**
+ * Returns an `etcdctl txn` command with the given comparisons, success branch and failure branch.
+ */
 const txn = (compares: string, success: string, failure: string): CommandLine => {
   const input = [compares, success, failure].map((part) => (part === "" ? "\n" : `${part}\n\n`));
   return { line: `etcdctl txn <<'END'\n${input.join("")}END` };
@@ -338,7 +347,10 @@ const maintenance = lines(`
   ENDPOINTS=127.0.0.1:1 etcdctl --command-timeout=200ms get a
 `);
 
-/** Keys and values are in base64: `a` is YQ==, `lock` bG9jaw==, `vote` dm90ZQ==. */
+/**
+ * Requests to the JSON API. Keys and values are base64: YQ== is `a`, bG9jaw== is `lock`, and
+ * dm90ZQ== is `vote`.
+ */
 const jsonApi: readonly CommandLine[] = [
   ...lines(`
     curl -s $ENDPOINTS/version
@@ -420,7 +432,10 @@ const [root, alice] = ["etcdctl --user=root:secret", "etcdctl --user=alice:wonde
 const postAs = (path: string, body: string): string =>
   `curl -s -w '\\n%{http_code}' -H "Authorization: $(cat token)" $ENDPOINTS/v3/${path} -d '${body}'`;
 
-/** They leave authentication disabled. Alice may write below `a/`, read below `r/`, and only write `w`. */
+/**
+ * Commands that test users and roles. They leave authentication disabled at the end. Alice has
+ * read-write access to `a/`, read-only access to `r/`, and write-only access to `w`.
+ */
 export const userLines = lines(String.raw`
     etcdctl user add root:secret
     etcdctl user add root:other

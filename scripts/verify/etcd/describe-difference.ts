@@ -1,8 +1,8 @@
-/** Shows where two outputs differ, in a few lines of limited length. */
+/** Formats a short summary of where two outputs differ. */
 const linesMax = 12;
 const charactersMax = 600;
 
-/** Leaves out the middle of a long list of lines, and the end of each long line. */
+/** Shortens output by omitting the middle of a long list of lines and truncating long lines. */
 export function abridge(lines: readonly string[]): readonly string[] {
   const half = linesMax / 2;
   const kept =
@@ -14,7 +14,7 @@ export function abridge(lines: readonly string[]): readonly string[] {
   );
 }
 
-/** The lines of two outputs that differ. Equal ones at the beginning and the end are left out. */
+/** Formats the lines in which two outputs differ, omitting their common beginning and end. */
 export function describeDifference(etcd: string, other: string): string {
   const [left, right] = [etcd.split("\n"), other.split("\n")];
   while (left.length > 0 && right.length > 0 && left[0] === right[0]) {

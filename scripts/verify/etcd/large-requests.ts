@@ -1,16 +1,17 @@
 /**
- * Random requests with sizes up to the default limits of etcd, and just beyond them. They stay clear of what is not
- * defined: the order of equal results in a sorted range, and the last bytes below the limit of a request, where etcd
- * counts a header of variable length.
+ * Generates random requests with sizes up to and just beyond etcd's default limits.
+ *
+ * It avoids two areas where behavior is unspecified: the order of ties in a sorted range, and sizes
+ * just below the request limit, where etcd also counts a variable-length header.
  */
 import { between, type Random, seededRandom } from "../../../src/base/random.ts";
 import { base64, type EtcdRequest, type Fields, type Method } from "./requests.ts";
 
 const requestBytesMax = 1536 * 1024;
-/** Above this, gRPC refuses the message before etcd sees it. */
+/** gRPC rejects messages larger than this before etcd sees them. */
 const messageBytesMax = requestBytesMax + 512 * 1024;
 const operationsMax = 128;
-/** More than the encoding of an operation, or the header of a request, adds to keys and values. */
+/** An upper bound on the bytes that an operation's encoding or a request header adds. */
 const overheadBytes = 32;
 
 const requestBytes = [
@@ -22,7 +23,10 @@ const leaseIds = [
   ...[1n, 2n ** 48n, 2n ** 53n, 2n ** 53n + 1n, 7_587_869_753_233_410_309n, 2n ** 63n - 1n],
   ...[-1n, -(2n ** 63n)],
 ].map(String);
-/** The valid ones are multiples of 100,000 s, to which a session rounds. They pass a year, 2^31 s and 2^32 s. */
+/**
+ * Lease TTLs in seconds, including values above one year, 2^31 and 2^32. The valid ones are
+ * multiples of 100,000, because `EtcdSession` rounds remaining times up to such a multiple.
+ */
 const ttls = [100_000, 31_600_000, 2_200_000_000, 4_300_000_000, 9e9, 9e9 + 1].map(String);
 const manyKeys = [
   { transactions: 2, keyBytes: 10 },
@@ -31,7 +35,7 @@ const manyKeys = [
   { transactions: 210, keyBytes: 10 },
 ];
 
-/** Large values, long keys, the keys of one transaction, and many keys. */
+/** The key prefixes for large values, long keys, keys written in one transaction, and bulk keys. */
 const folders = ["large/", "long/", "row/", "many/"] as const;
 type Folder = (typeof folders)[number];
 
@@ -44,7 +48,7 @@ const times = <T>(length: number, item: (at: number) => T): T[] =>
   Array.from({ length }, (_, at) => item(at));
 const one = (method: Method, fields: Fields): readonly EtcdRequest[] => [{ method, fields }];
 
-/** Each kind returns the requests of one step. */
+/** The kinds of steps. Each function returns the requests for one step. */
 const kinds = {
   "large-put": (draw) => {
     const key = draw.largeKey();
@@ -101,7 +105,9 @@ const kinds = {
     const compares = draw.isOneOf(3) ? 0 : draw.operations();
     return one("Txn", { compare: times(compares, compare), success: branch(), failure: branch() });
   },
-  /** Each level takes its number of operations from those that the levels inside it can have. */
+  /**
+   * Nested transactions. Each level's operations count against the limit for the levels inside it.
+   */
   nesting: (draw) => {
     const width = draw.pick([1, 1, 2, 32]);
     const depthMax = operationsMax / width;
@@ -148,7 +154,7 @@ const kinds = {
     return [...one("LeaseGrant", { ID, TTL: ttls[0] }), ...puts.flat(), ...end];
   },
   range: (draw) => one("Range", { ...draw.range(), ...draw.sometimes("revision", draw.recent()) }),
-  /** The put must show in the second range, and not in the first. */
+  /** A put between two range reads. It must be visible to the second read but not to the first. */
   "ranges-in-transaction": (draw) => {
     const folder = draw.pick(folders);
     const read = (): Fields => ({ request_range: draw.range(folder) });
@@ -182,7 +188,9 @@ class LargeRequestGenerator {
     return kinds[this.pick(this.#kinds)](this);
   }
 
-  /** Ends all open watches, because each one multiplies the bytes to compare. */
+  /**
+   * Cancels all open watches before creating new ones, because each adds to the data to compare.
+   */
   watchRequests(open: readonly string[]): readonly Fields[] {
     const watch = (): Fields => ({
       ...(this.isOneOf(5) ? { key: this.longKey() } : allOf(this.pick(folders))),
@@ -211,13 +219,16 @@ class LargeRequestGenerator {
     return this.isOneOf(3) ? { [name]: value } : {};
   }
 
-  /** The period is a prime, so that parts in the wrong order give other bytes. */
+  /**
+   * Returns `length` bytes in base64. The pattern repeats with a prime period, so that reordered
+   * chunks are detected.
+   */
   bytes(length: number): string {
     const period = Buffer.from(times(Math.min(length, 251), () => this.#random.below(256)));
     return Buffer.alloc(length, period).toString("base64");
   }
 
-  /** Bytes of all keys and values in a request with so many operations. */
+  /** Picks the total size of the keys and values for a request with this many operations. */
   payloadBytes(operations: number): number {
     const bytes = this.pick(requestBytes);
     return bytes === requestBytesMax ? bytes - overheadBytes * (operations + 1) : bytes;
@@ -231,7 +242,7 @@ class LargeRequestGenerator {
     return base64(`large/${this.#random.below(4)}`);
   }
 
-  /** Two keys of each length differ only in their last byte. */
+  /** Picks a long key. There are two keys of each length, which differ only in their last byte. */
   longKey(): string {
     return base64("long/".padEnd(this.pick(longKeyBytes) - 1, "k") + this.pick(["a", "z"]));
   }
@@ -240,7 +251,10 @@ class LargeRequestGenerator {
     return this.pick(leaseIds);
   }
 
-  /** Only a few revisions back: rusty-boat limits the bytes of its history, and etcd does not. */
+  /**
+   * Picks a very recent revision, because rusty-boat limits the size of its history and etcd does
+   * not.
+   */
   recent(): string {
     return `${Math.max(1, this.#revision - this.#random.below(3))}`;
   }
@@ -258,7 +272,7 @@ class LargeRequestGenerator {
   }
 }
 
-/** As `requestGenerator`, for steps of these kinds. */
+/** Like `requestGenerator`, but generates large requests of the chosen kinds. */
 export const largeRequestGenerator =
   (chosen: readonly LargeKind[]) =>
   (seed: number, index: number, revision: number): LargeRequestGenerator =>

@@ -1,19 +1,29 @@
-/** Replaces what may differ between two clusters in the output of `etcdctl`: ids, times, sizes, terms and addresses. */
+/**
+ * Normalizes `etcdctl` output by masking everything that may legitimately differ between two
+ * clusters: IDs, times, sizes, terms and addresses.
+ */
 
-/** Fields of JSON and of `-w fields` that describe the cluster and not its keys. */
+/**
+ * Matches the fields in JSON and `-w fields` output that describe the cluster rather than its keys.
+ */
 const clusterFields =
   /^(cluster_?id|member_?id|raft_?term|raft(Applied)?Index|took|ts|peer|target|caller|ttl|db_?size.*|hash)$/i;
 
 const base64Fields = /^(key|value)$/;
 const idFields = /^(id|lease|leader|memberID)$/i;
 
-/** Ids in text: hexadecimal, where only an id can stand, or as long as those of etcd. */
+/**
+ * Matches hexadecimal IDs in plain text, either by their context or by being as long as etcd's IDs.
+ */
 const hexIds =
   /(?<=\b(?:lease |mutex\/|election\/))[0-9a-f]+\b|^[0-9a-f]+(?=, started)|\b[0-9a-f]{12,16}\b/g;
 
 type Json = { readonly [field: string]: unknown };
 
-/** Gives names to ids in the order of their appearance, so that equal outputs have equal relations between ids. */
+/**
+ * Normalizes one server's output. IDs are replaced with names in order of first appearance, so two
+ * outputs match only if they reuse IDs in the same places.
+ */
 export class OutputNormalizer {
   readonly #names = new Map<bigint, string>();
   readonly #address: string;
@@ -47,7 +57,7 @@ export class OutputNormalizer {
   }
 
   #normalizeJson(line: string): string {
-    // Without quotes, integers above 2^53 would be rounded.
+    // Quote large integers, because `JSON.parse` would round values above 2^53.
     const quoted = line.replaceAll(/(?<=[:[])-?\d{16,20}\b/g, '"$&"');
     const value = JSON.parse(quoted, (field, part: unknown) => {
       if (clusterFields.test(field)) return undefined;
@@ -57,16 +67,20 @@ export class OutputNormalizer {
       const text = base64Fields.test(field) ? Buffer.from(part, "base64").toString("latin1") : part;
       return this.#replace(text);
     }) as Json;
-    // Up to version 3.5, etcd repeated the message of an error, and some clients still read that field.
+    // Ignore the `error` field. etcd 3.5 and earlier duplicated the error message there, and some
+    // clients still read it.
     if (value["error"] !== undefined && value["error"] === value["message"])
       return JSON.stringify({ ...value, error: undefined });
-    // A server may send the events of a watch together or one by one.
+    // Put each watch event on its own line, because servers may batch events differently.
     const events = value["Events"];
     if (!Array.isArray(events)) return JSON.stringify(value);
     return events.map((event) => JSON.stringify(event)).join("\n");
   }
 
-  /** The id is decimal, or hexadecimal with 0x. */
+  /**
+   * Returns the placeholder name for an ID, which is either decimal or hexadecimal with a 0x
+   * prefix.
+   */
   #name(id: string): string {
     const number = BigInt(id);
     if (number === 0n) return id;

@@ -1,6 +1,6 @@
 /**
- * What etcd has responded to the first random requests of a seed, as a hash of each response. So tests can compare rusty-boat with etcd
- * where Go is not installed.
+ * Stores hashes of etcd's responses to the first random requests of one seed, so that tests can
+ * compare rusty-boat with etcd even if Go is not installed.
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -12,11 +12,13 @@ const path = join(import.meta.dir, "responses.txt");
 export const hashResponse = (response: string): string =>
   new Bun.CryptoHasher("sha256").update(response).digest("hex").slice(0, 8);
 
-/** The hashes for the requests from 1 on. */
+/** Returns the recorded response hashes, starting with request 1. */
 export const readRecording = (): readonly string[] =>
   readFileSync(path, "utf8").trimEnd().split("\n");
 
-/** `respond` returns the response to a request of the seed. */
+/**
+ * Writes a new recording. `respond` must return etcd's response to the request with that number.
+ */
 export async function record(respond: (request: number) => Promise<string>): Promise<void> {
   const hashes: string[] = [];
   while (hashes.length < recordedRequests)

@@ -1,6 +1,7 @@
 /**
- * Random requests of etcd's API, as JSON: the bytes in base64, as the gateway and the protobuf library take them. Few keys are used, so
- * that requests meet each other. Revisions in requests are near the current one.
+ * Generates random etcd API requests as JSON, with bytes in base64, which both the gateway and the
+ * protobuf library accept. The key space is small so that requests interact, and revisions are
+ * chosen close to the current one.
  */
 import { between, type Random, seededRandom } from "../../../src/base/random.ts";
 
@@ -20,7 +21,7 @@ export type Method =
 
 export type EtcdRequest = { readonly method: Method; readonly fields: Fields };
 
-/** etcd sorts more than twelve results with an unstable algorithm, so there are at most twelve keys. */
+/** The keys to use. There are only twelve, because etcd's sort is unstable for longer results. */
 const keys = ["a", "a/", "a/1", "a/1/x", "a/2", "a0", "b", "b\0", "b\xff", "c", "\0", "\xff\xff"];
 const rangeEnds = [...keys, "\0", "\0", "a0", "b\x01"];
 const leaseIds = ["1", "2", "3", "4", "281474976710655"];
@@ -44,7 +45,7 @@ class RequestGenerator {
     return this.#random.below(count) === 0;
   }
 
-  /** Includes the field in one of `count` requests. */
+  /** Returns the field with a probability of 1 in `count`, and an empty object otherwise. */
   #sometimes(count: number, name: string, value: () => unknown): Fields {
     return this.#isOneOf(count) ? { [name]: value() } : {};
   }
@@ -53,7 +54,7 @@ class RequestGenerator {
     return this.#isOneOf(100) ? "" : base64(this.#pick(keys));
   }
 
-  /** Mostly a recent revision. `ahead` is how far it may be in the future. */
+  /** Picks a revision, usually a recent one. It can be up to `ahead` revisions in the future. */
   #nearRevision(ahead = 3): string {
     const isNear = !this.#isOneOf(10);
     const distance = isNear
@@ -108,7 +109,9 @@ class RequestGenerator {
   }
 
   /**
-   * If a transaction deletes all keys from one on, etcd allows it to put one of them before. rusty-boat does not, as for other ranges.
+   * Returns a delete whose range is not open-ended. etcd lets a transaction put a key and then
+   * delete an open-ended range that contains it. rusty-boat rejects that, as it does for other
+   * ranges.
    */
   #deleteWithoutPut(): Fields {
     const request = this.deleteRequest();
@@ -132,8 +135,10 @@ class RequestGenerator {
   }
 
   /**
-   * If one inner transaction puts a key and a later one deletes it, etcd allows that, and reports both changes at one revision. rusty-boat
-   * does not, so only the first inner transaction deletes keys.
+   * Returns a random transaction, in which only the first nested transaction may delete keys.
+   *
+   * etcd lets one nested transaction put a key and a later one delete it, and reports both changes
+   * at the same revision. rusty-boat rejects that.
    */
   txnRequest(depth = 0, canDelete = true): Fields {
     let hasInner = false;
@@ -179,7 +184,7 @@ class RequestGenerator {
     return { method: "LeaseKeepAlive", fields: { ID } };
   }
 
-  /** Requests that end some of the open watches, and requests that create new ones. */
+  /** Returns requests that cancel some of the open watches and create new ones. */
   watchRequests(open: readonly string[]): readonly Fields[] {
     return [
       ...open.filter(() => this.#isOneOf(2)).map((watch_id) => ({ cancel_request: { watch_id } })),
@@ -203,6 +208,6 @@ class RequestGenerator {
   }
 }
 
-/** Generates request `index` of the sequence that belongs to the seed. `revision` is the current one. */
+/** Returns the generator for request `index` of a seed's sequence, given the current revision. */
 export const requestGenerator = (seed: number, index: number, revision: number): RequestGenerator =>
   new RequestGenerator(seededRandom(seed * 2 ** 24 + index), revision);

@@ -1,15 +1,19 @@
 /**
- * Sends the random requests of a seed to one server, and returns requests and responses as text. Two servers that behave alike give the
- * same texts: ids and terms of the cluster are left out, and revisions are counted as if the server had been empty at the start.
+ * Sends a seed's random requests to one server, and returns the requests and responses as text.
+ *
+ * Servers that behave the same produce identical text, because cluster IDs, member IDs and terms
+ * are omitted, and revisions are renumbered as if the server had started empty.
  */
 import type { ClientDuplexStream } from "@grpc/grpc-js";
 import type { EtcdClient, EtcdResponse } from "./client.ts";
 import { type EtcdRequest, type Fields, requestGenerator } from "./requests.ts";
 
 export type Traffic = {
-  /** For step `index` of the sequence that belongs to the seed. `revision` is the current one. */
+  /** Returns the generator for step `index` of a seed's sequence, given the current revision. */
   readonly generator: (seed: number, index: number, revision: number) => StepGenerator;
-  /** After so many steps, the events of all watches are compared, and some watches end and begin. */
+  /**
+   * Number of steps between comparisons of watch events. Each one also cancels and creates watches.
+   */
   readonly watchPeriod: number;
 };
 
@@ -24,10 +28,12 @@ export const smallTraffic: Traffic = { generator: requestGenerator, watchPeriod:
 const answerMsMax = 20_000;
 
 const allKeys = { key: "AA==", range_end: "AA==" };
-/** etcd answers progress requests only on a stream with a watch. */
+/**
+ * A watch that stays open, because etcd answers progress requests only on a stream with a watch.
+ */
 const permanentWatch = { ...allKeys, key: "/w==", range_end: "", watch_id: "1000" };
 
-/** Each has a line for each request. */
+/** The requests and responses of one step as text, with one line per request. */
 export type Step = { readonly request: string; readonly response: string };
 
 type WatchMessage = {
@@ -39,13 +45,15 @@ type WatchMessage = {
   readonly events?: readonly Fields[];
 };
 
-/** Fields that differ between two clusters that behave alike. */
+/** Fields that differ even between two clusters that behave identically. */
 const clusterFields = ["cluster_id", "member_id", "raft_term"];
 const byteFields = ["key", "value", "range_end", "keys"];
-/** Lists in no particular order. */
+/** Fields that hold unordered lists, which are sorted before comparison. */
 const sets = ["leases", "keys"];
 
-/** Long keys and values are compared by their hashes. */
+/**
+ * Decodes a key or value for display. Long ones are abbreviated to a prefix, a length and a hash.
+ */
 function bytesText(base64: string): string {
   const bytes = Buffer.from(base64, "base64");
   if (bytes.length <= 32) return bytes.toString("latin1");
@@ -54,7 +62,10 @@ function bytesText(base64: string): string {
 
 const watchIdOf = ({ watch_id = "0" }: WatchMessage): string => watch_id;
 
-/** Copies a message with the fields in alphabetical order. `change` returns the new value of each field that is not a message. */
+/**
+ * Returns a deep copy of a message with its fields sorted by name, passing each scalar value
+ * through `change`.
+ */
 function mapFields(message: unknown, change: (name: string, value: unknown) => unknown): unknown {
   const map = (name: string, value: unknown): unknown => {
     if (Array.isArray(value)) {
@@ -73,14 +84,14 @@ export class EtcdSession {
   readonly #client: EtcdClient;
   readonly #seed: number;
   readonly #traffic: Traffic;
-  /** Added to a revision of the sequence, gives the server's. */
+  /** The amount to add to a revision in the sequence to get the server's revision. */
   #offset = 0;
-  /** The server's. */
+  /** The latest revision reported by the server. */
   #revision = 0;
   #stream: ClientDuplexStream<Fields, Fields> | null = null;
   #streamEnd = Promise.withResolvers<never>();
   #openWatches = new Set<string>();
-  /** Since the last comparison: watch ids and texts, in the order of arrival. */
+  /** The watch events since the last comparison, as watch ID and text, in order of arrival. */
   #events: (readonly [string, string])[] = [];
   #onControl: (message: WatchMessage) => void = () => {};
 
@@ -143,13 +154,16 @@ export class EtcdSession {
     };
   }
 
-  /** Revisions of a request are already those of the sequence. */
+  /**
+   * Formats a message for comparison. Requests need no `offset`, because they already use the
+   * sequence's revisions.
+   */
   #text(message: unknown, offset = 0): string {
     const readable = mapFields(message, (name, value) => {
       if (clusterFields.includes(name)) return undefined;
       if (byteFields.includes(name) && typeof value === "string") return bytesText(`${value}`);
       if (name.endsWith("revision") && Number(value) > 0) return Number(value) - offset;
-      // Remaining time: all leases are granted for a multiple of this.
+      // Round the remaining time up to the granted TTL, which is always a multiple of 100,000 s.
       if (name === "TTL" && Number(value) > 0) return Math.ceil(Number(value) / 1e5) * 1e5;
       return value;
     });
@@ -186,9 +200,9 @@ export class EtcdSession {
     const texts = events.map((event) => this.#text(event, this.#offset));
     if (canceled) this.#openWatches.delete(watchIdOf(message));
     else if (created) this.#openWatches.add(watchIdOf(message));
-    // The server ends a watch whose next revision has been compacted.
+    // The server cancels a watch whose next revision has been compacted.
     if (canceled && compact_revision !== undefined) {
-      // Until the client has confirmed the end, etcd answers no progress requests.
+      // etcd ignores progress requests until the client also cancels that watch.
       this.#stream?.write({ cancel_request: { watch_id: watchIdOf(message) } });
       texts.push(`compacted at ${Number(compact_revision) - this.#offset}`);
     }
@@ -196,7 +210,9 @@ export class EtcdSession {
     for (const text of texts) this.#events.push([watchIdOf(message), text]);
   }
 
-  /** Sends a request about watches, and returns the first response that `isAnswer` accepts. */
+  /**
+   * Sends a request on the watch stream, and returns the first response that `isAnswer` accepts.
+   */
   async #control(
     request: Fields,
     isAnswer: (message: WatchMessage) => boolean,
@@ -205,7 +221,7 @@ export class EtcdSession {
     this.#onControl = (message) => {
       if (isAnswer(message)) resolve(message);
     };
-    // etcd ignores progress requests while a watch is behind.
+    // Keep resending a progress request, because etcd ignores it while a watch is behind.
     const send = (): unknown => this.#stream?.write(request);
     const repetition = "progress_request" in request ? setInterval(send, 50) : undefined;
     const limit = setTimeout(() => {
@@ -220,7 +236,7 @@ export class EtcdSession {
     }
   }
 
-  /** Waits until all watches have reported all changes. */
+  /** Waits until every watch has caught up with the current revision. */
   async #synchronize(): Promise<void> {
     await this.#control(
       { progress_request: {} },
@@ -228,7 +244,10 @@ export class EtcdSession {
     );
   }
 
-  /** Returns the events since the last time, then ends and creates watches. */
+  /**
+   * Sends the cancel and create requests. Returns the events since the previous call, followed by
+   * the responses to those requests.
+   */
   async #watch(requests: readonly Fields[]): Promise<string> {
     const lines = this.#events
       .toSorted(([a], [b]) => Number(a) - Number(b))
@@ -243,7 +262,7 @@ export class EtcdSession {
       );
       lines.push(this.#text(message, this.#offset));
     }
-    // A compaction must not overtake a watch that starts in the past.
+    // Let new watches catch up, so that a later compaction cannot remove their start revision.
     await this.#synchronize();
     return lines.join("\n");
   }

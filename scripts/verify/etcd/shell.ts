@@ -1,11 +1,14 @@
-/** Runs command lines with `etcdctl` against one server, and returns what they print without what may differ between servers. */
+/** Runs `etcdctl` command lines against one server, and returns their normalized output. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { killIfRunning } from "../../shared/leftovers.ts";
 import type { CommandLine } from "./command-list.ts";
 import { OutputNormalizer } from "./normalize.ts";
 
-/** A command that prints the expected text is ended at once; this limit is for servers that never answer. */
+/**
+ * Time limit for a command. It only applies if the server never responds, because a command is
+ * stopped as soon as it prints the expected text.
+ */
 const runMsMax = 20_000;
 
 export type OutputFormat = "simple" | "json";
@@ -20,15 +23,15 @@ export class EtcdctlShell {
 
   constructor(options: {
     readonly address: string;
-    /** Has the program `etcdctl`. */
+    /** The folder that contains `etcdctl`. */
     readonly programs: string;
-    /** The commands run there. */
+    /** The working directory for the commands. */
     readonly folder: string;
     readonly format: OutputFormat;
   }) {
     const { address, programs, folder, format } = options;
     mkdirSync(folder, { recursive: true });
-    // A later flag of the line overrides the format.
+    // A command can override the format with its own flag, which comes later on the command line.
     const flags = `--endpoints="$ENDPOINTS" --write-out=${format}`;
     const define = (name: string, command: string): void =>
       writeFileSync(join(folder, name), `#!/bin/sh\nexec ${command}\n`, { mode: 0o755 });
@@ -53,7 +56,7 @@ export class EtcdctlShell {
     }
     const child = Bun.spawn(["sh", "-c", `exec 2>&1; ${line}`], {
       ...{ cwd: this.#folder, env: this.#variables, stdin: "ignore", stdout: "pipe" },
-      // The shell and its background processes are one process group.
+      // Put the shell and its background processes in their own process group.
       detached: true,
     });
     const end = (): boolean => process.kill(-child.pid, "SIGTERM");
@@ -73,7 +76,7 @@ export class EtcdctlShell {
     }
     clearTimeout(timer);
     const exit = await child.exited;
-    // A process that has closed its output can still run.
+    // A process may still be running even though it has closed its output.
     killIfRunning(-child.pid);
     this.#rememberLease(output);
     const normalized = this.#normalizer.normalize(output);

@@ -1,4 +1,7 @@
-/** The folder of one row: the packed library, the row's tools, and the files of the guide for Next.js. */
+/**
+ * Creates the project folder for one check (a `Row`). It contains the packed library, the tools
+ * that the check needs, and the example files from the Next.js guide.
+ */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { delimiter, dirname, join } from "node:path";
 import { createApplication, programsIn } from "../../shared/application.ts";
@@ -7,7 +10,7 @@ import { executable, output } from "../../shared/programs.ts";
 
 export type Row = {
   readonly name: string;
-  /** A major version of Node.js, or Bun. */
+  /** A Node.js major version, or "bun". */
   readonly runtime: number | "bun";
   readonly packages?: readonly string[];
   readonly check: (project: Project) => Promise<unknown>;
@@ -16,15 +19,17 @@ export type Row = {
 export type Project = {
   readonly folder: string;
   readonly write: (files: Readonly<Record<string, string>>) => void;
-  /** Changes a file as an editor does. */
+  /** Replaces text in a file and saves it, as an editor would. */
   readonly edit: (file: string, change: { readonly from: string; readonly to: string }) => void;
-  /** Starts the runtime with these words. */
+  /** Starts the runtime with the space-separated arguments in `line`. */
   readonly run: (line: string, variables?: object) => Program;
-  /** Runs `rusty-boat` on the folder of the node, and returns its output. */
+  /**
+   * Runs a `rusty-boat` command against the embedded node's data folder, and returns its output.
+   */
   readonly command: (line: string) => Promise<string>;
 };
 
-/** No tool calls its makers. */
+/** Environment variables that turn off telemetry, update checks and colored output. */
 const quiet = {
   ...{ NEXT_TELEMETRY_DISABLED: "1", DO_NOT_TRACK: "1", NO_COLOR: "1" },
   ...{ PM2_DISABLE_VERSION_CHECK: "true", PM2_DISCRETE_MODE: "true" },
@@ -35,7 +40,7 @@ export async function createProject(
   { runtime, modules }: { readonly runtime: string; readonly modules: string | null },
 ): Promise<Project> {
   const folder = await createApplication(tarball, { "package.json": '{ "type": "module" }' });
-  // Bundlers do not follow a symbolic link that leaves the project.
+  // Hard-link or copy the modules, because bundlers do not follow symlinks out of the project.
   if (modules !== null)
     await output(["cp", "-al", modules, folder]).catch(() => output(["cp", "-a", modules, folder]));
   const write: Project["write"] = (files) => {

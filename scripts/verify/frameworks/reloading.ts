@@ -1,4 +1,4 @@
-/** Watch modes, hot reload and bundles, without a web framework. */
+/** Checks watch modes, hot reloading and bundling, without a web framework. */
 import assert from "node:assert/strict";
 import { cpSync, mkdirSync, rmSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -9,7 +9,10 @@ import type { Project, Row } from "./project.ts";
 const counting = `import { boat } from "./lib/boat.js";
   console.log("first version", await boat.increment("starts"));`;
 
-/** A watcher begins to follow a file some time after it was loaded, so the change is repeated. */
+/**
+ * Repeats an edit until the program prints the expected output. A single edit can be missed,
+ * because a file watcher starts only some time after the file is loaded.
+ */
 async function editUntil(program: Program, expected: RegExp, edit: () => void): Promise<void> {
   let editedAt = Number.NEGATIVE_INFINITY;
   await until(() => {
@@ -21,7 +24,7 @@ async function editUntil(program: Program, expected: RegExp, edit: () => void): 
   }, `${expected}`);
 }
 
-/** The program has the data of its last run after it was changed. */
+/** Returns a check that an edit restarts the program, and that its data survives the restart. */
 export const restarts =
   (line: string, file = "main.js", code = counting) =>
   async ({ write, edit, run }: Project): Promise<void> => {
@@ -38,7 +41,10 @@ const countingTest = `import { after, test } from "node:test";
   after(() => boat.dispose());
   test("counts", async () => console.log("first version", await boat.increment("starts")));`;
 
-/** `install` replaces the package. The executable runs in a folder without node_modules. */
+/**
+ * Returns a check that an application compiled with Bun runs without node_modules. `install` can
+ * replace the installed package first.
+ */
 const compiles =
   (install: (installed: string) => void) =>
   async ({ folder, write, run }: Project): Promise<void> => {

@@ -1,4 +1,6 @@
-/** Several processes on one folder, while the one that runs the node is replaced. */
+/**
+ * Checks that several processes can share a data folder while the one running the node is replaced.
+ */
 import assert from "node:assert/strict";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -6,7 +8,10 @@ import { until } from "../../shared/processes.ts";
 import { say } from "../../shared/programs.ts";
 import type { Project, Row } from "./project.ts";
 
-/** Each process counts, and notes each sum that it gets. The lock's holder also notes if it loses the lock. */
+/**
+ * A program that keeps incrementing a shared counter and logs each result. It also logs when it
+ * acquires or loses a lock.
+ */
 const counter = `import { appendFileSync } from "node:fs";
   import { open } from "rusty-boat/embedded";
   const boat = await open({ data: "./state", shared: true, timeoutMs: 60_000 });
@@ -37,14 +42,14 @@ class Notes {
     return readFileSync(join(this.#folder, "notes"), "utf8");
   }
 
-  /** The process that runs the node; null while there is none. */
+  /** The ID of the process that is running the node, or null if there is none. */
   get holder(): number | null {
     const lock = join(this.#folder, "state", ".node1.lock");
     const [socket] = existsSync(lock) ? readdirSync(lock) : [];
     return socket === undefined ? null : Number.parseInt(socket, 10);
   }
 
-  /** Waits until this many processes have counted from now on. Returns their ids. */
+  /** Waits until `count` different processes have logged a new increment, and returns their IDs. */
   async counting(count: number): Promise<readonly number[]> {
     const from = this.text.length;
     const pids = (): number[] => [
@@ -56,7 +61,10 @@ class Notes {
     return pids();
   }
 
-  /** A process that is killed can have one write whose sum it has not noted. */
+  /**
+   * Asserts that no write was lost or duplicated, and that the lock was never lost. Each killed
+   * process may have made one write that it did not log.
+   */
   check({ killed }: { readonly killed: number }): void {
     const sums = [...this.text.matchAll(/^(\d+) /gm)].map(([, sum]) => Number(sum));
     assert.equal(new Set(sums).size, sums.length, "a sum was given twice, so a write was lost");
@@ -88,7 +96,8 @@ async function killHolders(project: Project): Promise<void> {
     pausesMs.push(Math.round(performance.now() - killedAt));
   }
   const pids = await notes.counting(4);
-  // The lease of a holder that was killed outlasts the check.
+  // The lock is granted only once, because its lease outlasts the check even if its holder is
+  // killed.
   assert.equal(notes.text.match(/locked by/g)?.length, 1);
   const stored = Number(await project.command("client get count"));
   for (const pid of pids) process.kill(pid, "SIGINT");
@@ -102,8 +111,9 @@ const waitingJobs = 100_000;
 const reloads = 10;
 
 /**
- * A web server that adds a job for each request. Its worker completes these, while a second queue keeps its backlog. It uses the
- * default timeout of the library, and drains its connections when PM2 stops it.
+ * A web server that adds a job for each request. Its worker completes those jobs, while a second
+ * queue holds a large backlog. It uses the library's default timeout, and drains its connections
+ * when PM2 stops it.
  */
 const webServer = `import { createServer } from "node:http";
   import { open } from "rusty-boat/embedded";
@@ -131,11 +141,13 @@ const fillBacklog = `import { open } from "rusty-boat/embedded";
     await backlog.addMany(Array.from({ length: 2000 }, () => ({ data: { order: order++ } })));
   await boat.dispose();`;
 
-/** Sends requests one after the other, each on a new connection, until `stop` is called. */
+/**
+ * Runs clients that send requests sequentially, each on a new connection, until `stop` is called.
+ */
 class WebLoad {
   readonly failures: string[] = [];
   readonly durationsMs: number[] = [];
-  /** The processes that have answered. */
+  /** The IDs of the processes that have served a request. */
   readonly pids = new Set<string>();
   #isStopped = false;
   readonly #clients: readonly Promise<void>[];

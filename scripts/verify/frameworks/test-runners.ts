@@ -1,7 +1,13 @@
-/** Calls and locks under fake timers, which are turned on before the library is loaded, or after. */
+/**
+ * Checks that calls and locks work under fake timers, whether those are enabled before or after the
+ * library is loaded.
+ */
 import type { Project, Row } from "./project.ts";
 
-/** The lock is held for longer than its TTL, so it needs its timers. So does the timeout of the second one. */
+/**
+ * Returns the source of a test that needs real timers twice: to renew a lock that is held longer
+ * than its TTL, and to time out a second attempt to acquire it.
+ */
 const testOf = (fake: string): string => `
   for (const when of ["before", "after"]) {
     if (when !== process.env.WHEN) continue;

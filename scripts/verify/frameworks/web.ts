@@ -1,4 +1,4 @@
-/** The guide's module in Next.js and in Vite's SSR. */
+/** Checks the example module from the Next.js guide, both in Next.js and with Vite's SSR. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { type Program, until } from "../../shared/processes.ts";
@@ -19,12 +19,12 @@ const writePages = ({ write }: Project): void =>
   write({
     "next.config.js": 'export default { output: "standalone" };',
     "app/layout.js": "export default ({ children }) => <html><body>{children}</body></html>;",
-    // A worker of the build renders it.
+    // This page is rendered at build time, by a build worker.
     "app/static/page.js": `import { boat } from "../../lib/boat.js";
       export default async () => <p>{"builds: " + (await boat.increment("builds"))}</p>;`,
   });
 
-/** From the request that reloads the module on, no job runs with the old handler. */
+/** Checks that no job runs with the old handler once a request has reloaded the edited module. */
 async function checkEditedHandler({ edit }: Project, server: Program): Promise<void> {
   let jobs = 0;
   const runJob = async (): Promise<void> => {

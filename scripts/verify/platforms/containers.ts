@@ -1,4 +1,7 @@
-/** The rows of `verify platforms` for docs/deploy. They need no Docker engine, and start no container. */
+/**
+ * The `verify platforms` checks for the files in docs/deploy. They do not need a Docker engine, and
+ * do not start any containers.
+ */
 import assert from "node:assert/strict";
 import { cpSync, readFileSync } from "node:fs";
 import { basename, delimiter, dirname, join } from "node:path";
@@ -52,7 +55,10 @@ const composeRow: Row = {
   },
 };
 
-/** No kubelet runs, so this says which pods are ready. The loop of the manual must restart a pod only while the others are. */
+/**
+ * Checks that the manual's upgrade loop restarts a pod only while all other pods are ready. There
+ * is no kubelet, so this function marks pods as ready itself.
+ */
 async function checkUpgrade(server: ApiServer, programs: string): Promise<void> {
   const folder = temporaryFolder();
   const variables = { KUBECONFIG: server.writeConfig(), PATH: pathWith(programs), HOME: folder };

@@ -1,4 +1,7 @@
-/** What each platform must do: the main job of the executable and of the library, and embedded nodes. */
+/**
+ * The smoke test that every platform must pass. It covers the main features of the executable, the
+ * library and embedded nodes.
+ */
 import assert from "node:assert/strict";
 import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -12,20 +15,20 @@ export type Setting = { readonly tarball: string; readonly basePort: number };
 
 export type Row = {
   readonly title: string;
-  /** Throws the reason for which the row is skipped. Returns the check. */
+  /** Installs the prerequisites and returns the check. If it throws, the check is skipped. */
   readonly install: () => Promise<(setting: Setting) => Promise<unknown>>;
 };
 
 export type Machine = {
-  /** Has the package. */
+  /** The folder in which the package is installed. */
   readonly folder: string;
-  /** The words before those of each program. */
+  /** A prefix for every command, such as an emulator. */
   readonly prefix?: readonly string[];
   readonly executable: readonly string[];
   readonly runtimes: readonly (readonly string[])[];
-  /** Those of three embedded nodes. */
+  /** The host names of the three embedded nodes. */
   readonly hosts?: readonly string[];
-  /** Everything takes longer, and a program cannot start another one. */
+  /** Whether programs run in an emulator, where they are slower and cannot spawn other programs. */
   readonly isEmulated?: boolean;
 };
 
@@ -79,7 +82,10 @@ const programs = {
     console.log("passed");`,
 };
 
-/** Returns a new folder in which npm has installed the library. With `executables`, it has the packages of these platforms too. */
+/**
+ * Installs the library into a new folder with npm, and returns that folder. `executables` maps
+ * platforms to executables, which are added as platform packages.
+ */
 export async function installPackage(
   tarball: string,
   executables: Readonly<Record<string, string>> = {},
@@ -106,7 +112,9 @@ export const startOn = (machine: Machine, words: readonly string[], settings = {
 export const startCommand = (machine: Machine, line: string): Program =>
   startOn(machine, [...machine.executable, ...line.split(" ")]);
 
-/** `whileUp`: further checks of the cluster. */
+/**
+ * Runs the smoke test on a machine. `whileUp` performs extra checks while the cluster is running.
+ */
 export async function runJob(
   machine: Machine,
   basePort: number,
@@ -149,7 +157,7 @@ async function useCluster(machine: Machine, port: number, use: () => Promise<unk
   }
 }
 
-/** Without `cluster up`, which starts programs. */
+/** Starts three nodes directly, because `cluster up` cannot spawn processes in an emulator. */
 async function useNodes(machine: Machine, port: number, use: (nodes: string) => Promise<unknown>) {
   const addressOf = (id: number): string => `127.0.0.1:${port + id}`;
   const peers = [1, 2, 3].map((id) => `${id}=${addressOf(id)}`).join();

@@ -1,4 +1,7 @@
-/** The rows of `verify platforms` that run the job: runtimes, other builds of the executable, and unusual machines. */
+/**
+ * The `verify platforms` checks that run the smoke test (job.ts) on different runtimes, other
+ * builds of the executable, and unusually configured machines.
+ */
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -30,7 +33,7 @@ const runtimeRow = (title: string, install: () => Promise<readonly string[]>): R
   },
 });
 
-/** Bun for another platform, from the package of its makers. */
+/** Installs Bun for another platform from its official npm package, and returns its path. */
 export async function installBun(platform: Platform): Promise<string> {
   const name = `@oven/bun-${platform.replace("win32", "windows").replace("arm64", "aarch64")}`;
   const modules = await installPackages([`${name}@${devDependencies.bun}`], { isForeign: true });
@@ -45,11 +48,14 @@ export async function compileFor(platform: Platform, bun: string): Promise<strin
 
 const unshare = ["unshare", "--map-root-user", "--mount", "--net"];
 
-/** Throws if this user cannot have namespaces. */
+/** Throws if the current user cannot create namespaces. */
 export const needNamespaces = (): Promise<string> =>
   output([...unshare, "ip", "link", "set", "lo", "up"]);
 
-/** Runs the script in new namespaces. Returns the words that start a program in them, until the row ends. */
+/**
+ * Creates namespaces and runs a setup script in them. Returns the command prefix for running a
+ * program there, which is valid until the current check ends.
+ */
 export async function createNamespaces(folder: string, script: string): Promise<readonly string[]> {
   const lines = `ip link set lo up\n${script}\necho ready\nexec sleep infinity`;
   const { child } = await new Program(folder, [...unshare, "sh", "-ec", lines]).printed(/^ready/m);
@@ -60,7 +66,7 @@ export async function createNamespaces(folder: string, script: string): Promise<
 const installTools = (): Promise<string> =>
   unpackDebian("qemu-musl", { architecture: "amd64", packages: ["qemu-user", "musl"] });
 
-/** What the static libstdc++ of glibc expects, and musl lacks. */
+/** Stubs for the glibc symbols that the static libstdc++ needs and musl does not provide. */
 const glibcFunctions = `
   char __libc_single_threaded;
   void *__dso_handle = &__dso_handle;
@@ -74,7 +80,10 @@ const glibcFunctions = `
     return vsprintf(text, format, values);
   }`;
 
-/** Debian has no libstdc++ for musl, so this links the part of the static one that Bun uses. Returns its folder. */
+/**
+ * Builds a libstdc++ for musl, which Debian does not ship, from the parts of the static library
+ * that Bun uses. Returns the folder that contains it.
+ */
 const linkLibstdcxx = (bun: string, libc: string): Promise<string> =>
   installOnce(`musl-libstdc++-${devDependencies.bun}`, "g++", async (folder) => {
     mkdirSync(folder);
@@ -100,7 +109,7 @@ const muslRow: Row = {
     const libraries = await linkLibstdcxx(bun, libc);
     return async ({ tarball, basePort }) => {
       const folder = await installPackage(tarball);
-      // The programs name their loader by its path.
+      // The executables refer to the musl loader by absolute path, so overlay it onto /usr/lib.
       const script = `mkdir lib; ln -s ${libc} lib/ld-musl-x86_64.so.1
         mount -t overlay overlay -o lowerdir=${folder}/lib:/usr/lib /usr/lib`;
       const prefix = [...(await createNamespaces(folder, script))];
@@ -130,7 +139,9 @@ const arm64Row: Row = {
   },
 };
 
-/** `prepare` returns what differs from this machine. */
+/**
+ * Returns a check for an unusual machine. `prepare` returns the settings that differ from this one.
+ */
 const unusualRow = (
   title: string,
   prepare: (folder: string) => Promise<Partial<Machine>>,
@@ -153,7 +164,7 @@ const hosts = ["a.test", "b.test", "c.test"];
 const withNames = (address: string): string =>
   `echo '${address} localhost ${hosts.join(" ")}' > hosts; mount --bind hosts /etc/hosts`;
 
-/** Makes `statx` fail, as an old seccomp profile does, and runs the program in its arguments. */
+/** A C wrapper that runs its arguments with `statx` blocked, like an old seccomp profile does. */
 const withoutStatx = `
   #include <errno.h>
   #include <linux/filter.h>

@@ -1,4 +1,7 @@
-/** The row for Windows. Bun needs Wine 10, which runs with the C library of its Debian in a root folder of its own. */
+/**
+ * The `verify platforms` check for Windows. Bun requires Wine 10, which runs in a separate root
+ * folder with the C library from the same Debian release.
+ */
 import assert from "node:assert/strict";
 import { copyFileSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -15,7 +18,10 @@ const packages = [
   ...["libwine", "wine", "wine64"],
 ];
 
-/** Wine cannot give a pipe of Linux to a program. */
+/**
+ * A command prefix that redirects output through a file, because Wine cannot pass a Linux pipe to a
+ * Windows program.
+ */
 const throughFile = [
   "sh",
   "-c",
@@ -23,7 +29,10 @@ const throughFile = [
   "sh",
 ];
 
-/** The temporary folders and the cache have their usual paths. Returns the words before a program of Wine, and before its server. */
+/**
+ * Sets up Wine's root folder, with the temporary folder and the cache mounted at their usual paths.
+ * Returns the commands for running a Windows program and the Wine server.
+ */
 async function enterWine(root: string, folder: string, prefix: string) {
   const mounts = ["/dev", "/proc", tmpdir(), cache].map(
     (path) => `mkdir -p ${root}${path}; mount --rbind ${path} ${root}${path}`,
@@ -39,7 +48,7 @@ async function enterWine(root: string, folder: string, prefix: string) {
   };
 }
 
-/** Runs `use` while the server of Wine runs, and ends all its programs. */
+/** Starts the Wine server and calls `use`. Afterward, it kills the server and all its programs. */
 async function withWine(
   root: string,
   { folder, prefix }: { readonly folder: string; readonly prefix: string },
@@ -56,18 +65,18 @@ async function withWine(
   }
 }
 
-/** Returns the folder with the drive and the registry. */
+/** Creates the Wine prefix, which holds the C: drive and the registry, and returns its path. */
 const createPrefix = (root: string): Promise<string> =>
   installOnce("wine-prefix", "nsenter", async (prefix) => {
     mkdirSync(prefix);
     writeFileSync(join(root, "etc/passwd"), "root:x:0:0::/root:/bin/sh\n");
     writeFileSync(join(root, "etc/hosts"), "127.0.0.1 localhost\n");
-    // The script of the package would do this.
+    // The package's install script, which is not run, would normally copy this file.
     const zlib = join(root, "usr/x86_64-w64-mingw32/lib/zlib1.dll");
     copyFileSync(zlib, join(root, "usr/lib/x86_64-linux-gnu/wine/x86_64-windows/zlib1.dll"));
     await withWine(root, { folder: prefix, prefix }, async (wine) => {
       const host = { folder: prefix, prefix: wine, executable: [], runtimes: [] };
-      // It fails at its last step, which needs zlib in the new prefix.
+      // Ignore the exit code. The last step of wineboot fails because the new prefix lacks zlib.
       await startOn(host, ["wineboot", "--init"]).exit();
       copyFileSync(zlib, join(prefix, "drive_c/windows/system32/zlib1.dll"));
       await startOn(host, ["cmd", "/c", "ver"]).output();
@@ -75,7 +84,7 @@ const createPrefix = (root: string): Promise<string> =>
     await endPrograms();
   });
 
-/** What only Windows does differently. */
+/** Checks the behavior that is specific to Windows. */
 async function checkDifferences(machine: Machine, node: string): Promise<void> {
   const pause = startCommand(machine, "cluster pause 1");
   assert.equal(await pause.exit(), 7, pause.text);
@@ -85,7 +94,7 @@ async function checkDifferences(machine: Machine, node: string): Promise<void> {
     await startOn(machine, [node, launcher, "client", "get", "color"]).output(),
     /^blue/m,
   );
-  // As npm runs a script: in cmd.exe.
+  // Run the start script through cmd.exe, as npm does.
   const line = scripts.start.replace(/.*&& /, "").replace(/cluster up.*/, "--version");
   writeFileSync(
     join(machine.folder, "start.cjs"),
