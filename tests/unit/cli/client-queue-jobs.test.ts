@@ -1,4 +1,7 @@
-/** The commands of `client queue` for jobs, pauses and schedules, beside the library on a simulated cluster. */
+/**
+ * Tests the `client queue` commands for jobs, pausing and schedules. They run alongside the library
+ * on a simulated cluster.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { BoatError } from "../../../src/index.ts";
@@ -11,7 +14,7 @@ const t = useBench();
 
 const commandLine = (options = {}) => queueCommands(t, options);
 
-test("every command says that a queue does not exist, and creates none", async () => {
+test("every command reports a missing queue instead of creating it", async () => {
   await t.boat.queue("mail").add(1);
   const run = await commandLine();
   const warning = 'warning: queue "mial" does not exist; the store has "mail"\n';
@@ -29,7 +32,7 @@ test("every command says that a queue does not exist, and creates none", async (
   expect(await t.boat.queues()).toEqual(["mail"]);
 });
 
-test("a failed and a running job are shown, with the texts of programs escaped", async () => {
+test("failed and running jobs are shown with control characters in application data escaped", async () => {
   const queue = t.boat.queue("mail");
   await queue.add({ to: "\u009b" }, { id: "a\x1b" });
   await queue.add(2, { id: "b" });
@@ -60,7 +63,7 @@ test("a failed and a running job are shown, with the texts of programs escaped",
   expect([signal.aborted, (await run("show mail b")).exit]).toEqual([true, 1]);
 });
 
-test("a queue is paused, its delayed jobs are listed in pages and rescheduled, and a schedule is removed", async () => {
+test("a queue can be paused, its delayed jobs listed in pages and rescheduled, and a schedule removed", async () => {
   const queue = t.boat.queue("mail");
   for (const [at, id] of ["c", "b", "a"].entries())
     await queue.add(at, { id, delayMs: 60_000 * (at + 1) });
@@ -84,7 +87,7 @@ test("a queue is paused, its delayed jobs are listed in pages and rescheduled, a
   ]).toEqual([0, 1]);
 });
 
-test("a job that moves during `cancel` or `reschedule` is a conflict, with the advice to pause", async () => {
+test("`cancel` and `reschedule` report a conflict and suggest pausing if the job moves in the meantime", async () => {
   await t.boat.queue("mail").add(1, { id: "poll" });
   const run = await commandLine();
   const lost = new BoatError("cancel: it moves: raise `ttlMs`", {
@@ -102,7 +105,7 @@ test("a job that moves during `cancel` or `reschedule` is a conflict, with the a
     expect(exit).toBe(1);
     for (const text of ["error[conflict]", reason, "nothing was written"])
       expect(stderr).toContain(text);
-    // The error of the library has its own advice.
+    // The library's error already contains its own advice.
     expect(stderr.includes("client queue pause")).toBe(reason !== lost.message);
   }
   await t.boat.queue("mail").work(() => gate().opened);
@@ -112,7 +115,7 @@ test("a job that moves during `cancel` or `reschedule` is a conflict, with the a
   );
 });
 
-test("a named key lists the queues that it may read", async () => {
+test("with a named key, `ls` lists only the readable queues", async () => {
   const secret = await t.boat.createKey("mon", { write: ["mon/", "z/"] });
   for (const name of ["mail", "mon/poll", "other", "z/last"]) await t.boat.queue(name).add(1);
   const named = await commandLine({ secret });
@@ -126,7 +129,7 @@ test("a named key lists the queues that it may read", async () => {
     expect((await named(line)).stderr).toContain("error[not-permitted]");
 });
 
-test("a job is added with its options, once for each id", async () => {
+test("`add` applies the job options, and does not add the same ID twice", async () => {
   const run = await commandLine();
   const line = 'add mail {"to":"ann"} --id a --priority -2 --group g --attempts 3 --delay 2h';
   expect(await run(line)).toEqual({ exit: 0, stdout: "ok  job a added\n", stderr: "" });
@@ -154,7 +157,7 @@ test("a job is added with its options, once for each id", async () => {
     expect((await run(`add mail ${rest}`)).exit).toBe(2);
 });
 
-test("s-expressions have the data of a program as it is", async () => {
+test("s-expression output leaves application data unchanged", async () => {
   const data = { fileName: "a.pdf", b64: "aGk=", inner: [{ b64: "aGk=" }] };
   const fields = '(fileName "a.pdf") (b64 "aGk=") (inner ((b64 "aGk=")))';
   const queue = t.boat.queue("mail");
@@ -177,7 +180,7 @@ test("s-expressions have the data of a program as it is", async () => {
   expect(JSON.parse((await run("show mail done --json")).stdout).job.result).toEqual(data);
 });
 
-test("in a narrow terminal, the notes of a job continue on the next line", async () => {
+test("in a narrow terminal, a job's details wrap to the next line", async () => {
   const options = { id: "a".repeat(24), group: "customer-4711", priority: 2 };
   await t.boat.queue("mail").add({ to: "ann@example.com" }, options);
   const run = await commandLine();
@@ -189,7 +192,7 @@ test("in a narrow terminal, the notes of a job continue on the next line", async
   expect(await screen("200")).toBe(`${start}  priority 2, group customer-4711\n`);
 });
 
-test("an error of the search for other queues ends the command", async () => {
+test("the command fails if looking up the other queues fails", async () => {
   const run = await commandLine();
   using _ = spyOn(queueNames, "pageOfQueues").mockRejectedValue(
     new OperatorError({
@@ -203,7 +206,7 @@ test("an error of the search for other queues ends the command", async () => {
   expect(await run("retry typo --all")).toMatchObject({ exit: 3, stdout: "" });
 });
 
-test("the reason names the running limit that is reached", async () => {
+test("`show` reports which running limit is holding jobs back", async () => {
   const queue = t.boat.queue("mail");
   await queue.setLimits({ running: 4, runningPerGroup: 1 });
   for (const id of ["a", "b"]) await queue.add(0, { id, group: "customer/7" });
@@ -219,7 +222,7 @@ test("the reason names the running limit that is reached", async () => {
   expect(await reason()).toBe("the running limit of the queue is reached");
 });
 
-test("the limits, the reason why jobs wait, and skipped moments are shown", async () => {
+test("the output includes the limits, the reason why jobs are waiting, and skipped scheduled runs", async () => {
   const queue = t.boat.queue("mail");
   const rate = { jobs: 1, windowMs: 60_000 };
   for (const id of ["a", "b"]) await queue.add(0, { id, group: "customer/7" });

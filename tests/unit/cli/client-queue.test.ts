@@ -1,4 +1,4 @@
-/** `client queue`. */
+/** Tests `client queue`. */
 import { expect, test } from "bun:test";
 import { client, FakeCluster } from "./client-support.ts";
 
@@ -12,7 +12,7 @@ function clusterWithJobs(error = "no\x1broute"): FakeCluster {
   return cluster;
 }
 
-test("queue lists the queues with their counts, and the failed jobs in parts", async () => {
+test("queue lists the queues with their job counts, and lists failed jobs in pages", async () => {
   const cluster = clusterWithJobs();
   expect((await client(["queue"], { cluster })).stdout).toBe(
     " waiting  delayed  running   failed  queue\n" +
@@ -38,7 +38,7 @@ test("docs/reference/client.md shows the real output", async () => {
   expect(document).toContain(`\`\`\`console\n${transcript}\`\`\``);
 });
 
-test("retry and discard need an id or --all, which the environment cannot give", async () => {
+test("retry and discard require a job ID or --all, which cannot be set through the environment", async () => {
   const cluster = clusterWithJobs();
   const run = (...words: string[]) =>
     client(["queue", ...words], { cluster, environment: { RUSTY_BOAT_ALL: "true" } });
@@ -58,7 +58,7 @@ test("retry and discard need an id or --all, which the environment cannot give",
   ]);
 });
 
-test("queue lists all queues, even if their counts are read in several parts", async () => {
+test("queue lists all queues, even if reading their counts takes several requests", async () => {
   const cluster = new FakeCluster();
   for (let at = 100; at < 220; at++) cluster.write(`queue/${at}/:waiting/00000000ffff-1`, "{}");
   const { stdout, stderr } = await client(["queue"], { cluster });

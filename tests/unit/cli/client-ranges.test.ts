@@ -1,4 +1,4 @@
-/** `ls --reverse`, `ls --count-only`, `del --in-parts` and `incr --ttl`. */
+/** Tests `ls --reverse`, `ls --count-only`, `del --in-parts` and `incr --ttl`. */
 import { expect, test } from "bun:test";
 import { client, FakeCluster } from "./client-support.ts";
 
@@ -8,7 +8,7 @@ function clusterWith(keys: readonly string[]): FakeCluster {
   return cluster;
 }
 
-test("ls lists the last keys first, or counts them", async () => {
+test("ls --reverse lists keys in descending order, and --count-only counts them", async () => {
   const cluster = clusterWith(["k1", "k2", "k3", "z"]);
   const ls = (...flags: string[]) => client(["ls", "k", ...flags], { cluster });
   expect((await ls("--reverse", "--limit", "2", "--values")).stdout).toBe("k3 = v\nk2 = v\n");
@@ -19,14 +19,14 @@ test("ls lists the last keys first, or counts them", async () => {
   expect((await ls("--count-only", "--limit", "2")).exit).toBe(2);
 });
 
-test("del --in-parts deletes more keys than one request can", async () => {
+test("del --in-parts deletes more keys than a single request can", async () => {
   const keys = Array.from({ length: 1100 }, (_, at) => `k${at}`.padEnd(1024, "x"));
   const cluster = clusterWith([...keys, "z"]);
   const { stdout } = await client(["del", "--prefix", "k", "--in-parts", "--json"], { cluster });
   expect([JSON.parse(stdout).keys, cluster.store.keys.size]).toEqual([1100, 1]);
 });
 
-test("incr takes a TTL from its flag, but not from the variable that put and lock read", async () => {
+test("incr accepts --ttl but ignores the RUSTY_BOAT_TTL variable that put and lock use", async () => {
   const cluster = new FakeCluster();
   await client(["incr", "a"], { cluster, environment: { RUSTY_BOAT_TTL: "1m" } });
   await client(["incr", "b", "--ttl", "1m"], { cluster });

@@ -1,4 +1,4 @@
-/** JSON as a word of a script or of the prompt. */
+/** Tests unquoted JSON arguments in scripts and at the prompt. */
 import { expect, test } from "bun:test";
 import { parseLine } from "../../../src/cli/repl/parse-line.ts";
 import { fc } from "../../harness/properties.ts";
@@ -9,7 +9,7 @@ const wordsOf = (text: string): readonly string[] | string => {
   return line.kind === "words" ? line.words : line.kind;
 };
 
-test("every JSON object or array is one word, as it is typed", () => {
+test("any JSON object or array is parsed as a single word, exactly as typed", () => {
   const value = fc.oneof(fc.array(fc.jsonValue()), fc.dictionary(fc.string(), fc.jsonValue()));
   fc.assert(
     fc.property(value, fc.constantFrom(0, 2), (data, indent) => {
@@ -36,7 +36,7 @@ test.each([
   ["[::1]:80", "[::1]:80"],
   ["[1", "[1"],
   ["{", "{"],
-])("the word %s is %s", (typed, word) => {
+])("the word %s is parsed as %s", (typed, word) => {
   expect(wordsOf(`put k ${typed}`)).toEqual(["put", "k", word]);
 });
 
@@ -50,20 +50,20 @@ test.each([
   '"{"a":1}"',
   '{"a":True}',
   "x={'a':1}",
-])("%s is refused, because it would lose its quotes", (typed) => {
+])("%s is rejected because its quotes would be stripped", (typed) => {
   expect(wordsOf(`mput k ${typed}`)).toBe("malformed");
 });
 
-test("a bracket can be a key or a program", () => {
+test("a lone bracket can be a key or a program name", () => {
   expect(wordsOf("put { }")).toEqual(["put", "{", "}"]);
   expect(wordsOf('lock n [ "a" ]')).toEqual(["lock", "n", "[", "a", "]"]);
 });
 
-test("a quoted value may have a million escapes", () => {
+test("a quoted value can contain a million escape sequences", () => {
   expect(wordsOf(`put k "${"\\n".repeat(1 << 20)}"`)[2]).toHaveLength(1 << 20);
 });
 
-test("a script stores JSON of one or several lines, and a single bracket", async () => {
+test("a script can store single-line JSON, multi-line JSON and a lone bracket", async () => {
   const cluster = new FakeCluster();
   const pretty = JSON.stringify({ list: [{ port: 80 }, []] }, null, 2);
   const stdin = `put a {"port":80}\nput b ${pretty}\nput c {\nput d {"x": 1,\n "y": 2}\nput e [`;
@@ -73,7 +73,7 @@ test("a script stores JSON of one or several lines, and a single bracket", async
 });
 
 test.each(['put b {"x":1\nput c 3\n', 'put b {"x":1\n', 'put b {\n  "x": 1,\n}\n'])(
-  "JSON that is not complete writes nothing, and names its line: %j",
+  "incomplete JSON is not written, and the error includes its line number: %j",
   async (rest) => {
     const cluster = new FakeCluster();
     const { exit, stderr } = await client([], { cluster, stdin: `put a 1\n${rest}` });
@@ -86,7 +86,7 @@ test.each([
   ["[1 ", ""],
   ["[1, ", "1 1 ]"],
   ["[\f", ""],
-])("the search for JSON at each of many %j ends at a limit", (opening, closing) => {
+])("the search for JSON stops at a limit if %j is repeated many times", (opening, closing) => {
   const text = (count: number) => opening.repeat(count) + closing.repeat(count);
   expect(parseLine(`put k ${text(100)}`).kind).toBe("words");
   expect(parseLine(`put k ${text(2000)}`)).toMatchObject({
@@ -95,6 +95,6 @@ test.each([
   expect(wordsOf(`put k '${text(2000)}'`)).toEqual(["put", "k", text(2000)]);
 });
 
-test("brackets that are not nested, and JSON, never reach that limit", () => {
+test("valid JSON and brackets that are not nested never reach the search limit", () => {
   expect(wordsOf('a[1] [x] {"a":[1]} '.repeat(20_000))).toHaveLength(60_000);
 });

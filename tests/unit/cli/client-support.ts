@@ -1,4 +1,4 @@
-/** Runs `rusty-boat client` against a fake cluster: one store in this process. */
+/** Runs `rusty-boat client` against a fake cluster, which is a single in-process store. */
 
 import { concat, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, type Millis, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -34,7 +34,7 @@ export type ClusterBehavior =
   | "answers"
   /** Applies writes, but loses their responses. */
   | "loses-answers"
-  /** Applies nothing, and rejects all requests on `timeOutAll`. */
+  /** Applies nothing and does not respond until `timeOutAll` rejects the pending requests. */
   | "hangs"
   | ((request: Request) => RequestResult);
 
@@ -70,7 +70,7 @@ export class FakeCluster implements ClusterClient {
     });
   }
 
-  /** A write by another client. */
+  /** Simulates a write by another client. */
   write(key: string, text: string): void {
     this.writeBytes(key, encodeUtf8(text));
   }
@@ -115,8 +115,8 @@ export class FakeCluster implements ClusterClient {
   }
 
   /**
-   * No reply is acknowledged, so the store keeps all replies. Opens a new session when the window
-   * of the last one is full.
+   * Returns the next request ID. Replies are never acknowledged, so the store keeps all of them,
+   * and a new session is opened whenever the current session's window is full.
    */
   #nextId(): RequestId {
     if (this.#session === null || this.#session.next >= storeLimits.sessionWindow) {
@@ -134,7 +134,7 @@ export class FakeCluster implements ClusterClient {
 
 export type ClientTestOptions = {
   readonly cluster?: FakeCluster;
-  /** The command before the arguments. Default: "client". */
+  /** The command that precedes the arguments. Defaults to "client". */
   readonly parent?: "client" | "cluster";
   readonly aliases?: readonly Alias[];
   readonly stdin?: string | Uint8Array;
@@ -184,7 +184,8 @@ function createClientContext(options: ClientTestOptions): ClientContext {
       ...options.connection,
     }),
     queryStatus: async () => options.status ?? [],
-    // Like a pipe, splits the input at any byte, also within a line or a character.
+    // Like a real pipe, this splits the input at arbitrary bytes, even within a line or a
+    // character.
     stdin: async function* () {
       for (let at = 0; at < (input?.length ?? 0); at += 7) yield input!.subarray(at, at + 7);
     },
@@ -222,7 +223,7 @@ export async function client(
   };
 }
 
-/** A cluster that contains these keys, written one after the other from index 2 on. */
+/** Returns a cluster that contains `keys`, written one at a time starting at revision 2. */
 export async function clusterWith(keys: Readonly<Record<string, string>>): Promise<FakeCluster> {
   const cluster = new FakeCluster();
   for (const [key, value] of Object.entries(keys)) await client(["put", key, value], { cluster });

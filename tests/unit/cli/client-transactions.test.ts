@@ -1,4 +1,4 @@
-/** `client incr`, `client mput` and `client txn`. */
+/** Tests `client incr`, `client mput` and `client txn`. */
 import { describe, expect, test } from "bun:test";
 import { client, clusterWith, FakeCluster } from "./client-support.ts";
 
@@ -13,7 +13,7 @@ describe("incr", () => {
     expect(JSON.parse(less.stdout)).toMatchObject({ value: -1 });
   });
 
-  test("exits 1 if the value is not an integer or the result is out of range", async () => {
+  test("exits with 1 if the value is not an integer or the result is out of range", async () => {
     const cluster = await clusterWith({ color: "blue", most: "9007199254740991" });
     const { exit, error } = await client(["incr", "color", "--json"], { cluster });
     expect({ exit, error }).toMatchObject({
@@ -24,7 +24,7 @@ describe("incr", () => {
     expect(over.error).toMatchObject({ code: "out-of-range", exitCode: 1 });
   });
 
-  test("rejects an increment that is not an integer or too large", async () => {
+  test("rejects an increment that is not an integer or is too large", async () => {
     for (const by of ["1.5", "many", "281474976710656", ""]) {
       expect((await client(["incr", "k", by])).exit).toBe(2);
     }
@@ -32,7 +32,7 @@ describe("incr", () => {
 });
 
 describe("mput", () => {
-  test("writes all keys at one index", async () => {
+  test("writes all keys at the same revision", async () => {
     const cluster = new FakeCluster();
     const { stdout } = await client(["mput", "a", "1", "b", "2"], { cluster });
     expect(stdout).toBe("ok  then  (revision 2, 1.9 ms)\n    a = 1\n    b = 2\n");
@@ -44,7 +44,7 @@ describe("mput", () => {
     expect((await client(["mput"])).exit).toBe(2);
   });
 
-  test("prints the request id if the response is lost; a retry with it is applied once", async () => {
+  test("prints the request ID if the response is lost, and a retry with that ID is not applied twice", async () => {
     const cluster = new FakeCluster();
     cluster.behavior = "loses-answers";
     const lost = await client(["mput", "a", "1", "b", "two words", "--json"], { cluster });
@@ -78,7 +78,7 @@ describe("txn", () => {
     });
   });
 
-  test("prints JSON with each operation", async () => {
+  test("includes the result of each operation in its JSON output", async () => {
     const cluster = await clusterWith({ k: "v" });
     const all = '(do (get "k") (get "none") (put "a" "1") (incr "n") (delete "k"))';
     const json = await client(["txn", all, "--json"], { cluster });
@@ -105,13 +105,13 @@ describe("txn", () => {
     ]);
   });
 
-  test("exits 1 if the comparison is false and there is no else branch", async () => {
+  test("exits with 1 if the comparison is false and there is no else branch", async () => {
     const alone = await client(["txn", '(if (exists "k") (delete "k"))', "--json"]);
     expect(alone.exit).toBe(1);
     expect(alone.error).toMatchObject({ code: "compare-failed", applied: "no" });
   });
 
-  test("applies nothing if one operation fails, and names that operation", async () => {
+  test("applies nothing if one operation fails, and reports which one failed", async () => {
     const cluster = await clusterWith({ color: "blue" });
     const { error } = await client(["txn", '(do (put "a" "1") (incr "color"))', "--json"], {
       cluster,
@@ -128,7 +128,7 @@ describe("txn", () => {
     }
   });
 
-  test("can be written without txn at the prompt, on one or several lines", async () => {
+  test("can be entered at the prompt without the word txn, on one or several lines", async () => {
     const cluster = new FakeCluster();
     const stdin =
       '(do (put "a" "1")\n    (put "b" "2"))\n(if (exists "a") (incr "a"))\nmput c 3 d 4\nincr a 5\n';

@@ -1,4 +1,4 @@
-/** `client watch`. */
+/** Tests `client watch`. */
 
 import { expect, test } from "bun:test";
 import { revision as toRevision } from "../../../src/base/ids.ts";
@@ -26,7 +26,7 @@ function watching(script: readonly WatchUpdate[] = deliveries) {
   return { opened, setting: { connection: { openWatch } } };
 }
 
-test("prints one change per line, and how to continue", async () => {
+test("prints one change per line, followed by how to resume", async () => {
   const { opened, setting } = watching();
   const result = await client(["watch", "x", "--from", "2"], setting);
   expect(result.stdout).toBe("3  put a = 1\n5  put b = 2\n9  del a\n");
@@ -35,7 +35,7 @@ test("prints one change per line, and how to continue", async () => {
   expect(result.exit).toBe(0);
 });
 
-test("prints one JSON object per line, and the revision to continue from at the end", async () => {
+test("prints one JSON object per line, ending with the revision to resume from", async () => {
   const json = await client(["watch", "--from", "1", "--json"], watching().setting);
   expect(
     json.stdout
@@ -57,16 +57,16 @@ test("prints one JSON object per line, and the revision to continue from at the 
   ]);
 });
 
-test("without --from, starts after the last committed entry", async () => {
+test("starts after the current revision if --from is not given", async () => {
   const cluster = new FakeCluster();
   for (const key of ["a", "b"]) await client(["put", key, "v"], { cluster });
   const { opened, setting } = watching();
   await client(["watch"], { cluster, ...setting });
-  // The log contains the registration of a session and two puts.
+  // The two puts are revisions 2 and 3.
   expect(opened).toMatchObject([{ prefix: "", from: toRevision(4) }]);
 });
 
-test("--count stops the watch; if the last entry has more changes, the next watch continues at the same revision", async () => {
+test("--count stops the watch, and the next watch resumes at the same revision if it has more changes", async () => {
   const one = await client(["watch", "--from", "1", "--count", "1", "--json"], watching().setting);
   expect(one.stdout.trim().split("\n").at(-1)).toBe('{"kind":"progress","next":4,"cursor":"3"}');
   const both = [keyVersion("a", 7, "1"), keyVersion("b", 7, "1")];
@@ -84,7 +84,7 @@ test("--count stops the watch; if the last entry has more changes, the next watc
   expect(text.stderr).toContain(`to continue: --after ${cursor}`);
 });
 
-test("the cursor names the store, and the next watch is bound to it", async () => {
+test("the cursor includes the store ID, and a resumed watch is tied to that store", async () => {
   const { opened, setting } = watching();
   const openWatch = async () => watchOf(deliveries, 0xabc000000001);
   const { stderr } = await client(["watch", "--from", "1"], { connection: { openWatch } });
@@ -93,7 +93,7 @@ test("the cursor names the store, and the next watch is bound to it", async () =
   expect(opened).toMatchObject([{ from: 10, storeId: 0xabc000000001 }]);
 });
 
-test("--batches prints a transaction as one object, and --count does not end inside it", async () => {
+test("--batches prints a transaction as one object, and --count does not stop in the middle of it", async () => {
   const events = [keyVersion("a", 7, "1"), keyVersion("b", 7, null), keyVersion("c", 8, "1")];
   const { setting } = watching([{ kind: "events", events, next: toRevision(9) }]);
   const args = ["watch", "--from", "1", "--batches", "--count", "1", "--json"];
@@ -104,14 +104,14 @@ test("--batches prints a transaction as one object, and --count does not end ins
   ]);
 });
 
-test("a watch that all nodes refuse names the limit", async () => {
+test("if all nodes reject the watch, the error states the limit", async () => {
   const { setting } = watching([{ kind: "refused", next: toRevision(3) }]);
   const { exit, stderr } = await client(["watch", "--from", "3"], setting);
   expect(exit).toBe(1);
   expect(stderr).toContain("limit of 200000");
 });
 
-test("exits 1 if the entries were compacted, and names the first available revision", async () => {
+test("exits with 1 and reports the first available revision if the changes were compacted", async () => {
   const compacted: WatchUpdate = { kind: "compacted", next: toRevision(3), first: toRevision(40) };
   const result = await client(
     ["watch", "k", "--from", "3", "--json"],
@@ -134,7 +134,7 @@ const refusingNodes = [
   { id: null, address: { host: "127.0.0.1", port: 7101 }, reachability: { kind: "refused" } },
 ] as const;
 
-test("fails after --timeout if no node has ever answered, also with --from", async () => {
+test("fails after --timeout if no node has ever responded, even with --from", async () => {
   const silence: WatchUpdate = { kind: "silence", nodes: refusingNodes, hasAnswered: false };
   const { setting } = watching([silence, silence, silence, ...deliveries]);
   const result = await client(["watch", "--from", "1", "--timeout", "12s"], setting);
@@ -143,7 +143,7 @@ test("fails after --timeout if no node has ever answered, also with --from", asy
   expect(result.stderr.split("retrying")).toHaveLength(3);
 });
 
-test("prints a warning while no node answers, and continues", async () => {
+test("prints a warning while no node responds, and keeps watching", async () => {
   const silence: WatchUpdate = { kind: "silence", nodes: refusingNodes, hasAnswered: true };
   const result = await client(["watch", "--from", "1"], watching([silence, ...deliveries]).setting);
   expect(result.stderr).toContain("no node answers");
@@ -160,7 +160,7 @@ test("an invalid revision or count is a usage error", async () => {
     expect((await client(["watch", ...args], watching().setting)).exit).toBe(2);
 });
 
-test("--prev prints the value before a change, as get --at does, until it is compacted", async () => {
+test("--prev prints the previous value, like get --at, until that value is compacted", async () => {
   const cluster = new FakeCluster();
   for (const value of ["0", "1"]) await client(["put", "a", value], { cluster });
   const { setting } = watching([

@@ -1,4 +1,4 @@
-/** `cluster logs` on real files. */
+/** Tests `cluster logs` with real files. */
 import { expect, test } from "bun:test";
 import { appendFileSync, writeFileSync } from "node:fs";
 import { rootCommand } from "../../../src/cli/commands/root.ts";

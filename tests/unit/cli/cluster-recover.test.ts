@@ -1,4 +1,4 @@
-/** `cluster recover`: when it reports a majority, and everything that it writes. */
+/** Tests when `cluster recover` reports a majority, and checks everything that it writes. */
 import { describe, expect, setSystemTime, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { must } from "../../../src/base/assert.ts";
@@ -32,7 +32,7 @@ const logOf = (node: number, members: Configuration): LogWriter =>
 const recover = (old: Folder, ...words: readonly string[]) =>
   runArgv(rootCommand, ["cluster", "recover", "--data", old.path, ...words]);
 
-/** Opens a journal as its node does when it starts. */
+/** Opens a journal the same way that a node does at startup. */
 const openAsNode = (folder: Folder, id: number, cluster: number) =>
   withClaimedDisk(folder.path, { purpose: "recover", nodes: [nodeId(id)] }, (disk) => {
     const node = nodeId(id);
@@ -57,17 +57,17 @@ test.each([
   ["half of the old voters", false, membersOf(upTo(3), { outgoing: upTo(4) }), [1, 2]],
   ["half of the new voters", false, membersOf(upTo(4), { outgoing: upTo(3) }), [1, 2]],
   ["most old and new voters", true, membersOf(upTo(4), { outgoing: upTo(3) }), [1, 2, 4]],
-])("the logs of %s are a majority: %p", async (_, hasMajority, members, readable) => {
+])("whether the logs of %s form a majority: %p", async (_, hasMajority, members, readable) => {
   using old = Folder.of(...readable.map((node) => logOf(node, members)));
   const { stdout } = await recover(old, "--dry-run");
   expect(stdout.includes("no acknowledged write is lost")).toBe(hasMajority);
   expect(stdout.includes("possibly lost: writes after entry 3")).toBe(!hasMajority);
 });
 
-describe("the new cluster", () => {
+describe("the recovered cluster", () => {
   const addressOf = (id: number) => ({ host: "127.0.0.1", port: 28_599 + id });
 
-  /** A cluster of two nodes, whose second one has joined later. */
+  /** Writes the cluster.json of a two-node cluster whose second node joined later. */
   function writeOldClusterFile({ path }: Folder): void {
     writeClusterFile(path, {
       ...{ clusterId: oldClusterId, basePort: 28_600, initialNodeCount: 3, highestNodeId: 5 },
@@ -80,7 +80,7 @@ describe("the new cluster", () => {
     });
   }
 
-  test("comes with the ways to keep the secret and to start it without `cluster up`", async () => {
+  test("comes with instructions for keeping the secret and for starting without `cluster up`", async () => {
     using old = Folder.of(logOf(1, membersOf([1, 5])));
     using lone = new Folder();
     using pair = new Folder();
@@ -98,7 +98,7 @@ describe("the new cluster", () => {
     );
   });
 
-  test("has as many nodes as the old one had voters, also an even number", async () => {
+  test("has as many nodes as the old cluster had voters, even if that number is even", async () => {
     using old = Folder.of(logOf(1, membersOf([1, 3, 4, 6], { learners: [7] })));
     using out = new Folder();
     await recover(old, "--from", "1", "--out", out.path);
@@ -109,7 +109,7 @@ describe("the new cluster", () => {
     [2, []],
     [4, ["--size", "4"]],
   ])(
-    "of %d nodes keeps only the ports and the secret of the old cluster.json",
+    "keeps only the ports and the secret from the old cluster.json (%d nodes)",
     async (size, flags) => {
       using old = Folder.of(logOf(1, membersOf([1, 5])));
       using out = new Folder();
@@ -135,7 +135,7 @@ describe("the new cluster", () => {
     },
   );
 
-  test("has on each node the old snapshot, entries and term, and no vote, peer or old member", async () => {
+  test("has the old snapshot, entries and term on every node, but no vote, peers or old members", async () => {
     const log = segmentedLog().snapshot().recordPeer(2, 0xa2).enterTerm(2, 3);
     log.write(["leader", membersOf(upTo(4), { learners: [5] }), put("k", "v")]).advanceCommit();
     log.enterTerm(7, 2);
@@ -181,7 +181,7 @@ describe("the new cluster", () => {
     expect(new Set(incarnations).size).toBe(3);
   });
 
-  test("has the log of --from, also if another one is more up to date", async () => {
+  test("uses the log selected by --from, even if another log is more up to date", async () => {
     const members = membersOf(upTo(4));
     using old = Folder.of(logOf(1, members).write([put("k", "v")]), logOf(2, members));
     using out = new Folder();
@@ -191,7 +191,7 @@ describe("the new cluster", () => {
     expect(entries.slice(3, -4)).toMatchObject([{ index: 4, kind: "configuration" }]);
   });
 
-  test("continues above the revisions and lease ids of the old one, also if it is recovered twice", async () => {
+  test("uses higher revisions and lease IDs than the old cluster and than any earlier recovery", async () => {
     using old = Folder.of(logOf(1, membersOf([1, 2])).write([put("k", "v")]));
     const recoverAt = async (time: string) => {
       using out = new Folder();
@@ -211,7 +211,7 @@ describe("the new cluster", () => {
     expect<number>(await recoverAt("2025-01-02T00:00:01Z")).toBe(86_401 * 200_000);
   });
 
-  test("is not written to a folder that contains a file", async () => {
+  test("is not written to a folder that already contains files", async () => {
     using old = Folder.of(logOf(1, membersOf([1, 2])));
     using out = new Folder();
     writeFileSync(out.file("notes"), "");

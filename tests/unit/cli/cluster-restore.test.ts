@@ -1,4 +1,6 @@
-/** `cluster restore` into a store that clients write, or that is at its quota. */
+/**
+ * Tests `cluster restore` into a store that clients are writing to or that has reached its quota.
+ */
 import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -15,7 +17,7 @@ import { client, FakeCluster } from "./client-support.ts";
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-restore-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-/** More than one batch. */
+/** Enough keys to need more than one batch. */
 const keys = Array.from({ length: 600 }, (_, at) => `k${1000 + at}`);
 const [to, timeMs] = [revision(2), Date.UTC(2026, 2, 1)];
 const name = backupFileName({ kind: "full", from: to, to, timeMs });
@@ -36,7 +38,10 @@ const restore = (cluster: FakeCluster, ...flags: string[]) =>
 const keysWith = ({ store }: FakeCluster, text: string): string[] =>
   [...store.keys].flatMap(([key, { value }]) => (decodeUtf8(value) === text ? key : [])).sort();
 
-/** A client writes these keys before the first request of this kind. */
+/**
+ * Returns a cluster in which another client writes the keys `written` just before the first request
+ * of the kind `before`.
+ */
 function clusterWriting(written: readonly string[], before: string): FakeCluster {
   const cluster = new FakeCluster();
   const submit = cluster.submit.bind(cluster);
@@ -49,13 +54,13 @@ function clusterWriting(written: readonly string[], before: string): FakeCluster
   return cluster;
 }
 
-test("a key that a client writes while the backup is read stops the restore", async () => {
+test("the restore is rejected if a client writes a key while the backup is being read", async () => {
   const cluster = clusterWriting(["z"], "restore-begin");
   expect((await restore(cluster)).stderr).toContain("cluster-not-empty");
   expect(cluster.store.keys.size).toBe(1);
 });
 
-test("the suggested dry run has the moment, the store and the nodes of the refused restore", async () => {
+test("the suggested dry run repeats the --at, --store and --nodes flags of the rejected restore", async () => {
   const cluster = new FakeCluster();
   cluster.write("z", "new");
   const choice = ["--at", "2026-03-01 00:00 UTC", "--store", "unnamed"];
@@ -64,7 +69,7 @@ test("the suggested dry run has the moment, the store and the nodes of the refus
   );
 });
 
-test("keys that clients write later are neither changed nor deleted", async () => {
+test("keys that clients write after the restore has begun are neither changed nor deleted", async () => {
   const written = ["a", "k1000", "k1200", "k1300x", "k1599", "z"];
   const cluster = clusterWriting(written, "txn");
   const { exit, stdout, stderr } = await restore(cluster);
@@ -77,7 +82,7 @@ test("keys that clients write later are neither changed nor deleted", async () =
   expect(stderr).toContain("warning: the restore has left 3 keys");
 });
 
-test("at the quota, a restore first deletes and shrinks what sorts after the missing keys", async () => {
+test("at the quota, a restore deletes and shrinks keys first, even if they sort after the missing keys", async () => {
   const cluster = new FakeCluster();
   for (const key of ["k1599", "z"]) cluster.write(key, "x".repeat(60_000));
   const bytes = usedBytes(cluster.store);
@@ -87,7 +92,7 @@ test("at the quota, a restore first deletes and shrinks what sorts after the mis
   expect([keysWith(cluster, "saved"), cluster.store.keys.size]).toEqual([keys, 600]);
 });
 
-test("a time after the end of the backup is refused, and the end is named", async () => {
+test("a time after the end of the backup is rejected, and the error says when the backup ends", async () => {
   const cluster = new FakeCluster();
   const { exit, stderr } = await restore(cluster, "--prefix", "k", "--at", "2026-03-04T00:00:00Z");
   expect([exit, cluster.store.keys.size]).toEqual([1, 0]);

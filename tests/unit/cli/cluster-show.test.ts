@@ -1,4 +1,4 @@
-/** `cluster show`: the snapshots of the nodes, and their changes. */
+/** Tests how `cluster show` prints the state of the nodes and changes to that state. */
 import { afterEach, describe, expect, setSystemTime, test } from "bun:test";
 import { parseSexp } from "../../../src/base/sexpr.ts";
 import type { ClientContext } from "../../../src/cli/commands/client/connection.ts";
@@ -19,10 +19,13 @@ const leader = (match = 0): string =>
 const follower = (id: number, extra = ""): string =>
   `(node ${id} (role follower) ${raft} ${common}${extra})`;
 
-/** The status of node 1, 2 and 3. null: the node is not running. */
+/** The status texts of nodes 1, 2 and 3. An item is null if that node is not running. */
 type Round = readonly (string | null)[];
 
-/** Only node 1 is named on the command line. With several rounds, Ctrl-C follows the last one. */
+/**
+ * Runs `cluster show` with only node 1 on the command line. If there are several rounds, Ctrl-C is
+ * simulated during the last one.
+ */
 async function show(words: readonly string[], ...rounds: readonly Round[]) {
   const asked = new Map<number, number>();
   const answer = (port: number): StatusResult => {
@@ -64,7 +67,7 @@ const shownFollower = `(node 2 (role follower) (term 2) (voted-for 1) (leader 1)
 `;
 const shownAbsent = '(node 3 (unreachable "127.0.0.1:3" "connection refused"))\n';
 
-test("shows Raft and the store of every member, and what is unusual", async () => {
+test("shows the Raft and store state of every member, plus anything unusual", async () => {
   const stdout = shownLeader + shownFollower + shownAbsent;
   expect(await show([], round)).toEqual({ exit: 0, stdout, stderr: "" });
 });
@@ -73,25 +76,25 @@ test.each([
   ["leader", 0, shownLeader],
   ["node2", 0, shownFollower],
   ["3", 3, shownAbsent],
-])("shows only %s", async (name, exit, stdout) => {
+])('the argument "%s" shows only that node', async (name, exit, stdout) => {
   expect(await show([name], round)).toEqual({ exit, stdout, stderr: "" });
 });
 
-test("needs no leader, unless it is asked for", async () => {
+test("works without a leader, unless the leader is requested", async () => {
   const leaderless = [1, 2, 3].map((id) => follower(id).replace("(leader 1)", "(leader none)"));
   expect(await show([], leaderless)).toMatchObject({ exit: 0, stderr: "" });
   const { exit, stderr } = await show(["leader"], leaderless);
   expect([exit, stderr.split("\n")[0]]).toEqual([4, expect.stringContaining("has no leader")]);
 });
 
-test("names the members if the node is none of them", async () => {
+test("lists the members if the requested node is not one of them", async () => {
   const { exit, stderr } = await show(["9"], round);
   expect(exit).toBe(2);
   expect(stderr).toContain("expected a node of the cluster: 1, 2, 3");
   expect(stderr).toContain("cluster show 1");
 });
 
-test.each([[[]], [["2"]]])("fails if no node responds: %j", async (words) => {
+test.each([[[]], [["2"]]])("fails if no node responds (arguments: %j)", async (words) => {
   const result = await show(words, [null]);
   expect(result).toEqual({
     exit: 3,
@@ -100,7 +103,7 @@ test.each([[[]], [["2"]]])("fails if no node responds: %j", async (words) => {
   });
 });
 
-test("--full prints every field, as after SIGUSR1", async () => {
+test("--full prints every field, in the same format as SIGUSR1", async () => {
   const { stdout } = await show(["2", "--full"], round);
   expect(stdout).toBe(`${formatSnapshot(round[1]!, { columns: 80, colors: noColors })}\n`);
   expect(stdout).toBe(`(node 2 (role follower) (term 2) (voted-for 1) (leader 1)
@@ -112,16 +115,16 @@ test("--full prints every field, as after SIGUSR1", async () => {
 `);
 });
 
-test("the followers are a table in a wide terminal too", () => {
+test("followers are printed one per line, even in a wide terminal", () => {
   const text = formatSnapshot(leader(), { columns: 200, colors: noColors });
   expect(text.split("\n").slice(0, 5)).toEqual(shownLeader.split("\n").slice(0, 5));
 });
 
-test("a node that is starting has a snapshot too", () => {
+test("the state of a node that is still starting can be printed", () => {
   expect(formatSnapshot("(starting)", { columns: 80, colors: noColors })).toBe("(starting)");
 });
 
-test("the leader and an absent node stand out", async () => {
+test("the leader and unreachable nodes are highlighted", async () => {
   const { bold, magenta, red } = chooseColors({
     isTerminal: true,
     isForced: true,
@@ -132,7 +135,7 @@ test("the leader and an absent node stand out", async () => {
   expect(stdout).toEndWith(`${red(shownAbsent.trimEnd())}\n`);
 });
 
-test("--sexpr and --json print each whole snapshot on one line", async () => {
+test("--sexpr and --json print each node's complete state on one line", async () => {
   const sexpr = await show(["--sexpr"], round);
   expect(sexpr.stdout).toBe(`${round[0]}\n${round[1]}\n${shownAbsent}`);
   const [first, , third] = (await show(["--json"], round)).stdout.split("\n");
@@ -154,7 +157,7 @@ test("--sexpr and --json print each whole snapshot on one line", async () => {
 describe("--follow", () => {
   afterEach(() => void setSystemTime());
 
-  test("prints what changes, also after the node that named the members has failed", async () => {
+  test("prints changes, even after the node that reported the members has failed", async () => {
     setSystemTime(new Date("2030-01-01T10:00:00.123Z"));
     const elected = follower(2).replace("follower", "candidate").replace("(term 2)", "(term 3)");
     const { exit, stdout } = await show(
@@ -177,7 +180,7 @@ describe("--follow", () => {
   });
 });
 
-test("`leader --follow` goes on with the next leader", async () => {
+test("`leader --follow` switches to the next leader", async () => {
   const elected = (id, role) =>
     follower(id)
       .replace("follower", role)
@@ -188,7 +191,7 @@ test("`leader --follow` goes on with the next leader", async () => {
   expect(stdout).toStartWith(`${shownLeader}(node 2 (role leader) (term 3)`);
 });
 
-test("a leader without followers does not list them", async () => {
+test("the followers field is omitted for a leader without followers", async () => {
   const alone = `(node 1 (role leader) ${raft} (followers) ${common})`;
   const { stdout } = await show(["1"], [alone]);
   expect([stdout.includes("(role leader)"), stdout.includes("followers")]).toEqual([true, false]);

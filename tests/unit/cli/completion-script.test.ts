@@ -1,4 +1,4 @@
-/** The completion scripts, run by the shells themselves. */
+/** Tests the completion scripts by running them in the real shells. */
 import { describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,7 +7,10 @@ import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { lacksProgram } from "../../harness/skip.ts";
 import { runArgv } from "./support.ts";
 
-/** For each shell: a program that prints the completions of a line. `$1` is the script, the others are the words. */
+/**
+ * For each shell, a program that prints the completions for a command line. `$1` is the completion
+ * script, and the remaining arguments are the words of the line.
+ */
 const programs = {
   bash: `compopt() { files=; }; files=app.key; source "$1"; shift; COMP_WORDS=("$@"); COMP_CWORD=$(($#-1)); _rusty_boat; printf '%s\\n' "\${COMPREPLY[@]-$files}"`,
   zsh: `compdef() { :; }; _files() { print app.key; }; _describe() { print -l -- \${(M)\${items%%:*}:#$words[CURRENT]*}; }; compadd() { shift; print -l -- $*; }
@@ -15,9 +18,9 @@ const programs = {
   fish: `source $argv[1]; complete -C "$argv[2..-1]" | string replace -r '\\t.*' ''`,
 } as const;
 
-describe.each(Object.keys(programs) as (keyof typeof programs)[])("%s", (shell) => {
+describe.each(Object.keys(programs) as (keyof typeof programs)[])("%s completion", (shell) => {
   test.skipIf(lacksProgram(shell))(
-    "completes commands, flags, their values, and files",
+    "completes commands, flags, flag values and file names",
     async () => {
       const { stdout } = await runArgv(rootCommand, ["--completion", shell]);
       const cwd = mkdtempSync(join(tmpdir(), "rusty-boat-completion-"));

@@ -1,4 +1,7 @@
-/** The advice for a journal that cannot be opened fits the size of its cluster, and works without `cluster up`. */
+/**
+ * Tests that the advice for a journal that cannot be opened suits the size of the cluster and works
+ * without `cluster up`.
+ */
 import { expect, test } from "bun:test";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { formatError } from "../../../src/cli/output/format-error.ts";
@@ -11,7 +14,7 @@ import { runArgv } from "./support.ts";
 
 const membersOf = (voters) => ({ voters, outgoing: [], learners: [] });
 
-/** A log that begins with one member, and has these members at its end. */
+/** Returns a log that starts with a single member and ends with the members `voters`. */
 function logOf(voters) {
   const log = new LogWriter(1).enterTerm(1, 1).write(["leader", register, membersOf([1])]);
   for (let count = 0; count < 3; count++) log.write([put("k", "v".repeat(1000))]).advanceCommit();
@@ -44,18 +47,21 @@ const open = ({ disk }) => openJournal({ disk, node: 1, cluster: 0, restore: res
 test.each([
   ["journal-copied", (log) => log, /--accept-copied-data/],
   ["journal-rolled-back", withLostEnd, /^restore the files/],
-])("%s leads with a replacement only if there are other members", (_, damage, loneAdvice) => {
-  const adviceFor = (voters) => adviceOf(() => checkNotCopied(damage(logOf(voters)).disk, 1));
-  const [first, second] = adviceFor([1, 2, 3]);
-  expect(first).toMatch(/^replace the node .*: rusty-boat node .*--join \S+ --replaces 1$/);
-  expect(second).toBe("the same under `cluster up`: rusty-boat cluster replace 1");
-  const lone = adviceFor([1]);
-  expect(lone[0]).toMatch(loneAdvice);
-  expect(lone[1]).toContain("cluster recover --from 1");
-  expect(lone[2]).toStartWith("if other nodes have joined since");
-});
+])(
+  "%s suggests replacing the node first only if there are other members",
+  (_, damage, loneAdvice) => {
+    const adviceFor = (voters) => adviceOf(() => checkNotCopied(damage(logOf(voters)).disk, 1));
+    const [first, second] = adviceFor([1, 2, 3]);
+    expect(first).toMatch(/^replace the node .*: rusty-boat node .*--join \S+ --replaces 1$/);
+    expect(second).toBe("the same under `cluster up`: rusty-boat cluster replace 1");
+    const lone = adviceFor([1]);
+    expect(lone[0]).toMatch(loneAdvice);
+    expect(lone[1]).toContain("cluster recover --from 1");
+    expect(lone[2]).toStartWith("if other nodes have joined since");
+  },
+);
 
-test("a hole leads to --repair if there are other members, even if they joined after it", async () => {
+test("--repair is suggested for a hole in the log if there are other members, even if they joined after the hole", async () => {
   const log = withHole(logOf([1, 2, 3]));
   expect(adviceOf(() => open(log))[0]).toContain("--repair");
   using folder = Folder.of(log);
@@ -63,7 +69,7 @@ test("a hole leads to --repair if there are other members, even if they joined a
   expect(stderr).toContain("fix  start the node with --repair");
 });
 
-test("the only node is not advised to rely on other nodes", async () => {
+test("the advice for a single-node cluster does not rely on other nodes", async () => {
   const log = withHole(logOf([1]));
   using folder = Folder.of(log);
   const { stderr } = await inspect(folder, ["data/node1.log", "--verify"]);
@@ -76,22 +82,28 @@ test("the only node is not advised to rely on other nodes", async () => {
 test.each([
   [[1], /^lost: all writes after entry 8;/m],
   [[1, 2, 3], /^possibly lost: writes after entry 8 /m],
-])("`cluster recover` says whether a lost end is certain: members %j", async (voters, line) => {
-  using folder = Folder.of(withLostEnd(logOf(voters)));
-  const words = ["cluster", "recover", "--dry-run", "--data", folder.path];
-  const { stdout } = await runArgv(rootCommand, words);
-  expect(stdout).toMatch(line);
-});
+])(
+  "`cluster recover` reports whether writes after a lost log tail are certainly or only possibly lost (members %j)",
+  async (voters, line) => {
+    using folder = Folder.of(withLostEnd(logOf(voters)));
+    const words = ["cluster", "recover", "--dry-run", "--data", folder.path];
+    const { stdout } = await runArgv(rootCommand, words);
+    expect(stdout).toMatch(line);
+  },
+);
 
 test.each([
   [["replace", "4"], "no-cluster", /--join \S+ --replaces 4$/],
   [["add"], "no-supervisor", /--join \S+$/],
-])("without `cluster up`, cluster %j names the flags of `node`", async (words, code, flags) => {
-  using folder = new Folder();
-  const argv = ["cluster", ...words, "--data", folder.path, "--json"];
-  const { exit, stderr } = await runArgv(rootCommand, argv);
-  const { error } = JSON.parse(stderr);
-  expect([exit, error.code]).toEqual([3, code]);
-  expect(error.message).toContain("needs a cluster that `cluster up` runs");
-  expect(error.suggestions[0]).toMatch(flags);
-});
+])(
+  "without `cluster up`, cluster %j suggests the equivalent `node` flags",
+  async (words, code, flags) => {
+    using folder = new Folder();
+    const argv = ["cluster", ...words, "--data", folder.path, "--json"];
+    const { exit, stderr } = await runArgv(rootCommand, argv);
+    const { error } = JSON.parse(stderr);
+    expect([exit, error.code]).toEqual([3, code]);
+    expect(error.message).toContain("needs a cluster that `cluster up` runs");
+    expect(error.suggestions[0]).toMatch(flags);
+  },
+);

@@ -1,4 +1,4 @@
-/** The dashboard of `cluster up`, on a fake terminal. */
+/** Tests the `cluster up` dashboard on a fake terminal. */
 import { afterEach, expect, test } from "bun:test";
 import { Dashboard } from "../../../src/cli/commands/cluster/dashboard.ts";
 import { clusterStatus } from "../../../src/client/status/cluster-status.ts";
@@ -31,7 +31,7 @@ function openDashboard() {
   return { dashboard, requests, written, type: on.mock.lastCall[1] };
 }
 
-test("each partition starts with an empty input, and keys are commands again afterwards", async () => {
+test("each partition prompt starts empty, and keys act as commands again afterwards", async () => {
   const { dashboard, requests, type } = openDashboard();
   for (const keys of ["x1/2\r", "h", "x2", "\u001b", "h", "x10/1\r"]) type(keys);
   await dashboard.close();
@@ -43,7 +43,7 @@ test("each partition starts with an empty input, and keys are commands again aft
   ]);
 });
 
-test("each drawing erases exactly the table before it", async () => {
+test("each redraw erases exactly the lines of the previous table", async () => {
   const { dashboard, written, type } = openDashboard();
   for (const key of "??") type(key);
   await settle();

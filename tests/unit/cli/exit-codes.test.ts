@@ -1,4 +1,6 @@
-/** One kind of outcome has one exit code, whatever the command (docs/reference/cli.md). */
+/**
+ * Tests that each kind of outcome has the same exit code in every command (docs/reference/cli.md).
+ */
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -22,18 +24,21 @@ test.each([
   "cluster restore FOLDER/missing --verify",
   "cluster recover --dry-run --data FOLDER/missing",
   "cluster convert --data FOLDER/missing",
-])("a missing file exits with 7: %s", async (line) => {
+])("a missing file results in exit code 7: %s", async (line) => {
   expect(await errorOf(line)).toMatchObject({ exitCode: 7, retryable: false });
 });
 
-test.each(["recover --dry-run", "convert"])("an empty folder exits with 1: %s", async (line) => {
-  expect((await errorOf(`cluster ${line} --data FOLDER`)).exitCode).toBe(1);
-});
+test.each(["recover --dry-run", "convert"])(
+  "an empty folder results in exit code 1: %s",
+  async (line) => {
+    expect((await errorOf(`cluster ${line} --data FOLDER`)).exitCode).toBe(1);
+  },
+);
 
 test.each([
   { kind: "refused", refusal: "not-permitted" },
   { kind: "denied", denial: { kind: "expired", name: "app" } },
-])("a missing right exits with 1, and a retry is not advised: %j", async (reason) => {
+])("a missing permission results in exit code 1 and is not retryable: %j", async (reason) => {
   const cluster = new FakeCluster();
   cluster.behavior = () => ({ kind: "rejected", reason, requestId: null, nodes: [] });
   const { error } = await client(["put", "k", "v", "--json"], { cluster });
@@ -47,13 +52,16 @@ test.each([
   ["no-cluster", 3, "1ms", { ...node, status: null }],
   ["not-permitted", 1, "1h", { ...node, status: null, isDenied: true }],
   ["no-quorum", 4, "1ms", { ...node, status: { id: 1, leader: null, term: 1 } }],
-])("without a leader, a change is not sent: %s", async (code, exitCode, timeout, report) => {
-  const status = { ...clusterStatus([]), quorum: "no", nodes: [report] };
-  using _ = spyOn(nodeClient, "queryCluster").mockResolvedValue(status);
-  using send = spyOn(nodeClient, "runAdminRequest").mockResolvedValue({ kind: "done" });
-  for (const change of ["transfer", "remove", "promote"]) {
-    const error = await errorOf(`cluster ${change} 2 --nodes 127.0.0.1:1 --timeout ${timeout}`);
-    expect(error).toMatchObject({ code, exitCode, applied: "no" });
-  }
-  expect(send).not.toHaveBeenCalled();
-});
+])(
+  "a leadership or membership change is not sent if there is no leader: %s",
+  async (code, exitCode, timeout, report) => {
+    const status = { ...clusterStatus([]), quorum: "no", nodes: [report] };
+    using _ = spyOn(nodeClient, "queryCluster").mockResolvedValue(status);
+    using send = spyOn(nodeClient, "runAdminRequest").mockResolvedValue({ kind: "done" });
+    for (const change of ["transfer", "remove", "promote"]) {
+      const error = await errorOf(`cluster ${change} 2 --nodes 127.0.0.1:1 --timeout ${timeout}`);
+      expect(error).toMatchObject({ code, exitCode, applied: "no" });
+    }
+    expect(send).not.toHaveBeenCalled();
+  },
+);

@@ -1,4 +1,4 @@
-/** Formatting of errors (docs/reference/errors.md), and colours. */
+/** Tests error formatting (docs/reference/errors.md) and colored output. */
 import { expect, test } from "bun:test";
 import { Glob } from "bun";
 import { AssertionError } from "../../../src/base/assert.ts";
@@ -37,7 +37,7 @@ test("an error is printed with message, reason, suggestions and effect", () => {
   );
 });
 
-test("in a narrow terminal, an error is wrapped, but no command in it", () => {
+test("in a narrow terminal, an error's text is wrapped but its commands are not", () => {
   const suggestions = [
     { purpose: "see the value", command: "client get", args: ["a-rather-long-name/of-a-key"] },
     "if the node runs nowhere, remove its lock: rm -r /data/.node1.lock",
@@ -57,7 +57,7 @@ test("in a narrow terminal, an error is wrapped, but no command in it", () => {
   );
 });
 
-test("each suggested command selects the cluster of the failed one", () => {
+test("every suggested command targets the same cluster as the failed command", () => {
   const suggestions = [
     "delete keys (`rusty-boat client du`), or run `cluster key quota NAME SIZE`",
     { command: "cluster doctor" },
@@ -75,7 +75,7 @@ test("each suggested command selects the cluster of the failed one", () => {
   ]);
 });
 
-test("an error as JSON has the documented fields", () => {
+test("a JSON error has the documented fields", () => {
   expect(formatError(noQuorum, { format: "json", colors: noColors })).toBe(
     '{"error":{"code":"no-quorum","message":"put \\"color\\" was not accepted",' +
       '"reason":"2 of 5 nodes answered and 3 are needed (1 follower, 4 candidate; 2 refused; 3, 5 silent for 2 s)",' +
@@ -94,7 +94,7 @@ test.each([
   [{ nodes: [{ id: 1 }, { id: 2 }] }, "((nodes ((id 1)) ((id 2))))"],
   [{ value: { b64: "/wA=" }, more: false }, '((value #x"ff00") (more false))'],
   [{ peers: { 1: "a:1" }, left: undefined, term: null }, '((peers ("1" "a:1")) (term null))'],
-])("the JSON value %j is the s-expression %s", (value, expected) => {
+])("the JSON value %j is converted to the s-expression %s", (value, expected) => {
   expect(formatSexp(jsonToSexp(value))).toBe(expected);
 });
 
@@ -106,7 +106,7 @@ test("an error with an unknown outcome is retryable", () => {
   expect(error).toMatchObject({ applied: "unknown", retryable: true, exitCode: 5 });
 });
 
-test("suggestions that do not fit on one line get a line each", () => {
+test("suggestions that do not fit on one line are printed on separate lines", () => {
   const parts = { ...noQuorum.details, suggestions: ["a".repeat(70), "b".repeat(70)] };
   const lines = formatError(new OperatorError(parts), { format: "text", colors: noColors }).split(
     "\n",
@@ -115,7 +115,7 @@ test("suggestions that do not fit on one line get a line each", () => {
   expect(lines[3]).toBe(`   or  ${"b".repeat(70)}`);
 });
 
-test("no suggestion begins with `or`, which is printed between suggestions", async () => {
+test("no suggestion starts with `or`, because that word is already printed between suggestions", async () => {
   const root = `${import.meta.dir}/../../../src`;
   let count = 0;
   for await (const file of new Glob("**/*.ts").scan(root)) {
@@ -160,7 +160,7 @@ test("an OperatorError is printed on stderr and sets the exit code", async () =>
   expect(stderr).toStartWith("error[no-quorum]");
 });
 
-test("suggested commands get the flags of the failed command that select the cluster", async () => {
+test("suggested commands inherit the flags that select the cluster from the failed command", async () => {
   const suggestions = [
     { command: "cluster restart 2" },
     { purpose: "if it is yours, stop it", command: "cluster down" },
@@ -193,7 +193,7 @@ test("suggested commands get the flags of the failed command that select the clu
   ]);
 });
 
-test("other errors are bugs: exit code 70 and a stack trace", async () => {
+test("any other error is reported as a bug, with exit code 70 and a stack trace", async () => {
   for (const thrown of [new AssertionError("a term never goes back"), new TypeError("x is null")]) {
     const { exit, stderr } = await runArgv(commandThatThrows(thrown), ["fail"]);
     expect(exit).toBe(70);
@@ -243,7 +243,7 @@ test("a command succeeds if its messages cannot be written to stderr", async () 
   await messages.printLine("2 keys exported");
 });
 
-test("only terminals get colours, and none if NO_COLOR has any value", () => {
+test("colors are used only on terminals, and not if NO_COLOR is set to a non-empty value", () => {
   const hasColors = (stream: "terminal" | "pipe", environment: Record<string, string>) =>
     chooseColors({ isTerminal: stream === "terminal", isForced: undefined, environment }).red(
       "x",
@@ -255,7 +255,7 @@ test("only terminals get colours, and none if NO_COLOR has any value", () => {
   expect(hasColors("pipe", {})).toBe(false);
 });
 
-test("stdout and stderr get colours independently", async () => {
+test("colors are enabled independently for stdout and stderr", async () => {
   const error = await runArgv(commandThatThrows(noQuorum), ["fail"], { stderr: "terminal" });
   expect(error.stderr).toContain("\u001b[31m");
   const help = await runArgv(commandThatThrows(noQuorum), ["--help"], { stderr: "terminal" });
