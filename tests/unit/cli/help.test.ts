@@ -1,4 +1,4 @@
-/** The help of all commands, and what is suggested for a word that is no command. */
+/** Tests the help text of all commands, and the suggestions for unknown commands. */
 import { expect, test } from "bun:test";
 import { parseCommandLine } from "../../../src/cli/args/parse-args.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -14,7 +14,7 @@ async function allCommands(command = rootCommand, words = []) {
 const help = async (words, COLUMNS?) =>
   (await runArgv(rootCommand, [...words, "--help"], { environment: { COLUMNS } })).stdout;
 
-test("each help fits into 80 columns, and loses no word", async () => {
+test("every help text wraps to 80 columns without losing any words", async () => {
   const wordsOf = (text) => text.replaceAll(" \\\n", " ").split(/\s+/);
   for (const words of await allCommands()) {
     const wrapped = await help(words, "80");
@@ -23,7 +23,7 @@ test("each help fits into 80 columns, and loses no word", async () => {
   }
 });
 
-test("a help begins with the command's own flags and examples", async () => {
+test("a help text starts with the command's own flags and examples", async () => {
   const blocks = (await help(["client", "put"], "80")).trimEnd().split("\n\n");
   expect(blocks.map((block) => block.split("\n")[0]).slice(1)).toEqual([
     "Usage",
@@ -44,7 +44,7 @@ test("a help begins with the command's own flags and examples", async () => {
 });
 
 test.each(["cluster", "client"])(
-  "%s lists its commands by task, at most eight in a block",
+  "the help for %s groups its commands by task, with at most eight per group",
   async (name) => {
     const blocks = (await help([name]))
       .split("\n\n")
@@ -60,7 +60,7 @@ test.each([
   ["client lease list", "client lease ls"],
   ["client queue list", "client queue ls"],
   ["cluster key ls", "cluster key list"],
-])("%s is %s", async (typed, name) => {
+])("%s is an alias for %s", async (typed, name) => {
   const line = await parseCommandLine(rootCommand, typed.split(" "), {});
   expect([line.error, line.command.name]).toEqual([null, `rusty-boat ${name}`]);
 });
@@ -82,7 +82,7 @@ test.each([
   ["client queue push", []],
   ["client unlock", []],
   ["xyzzy", []],
-])("%s suggests %j", async (typed, meant) => {
+])('the unknown command "%s" suggests %j', async (typed, meant) => {
   const { error } = await parseCommandLine(rootCommand, typed.split(" "), {});
   expect(error.details.suggestions.slice(0, -1)).toEqual(meant.map((one) => `rusty-boat ${one}`));
 });

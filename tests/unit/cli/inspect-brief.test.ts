@@ -1,4 +1,7 @@
-/** The views of `inspect` for people: the brief log, several logs side by side, and indented records. */
+/**
+ * Tests the human-readable views of `inspect`: the brief log, several logs side by side, and
+ * indented records.
+ */
 import { describe, expect, test } from "bun:test";
 import { stripVTControlCharacters } from "node:util";
 import { toBinaryString } from "../../../src/base/bytes.ts";
@@ -41,7 +44,10 @@ const time = (text: string): Body => raw({ kind: "time", unixMs: Date.parse(text
 const committed = (bodies: readonly Body[], node = 1): LogWriter =>
   new LogWriter(node).enterTerm(1, 1).write(bodies).advanceCommit();
 
-/** The lines after the first expression, which names the files. */
+/**
+ * Runs `inspect --brief` and returns its output without the first expression, which lists the
+ * files.
+ */
 async function brief(logs: readonly LogWriter[], ...words: readonly string[]): Promise<string> {
   using folder = Folder.of(...logs);
   const files = logs.map(({ node }) => `data/node${node}.log`);
@@ -49,7 +55,7 @@ async function brief(logs: readonly LogWriter[], ...words: readonly string[]): P
   return stdout.slice(Math.max(0, stdout.search(/(?<=\n)(\(| {2}\(\d)/)));
 }
 
-describe("the choice of the view", () => {
+describe("view selection", () => {
   const first = async (words: readonly string[], stdout: "terminal" | "pipe") => {
     using folder = Folder.of(sampleLog());
     const result = await inspect(folder, ["data/node1.log", ...words], { ...terminal, stdout });
@@ -69,12 +75,15 @@ describe("the choice of the view", () => {
     [["--brief", "--json"], "pipe", 2],
     [["--brief", "--kind", "peer"], "pipe", 2],
     [["--brief", "--verify"], "pipe", 2],
-  ] as const)("%j in a %s: %s", async (words, stdout, expected) => {
-    expect(await first(words, stdout)).toBe(expected);
-  });
+  ] as const)(
+    "the flags %j on a %s select the expected view or exit code: %s",
+    async (words, stdout, expected) => {
+      expect(await first(words, stdout)).toBe(expected);
+    },
+  );
 
   test.each([[["--records"]], [["--at", "6"]]])(
-    "%j is indented in a terminal, and has the values of a pipe",
+    "the output of %j is indented on a terminal and has the same values as in a pipe",
     async (words) => {
       using folder = Folder.of(sampleLogWithTail());
       const all = ["data/node1.log", ...words];
@@ -93,7 +102,7 @@ describe("the choice of the view", () => {
 });
 
 describe("the brief log", () => {
-  test("has the terms, the votes, and each entry with its outcome, in the order of the file", async () => {
+  test("shows terms, votes and each entry's outcome in file order", async () => {
     const log = new LogWriter()
       .enterTerm(1)
       .enterTerm(1, 2)
@@ -115,7 +124,7 @@ describe("the brief log", () => {
 `);
   });
 
-  test("has the time of day, and the date whenever it changes", async () => {
+  test("shows the wall-clock time, and the date whenever it changes", async () => {
     const log = committed([time("2030-01-01T23:59:59.998Z"), put("a", "1"), put("a", "2")]);
     expect(await brief([log])).toBe(`(term 1 (voted-for 1))
   ; 2030-01-01, UTC
@@ -127,7 +136,7 @@ describe("the brief log", () => {
 `);
   });
 
-  test("dims the routine, and colours what is not committed", async () => {
+  test("dims routine entries and colors entries that are not committed", async () => {
     const text = await brief([sampleLogWithTail()], "--color");
     expect(text).toContain(colors.dim("  (5 t2              (noop))"));
     expect(text).toContain(colors.red('  (5 t1      +1.005s (put "color" "lost") replaced)'));
@@ -148,20 +157,20 @@ describe("the brief log", () => {
       ["--key", "shape"],
       ["(4 t1", "(8 t2"],
     ],
-  ])("obeys %j", async (words, expected) => {
+  ])("applies the filter %j", async (words, expected) => {
     using folder = Folder.of(sampleLogWithTail());
     const { stdout } = await inspect(folder, ["data/node1.log", "--brief", ...words]);
     expect(stdout.match(/\((\d+ t|term )\d+/g)).toEqual(expected as never);
   });
 
-  test("of a later segment says where it begins, and shows snapshots", async () => {
+  test("shows where a later segment begins, and shows snapshots", async () => {
     const log = segmentedLog().snapshot();
     expect(await brief([log])).toMatch(
       /^\(begins-after \d+ t1\) ; --from 1 also reads older files\n\(term 1 \(voted-for 1\)\)\n.*\(snapshot 42 t1\) ; saves the state up to this entry\n\(committed 42\)\n/s,
     );
   });
 
-  test("of several segments of one node is one log", async () => {
+  test("combines several segments of one node into one log", async () => {
     const log = segmentedLog();
     using folder = Folder.of(log);
     const files = log.disk.list().map((name) => `data/${name}`);
@@ -170,7 +179,7 @@ describe("the brief log", () => {
     expect(stdout.match(/^\(\w+/gm)).toEqual(["(log", "(term", "(committed"]);
   });
 
-  test("of a damaged file ends before the damage, with its error", async () => {
+  test("stops before the damage in a damaged file and prints the error", async () => {
     const log = sampleLogWithTail();
     if (log.disk instanceof SimDisk) log.disk.flipBit("node1.log", 8 * 932);
     using folder = Folder.of(log);
@@ -180,7 +189,7 @@ describe("the brief log", () => {
   });
 });
 
-test("the first record is there before the rest of the log is read", () => {
+test("the first record is available before the rest of the log has been read", () => {
   using folder = Folder.of(segmentedLog());
   const [log] = openLogs([folder.file("node1.log")], "log");
   const read = new Set<string>();
@@ -208,7 +217,7 @@ describe("long commands", () => {
   const briefOf = (text: string): Promise<string> =>
     brief([committed([register, operation(text)])], "--from", "2");
 
-  test("a value is cut at the width, and a hint says how to see it", async () => {
+  test("a value is truncated to the line width, with a hint on how to see all of it", async () => {
     const fits = put("k", "x".repeat(46));
     expect(await brief([committed([fits, put("k", "x".repeat(47)), fits])])).toBe(
       `(term 1 (voted-for 1))
@@ -221,7 +230,7 @@ describe("long commands", () => {
     );
   });
 
-  test("a transaction is indented, with at most 8 steps", async () => {
+  test("a transaction is indented and shows at most 8 steps", async () => {
     const steps = Array.from({ length: 9 }, (_, at) => `(put "k${at}" "v")`);
     const text = `(if (and (exists "${"k".repeat(40)}")) (do ${steps.join(" ")}))`;
     expect(await briefOf(text)).toContain(`  (2 t1      +1.002s
@@ -260,15 +269,15 @@ describe("long commands", () => {
     expect(line.length).toBeLessThanOrEqual(80);
   });
 
-  test("the upkeep of a queue takes one line", async () => {
+  test("a queue's upkeep transaction is collapsed to one line", async () => {
     expect(await briefOf(take("running", 1))).toContain(
       "  (2 t1              (do …)) ; queue mail: upkeep\n(committed 2)\n",
     );
   });
 });
 
-describe("several logs side by side", () => {
-  test("show where they agree, lag and differ", async () => {
+describe("the side-by-side view", () => {
+  test("shows where the logs agree, lag and differ", async () => {
     const cutOff = new LogWriter(3)
       .enterTerm(1, 1)
       .write(["leader", register, put("color", "blue"), put("shape", "round")])
@@ -290,7 +299,7 @@ describe("several logs side by side", () => {
     );
   });
 
-  test("show replaced entries beyond the end of all logs", async () => {
+  test("shows replaced entries beyond the end of all logs", async () => {
     const log = (node: number): LogWriter =>
       new LogWriter(node)
         .enterTerm(1)
@@ -305,7 +314,7 @@ describe("several logs side by side", () => {
     ]);
   });
 
-  test("mark what Raft excludes", async () => {
+  test("marks conflicts that Raft should make impossible", async () => {
     const other = new LogWriter(3).enterTerm(2).write(["leader"]).advanceCommit();
     const uncommitted = new LogWriter(2).enterTerm(1).write([put("k", "2")]);
     const rows = async (...logs: LogWriter[]) => lines(await brief(logs)).slice(1, 3);
@@ -319,7 +328,7 @@ describe("several logs side by side", () => {
     ]);
   });
 
-  test("tell a compacted entry from a missing one", async () => {
+  test("distinguishes a compacted entry from a missing one", async () => {
     const log = segmentedLog().snapshot();
     const text = await brief([log, committed(["leader"], 2)]);
     expect(text).toContain("(1         ~   t1  (noop))\n");
@@ -330,7 +339,7 @@ describe("several logs side by side", () => {
     expect(Math.max(...lines(text).map((line) => line.length))).toBe(80);
   });
 
-  test("widen their columns below a new heading", async () => {
+  test("repeats the heading when its columns get wider", async () => {
     const log = (node: number): LogWriter =>
       committed(["leader"], node).enterTerm(10).write(["leader"]);
     expect(lines(await brief([log(1), log(2)])).slice(0, 5)).toEqual([
@@ -342,7 +351,7 @@ describe("several logs side by side", () => {
     ]);
   });
 
-  test("say if the clusters differ, and fail after the table if one is damaged", async () => {
+  test("reports that the clusters differ, and fails after the table if a log is damaged", async () => {
     const damaged = sampleLogWithTail(1);
     if (damaged.disk instanceof SimDisk) damaged.disk.flipBit("node1.log", 8 * 932);
     using folder = Folder.of(damaged, new LogWriter(2, { cluster: 7 }));

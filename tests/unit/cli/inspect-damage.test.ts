@@ -1,4 +1,7 @@
-/** `inspect` on damaged logs: it reports the same errors as a starting node, and prints the readable part. */
+/**
+ * Tests `inspect` on damaged logs. It must report the same errors as a starting node, and still
+ * print the readable part.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { mkdirSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
@@ -19,7 +22,10 @@ import { restoreStore } from "../../../src/store/snapshot-sections.ts";
 import { posixTest } from "../../harness/skip.ts";
 import { Folder, inspect, LogWriter, put, register, sampleLogWithTail } from "./inspect-support.ts";
 
-/** Opens the journal as a node does. Returns the error, or the offset at which the node truncated the log. */
+/**
+ * Opens the journal as a node does. Returns the error, or the offset at which the node truncated
+ * the log.
+ */
 function startOn(disk: SimDisk): { error: string } | { truncatedAt: number | null } {
   try {
     const { recovered } = openJournal({
@@ -104,7 +110,8 @@ describe("--verify reports the same result as a starting node", () => {
       using folder = new Folder();
       const copy = simDisk(log).copy();
       copy.flipBit(name, 1000);
-      // The active file has only one batch, which may be an unfinished write after a crash.
+      // The active file contains only one batch, so damage in it looks like an unfinished write
+      // after a crash.
       const expected = name === "node1.log" ? "truncated" : "invalid";
       expect(await compareWithStart(copy, folder)).toBe(expected);
       using without = new Folder();
@@ -128,7 +135,7 @@ describe("--verify reports the same result as a starting node", () => {
     expect(JSON.parse(stdout).last.index).toBe(log.last);
   });
 
-  test("for the file of another node with the name of this node", async () => {
+  test("for another node's file that was renamed to this node's file name", async () => {
     using folder = Folder.of(sampleLogWithTail(2));
     renameSync(folder.file("node2.log"), folder.file("node1.log"));
     const { exit, stderr } = await inspect(folder, ["data/node1.log", "--verify"]);
@@ -137,7 +144,7 @@ describe("--verify reports the same result as a starting node", () => {
     expect(stderr).toContain("it belongs to node 2, not to node 1");
   });
 
-  test("for each given file, then prints the error of the first invalid one", async () => {
+  test("for each of several files, and then prints the error for the first invalid one", async () => {
     const damaged = simDisk(sampleLogWithTail(2));
     damaged.flipBit("node2.log", 8 * 372);
     using folder = Folder.of(sampleLogWithTail(1), sampleLogWithTail(3));
@@ -154,7 +161,7 @@ describe("--verify reports the same result as a starting node", () => {
     expect(stderr).toContain("data/node2.log is damaged at byte 336");
   });
 
-  test("for a log without its active file, exit 6", async () => {
+  test("for a log whose active file is missing (exit code 6)", async () => {
     const log = new LogWriter(1, { segmentBytesMax: 4096 })
       .enterTerm(1)
       .write(["leader", register]);
@@ -193,7 +200,7 @@ describe("an unfinished write at the end", () => {
     });
   });
 
-  test("is ignored in the state, in the summary and by --diff", async () => {
+  test("is ignored by --at, --summary and --diff", async () => {
     using folder = unfinished();
     sampleLogWithTail(2).copyTo(folder.path);
     expect((await inspect(folder, ["data/node1.log", "--at", "8"])).exit).toBe(1);
@@ -214,7 +221,7 @@ describe("a damaged log", () => {
     return folder;
   };
 
-  test("is printed up to the damage, then the error follows", async () => {
+  test("is printed up to the damage, followed by the error", async () => {
     using folder = damaged();
     const { exit, stdout, stderr } = await inspect(folder, ["data/node1.log"]);
     expect(exit).toBe(6);
@@ -223,13 +230,13 @@ describe("a damaged log", () => {
     expect(stderr).toContain("the log up to entry 5 of term 2");
   });
 
-  test("has a state for entries before the damage only", async () => {
+  test("supports --at only for entries before the damage", async () => {
     using folder = damaged();
     expect((await inspect(folder, ["data/node1.log", "--at", "4"])).exit).toBe(0);
     expect((await inspect(folder, ["data/node1.log", "--at", "6"])).exit).toBe(6);
   });
 
-  test("with an impossible record is printed up to that record", async () => {
+  test("is printed up to the first impossible record", async () => {
     const disk = simDisk(sampleLogWithTail());
     const size = disk.size("node1.log");
     const last = 1160;
@@ -247,7 +254,7 @@ describe("a damaged log", () => {
     expect(stdout.trimEnd().split("\n").at(-1)).toStartWith(`(entry (offset ${last}) (index 8)`);
   });
 
-  test("has a summary of the readable part, with exit 6", async () => {
+  test("has a summary of its readable part, with exit code 6", async () => {
     using folder = damaged();
     const { exit, stdout } = await inspect(folder, ["data/node1.log", "--summary", "--json"]);
     expect(exit).toBe(6);
@@ -275,7 +282,7 @@ describe("files that are not logs", () => {
     return error;
   };
 
-  test("a missing file: exit 2, with the existing log files as suggestion", async () => {
+  test("a missing file results in exit code 2 and suggests the existing log files", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const error = await problem(folder, "data/node7.log");
     expect(error).toMatchObject({ code: "no-such-file", exitCode: 2 });
@@ -283,7 +290,7 @@ describe("files that are not logs", () => {
     expect(await problem(folder, "data/none/node1.log")).toMatchObject({ exitCode: 2 });
   });
 
-  test("a folder: exit 2, with its log files as suggestion", async () => {
+  test("a folder results in exit code 2 and suggests the log files in it", async () => {
     using folder = Folder.of(sampleLogWithTail(1), sampleLogWithTail(2));
     const error = await problem(folder, "data");
     expect(error).toMatchObject({ code: "is-a-folder", exitCode: 2 });
@@ -292,7 +299,7 @@ describe("files that are not logs", () => {
     expect((await problem(folder, "data/empty")).code).toBe("is-a-folder");
   });
 
-  test("another file: exit 6", async () => {
+  test("an unrelated file results in exit code 6", async () => {
     using folder = new Folder();
     writeFileSync(folder.file("notes.txt"), "what a nice day it is in here, is it not");
     writeFileSync(folder.file("empty.log"), "");
@@ -303,7 +310,7 @@ describe("files that are not logs", () => {
     expect((await problem(folder, "data/empty.log")).reason).toBe("the file is empty");
   });
 
-  test("an empty file with the name of a log is a damaged log", async () => {
+  test("an empty file that is named like a log is reported as a damaged log", async () => {
     using folder = new Folder();
     writeFileSync(folder.file("node1.log"), "");
     const { exit, stderr } = await inspect(folder, ["data/node1.log"]);
@@ -316,7 +323,7 @@ describe("files that are not logs", () => {
     expect(await problem(folder, "/dev/null")).toMatchObject({ code: "not-a-file", exitCode: 2 });
   });
 
-  test("a truncated tail: the suggestion shows how to read it together with its log", async () => {
+  test("for a saved truncated tail, the suggestion shows how to read it together with its log", async () => {
     using folder = Folder.of(sampleLogWithTail());
     writeFileSync(folder.file("node1.log.truncated-920"), "anything");
     const error = await problem(folder, "data/node1.log.truncated-920");
@@ -326,7 +333,7 @@ describe("files that are not logs", () => {
     );
   });
 
-  test("a file without read permission: exit 7", () => {
+  test("a file without read permission results in exit code 7", () => {
     const error = new DiskError({ code: "permission", operation: "read", file: "data/node1.log" });
     expect(readFailedError(error).details).toMatchObject({ code: "permission", exitCode: 7 });
   });
@@ -340,7 +347,7 @@ describe("files that are not logs", () => {
   });
 });
 
-describe("flags", () => {
+describe("invalid arguments", () => {
   const refused = async (...words: string[]): Promise<string> => {
     using folder = Folder.of(sampleLogWithTail(1), sampleLogWithTail(2));
     const { exit, stderr } = await inspect(folder, ["data/node1.log", ...words]);
@@ -348,7 +355,7 @@ describe("flags", () => {
     return stderr;
   };
 
-  test("that select different outputs cannot be combined", async () => {
+  test("flags that select different outputs cannot be combined", async () => {
     const conflict = (a: string, b: string): string => `${a} and ${b} cannot be used together`;
     expect(await refused("--verify", "--summary")).toContain(conflict("--verify", "--summary"));
     expect(await refused("--at", "3", "--diff", "data/node2.log")).toContain(
@@ -358,7 +365,7 @@ describe("flags", () => {
     expect(await refused("--at", "3", "--follow")).toContain(conflict("--at", "--follow"));
   });
 
-  test("with invalid values are rejected with an example", async () => {
+  test("invalid flag values are rejected with a hint", async () => {
     expect(await refused("--from", "0")).toContain("a whole number from 1 to");
     expect(await refused("--from", "5", "--to", "4")).toContain("not less than --from 5");
     expect(await refused("--kind", "ptu")).toContain("fix  --kind put");
@@ -366,12 +373,12 @@ describe("flags", () => {
     expect(await refused("--form", "3")).toContain("--from");
   });
 
-  test("for one log reject a second file", async () => {
+  test("flags that apply to a single log reject a second file", async () => {
     expect(await refused("data/node2.log", "--at", "3")).toContain("unexpected-argument");
     expect(await refused("data/node2.log", "--follow")).toContain("unexpected-argument");
   });
 
-  test("without a file are an error", async () => {
+  test("omitting the file is an error", async () => {
     using folder = new Folder();
     const { exit, stderr } = await inspect(folder, []);
     expect(exit).toBe(2);
@@ -379,19 +386,22 @@ describe("flags", () => {
   });
 });
 
-test.each(["zeros", "nothing"])("--verify reports a lost end that leaves %s", async (leaves) => {
-  const { disk } = sampleLogWithTail();
-  const bytes = disk.size("node1.log");
-  const verify = async () => {
-    using folder = new Folder();
-    copyInto(disk, folder);
-    const { exit, stderr } = await inspect(folder, ["data/node1.log", "--verify", "--json"]);
-    return exit === 0 ? "valid" : JSON.parse(stderr).error.code;
-  };
-  recordLocation(disk, nodeId(1), { segment: 1, bytes });
-  disk.extend("node1.log", 8192);
-  expect(await verify()).toBe("valid");
-  const lastBatch = Buffer.from(disk.read("node1.log", 0, bytes)).lastIndexOf("MARK") - 8;
-  disk.loseEnd("node1.log", lastBatch, leaves);
-  expect(await verify()).toBe("journal-rolled-back");
-});
+test.each(["zeros", "nothing"])(
+  "--verify detects a lost log tail that leaves %s behind",
+  async (leaves) => {
+    const { disk } = sampleLogWithTail();
+    const bytes = disk.size("node1.log");
+    const verify = async () => {
+      using folder = new Folder();
+      copyInto(disk, folder);
+      const { exit, stderr } = await inspect(folder, ["data/node1.log", "--verify", "--json"]);
+      return exit === 0 ? "valid" : JSON.parse(stderr).error.code;
+    };
+    recordLocation(disk, nodeId(1), { segment: 1, bytes });
+    disk.extend("node1.log", 8192);
+    expect(await verify()).toBe("valid");
+    const lastBatch = Buffer.from(disk.read("node1.log", 0, bytes)).lastIndexOf("MARK") - 8;
+    disk.loseEnd("node1.log", lastBatch, leaves);
+    expect(await verify()).toBe("journal-rolled-back");
+  },
+);

@@ -1,8 +1,11 @@
-/** `inspect --diff`: equal logs, uncommitted tails, and conflicts that Raft excludes. */
+/**
+ * Tests `inspect --diff` with equal logs, uncommitted tails, and conflicts that Raft should make
+ * impossible.
+ */
 import { describe, expect, test } from "bun:test";
 import { Folder, inspect, LogWriter, put, register } from "./inspect-support.ts";
 
-/** Five committed entries in term 1. */
+/** Returns a log with five committed entries in term 1. */
 const common = (node: number): LogWriter =>
   new LogWriter(node)
     .enterTerm(1)
@@ -18,7 +21,7 @@ async function diff(a: LogWriter, b: LogWriter) {
   return { exit, text: text.stdout, stderr: text.stderr, ...JSON.parse(stdout) };
 }
 
-describe("logs are equal", () => {
+describe("two logs agree", () => {
   test("if they have the same entries, regardless of batches, votes and restarts", async () => {
     const other = new LogWriter(2)
       .enterTerm(1, 2)
@@ -38,7 +41,7 @@ describe("logs are equal", () => {
     });
   });
 
-  test("if one of them is longer; the output contains the longer one", async () => {
+  test("if one is a prefix of the other, and the output names the longer log", async () => {
     const longer = common(2).write([put("d", "4"), put("e", "5")]);
     const result = await diff(common(1), longer);
     expect(result).toMatchObject({ exit: 0, verdict: "tail", agree: { from: 1, to: 5 } });
@@ -55,7 +58,7 @@ describe("logs are equal", () => {
     expect(await diff(one, other)).toMatchObject({ exit: 0, verdict: "same" });
   });
 
-  test("if they have the same entries in different segments", async () => {
+  test("if they have the same entries but different segment boundaries", async () => {
     const fill = (node: number, segmentBytesMax: number): LogWriter => {
       const log = new LogWriter(node, { segmentBytesMax }).enterTerm(1).write(["leader", register]);
       for (let n = 0; n < 20; n++) log.write([put(`k${n}`, "v".repeat(500))]).advanceCommit();
@@ -83,7 +86,7 @@ describe("a difference", () => {
     expect(result.text).toContain("entry 6 has a different term");
   });
 
-  test("in an entry that is committed in both logs is a conflict, exit 1", async () => {
+  test("in an entry that is committed in both logs is a conflict, with exit code 1", async () => {
     const one = common(1)
       .write([put("d", "one")])
       .advanceCommit();
@@ -95,7 +98,7 @@ describe("a difference", () => {
     });
   });
 
-  test("at the lower commit index is a conflict, one entry later it is not", async () => {
+  test("at the lower commit index is a conflict, but a difference one entry later is not", async () => {
     const one = common(1)
       .write([put("d", "one"), put("e", "one")])
       .advanceCommit(6);
@@ -122,7 +125,7 @@ describe("a difference", () => {
   });
 });
 
-test("comparing logs of two clusters prints a warning", async () => {
+test("comparing logs from two different clusters prints a warning", async () => {
   const other = new LogWriter(2, { cluster: 0xbad }).enterTerm(1).write(["leader"]);
   const { stderr } = await diff(common(1), other);
   expect(stderr).toContain("the logs belong to different clusters: 0000000004d2 and 000000000bad");

@@ -1,6 +1,6 @@
 /**
- * The examples of `inspect` in docs/reference/inspect.md must be the real output. To update them after a change:
- * `REWRITE=1 bun test inspect-document`, then review the diff.
+ * Checks that the `inspect` examples in docs/reference/inspect.md match the real output. To update
+ * them after a change, run `REWRITE=1 bun test inspect-document` and review the diff.
  */
 import { expect, test } from "bun:test";
 import { readFileSync, symlinkSync, writeFileSync } from "node:fs";
@@ -13,7 +13,10 @@ const path = join(import.meta.dir, "../../../docs/reference/inspect.md");
 
 const terminal = { stdout: "terminal", environment: { NO_COLOR: "1" } } as const;
 
-/** The paths are as short as in the document, because they decide where lines break. */
+/**
+ * Runs `inspect` from within `folder`. This keeps the paths as short as in the document, which
+ * matters because their length affects line wrapping.
+ */
 async function inspectIn(folder: Folder, words: readonly string[]): Promise<RunResult> {
   const before = process.cwd();
   process.chdir(folder.path);
@@ -24,7 +27,7 @@ async function inspectIn(folder: Folder, words: readonly string[]): Promise<RunR
   }
 }
 
-test("every example in the document is the real output", async () => {
+test("every example in the document matches the real output", async () => {
   using folder = Folder.of(sampleLogWithTail(1), sampleLog(2));
   symlinkSync(".", folder.file("data"));
   const document = readFileSync(path, "utf8");

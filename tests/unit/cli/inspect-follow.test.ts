@@ -1,6 +1,6 @@
 /**
- * `inspect --follow` on real files while they are written and rotated, until a signal arrives or the pipe is
- * closed.
+ * Tests `inspect --follow` on real files that are being written and rotated. The command runs until
+ * a signal arrives or its pipe is closed.
  */
 import { describe, expect, test } from "bun:test";
 import { appendFileSync, renameSync, rmSync, statSync } from "node:fs";
@@ -13,7 +13,7 @@ import { Folder, inspect, LogWriter, put, register, sampleLogWithTail } from "./
 
 const deadlineMs = 5000;
 
-/** Collects output and lets a test wait for a text. */
+/** Collects output and lets a test wait for a string to appear in it. */
 class CapturedOutput {
   text = "";
   #waiting: (() => void) | null = null;
@@ -24,7 +24,7 @@ class CapturedOutput {
   }
   flush(): void {}
 
-  /** Waits until the output contains this text. */
+  /** Waits until the output contains `part`. */
   async until(part: string): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const late = setTimeout(() => reject(new Error(`no ${part} in:\n${this.text}`)), deadlineMs);
@@ -73,7 +73,7 @@ const logIn = (folder: Folder, segmentBytesMax = 1 << 20, extensionBytes = 0): L
 const upTo = (last: number): number[] => Array.from({ length: last }, (_, at) => at + 1);
 
 test.each([[[]], [["--verify"]], [["--summary", "--json"]]])(
-  "the zeros of a running node do not change the output of inspect %j",
+  "the zeros that a running node preallocates do not change the output of inspect %j",
   async (flags) => {
     const outputs = [];
     for (const extensionBytes of [0, 4096]) {
@@ -88,7 +88,7 @@ test.each([[[]], [["--verify"]], [["--summary", "--json"]]])(
   },
 );
 
-test("the zeros do not count as bytes of an unfinished write", async () => {
+test("preallocated zeros are not counted as part of an unfinished write", async () => {
   using folder = new Folder();
   const log = logIn(folder).enterTerm(1);
   const end = log.disk.size("node1.log");
@@ -113,7 +113,7 @@ describe("following a log", () => {
     expect(following.stderr.text).toBe("");
   });
 
-  test("--brief shows an entry that waits for a majority, and later its outcome", async () => {
+  test("--brief shows an entry while it is uncommitted, and again once its outcome is known", async () => {
     using folder = new Folder();
     const log = logIn(folder)
       .enterTerm(1)
@@ -142,24 +142,28 @@ describe("following a log", () => {
     expect(await following.interrupt("SIGTERM")).toBe(143);
   });
 
-  test.each([0, 4096])("prints every entry across rotations, with %i zeros", async (zeros) => {
-    using folder = new Folder();
-    const log = logIn(folder, 4096, zeros).enterTerm(1).write(["leader", register]);
-    const following = new Following(folder);
-    await following.stdout.until("(index 2)");
-    for (let n = 3; n <= 100; n++) {
-      log.write([put("k", "v".repeat(300))]);
-      // Sometimes wait for the follower, so that it sees single and multiple rotations.
-      if (n % 30 === 0) await following.stdout.until(`(index ${n})`);
-    }
-    await following.stdout.until("(index 100)");
-    expect(log.disk.list().length).toBeGreaterThan(5);
-    await following.interrupt();
-    expect(following.indexes).toEqual(upTo(100));
-    const segments = [...following.stdout.text.matchAll(/\(segment (\d+)\)/g)];
-    expect(segments.map(([, number]) => Number(number))).toEqual(upTo(segments.length));
-    expect(segments.length).toBe(log.disk.list().length);
-  });
+  test.each([0, 4096])(
+    "prints every entry across segment rotations, with %i bytes of preallocation",
+    async (zeros) => {
+      using folder = new Folder();
+      const log = logIn(folder, 4096, zeros).enterTerm(1).write(["leader", register]);
+      const following = new Following(folder);
+      await following.stdout.until("(index 2)");
+      for (let n = 3; n <= 100; n++) {
+        log.write([put("k", "v".repeat(300))]);
+        // The test waits for the command only occasionally, so that it sees both single and multiple
+        // rotations.
+        if (n % 30 === 0) await following.stdout.until(`(index ${n})`);
+      }
+      await following.stdout.until("(index 100)");
+      expect(log.disk.list().length).toBeGreaterThan(5);
+      await following.interrupt();
+      expect(following.indexes).toEqual(upTo(100));
+      const segments = [...following.stdout.text.matchAll(/\(segment (\d+)\)/g)];
+      expect(segments.map(([, number]) => Number(number))).toEqual(upTo(segments.length));
+      expect(segments.length).toBe(log.disk.list().length);
+    },
+  );
 
   test("waits until a partially written record is complete", async () => {
     using folder = new Folder();
@@ -179,7 +183,7 @@ describe("following a log", () => {
     expect(following.indexes).toEqual(upTo(3));
   });
 
-  test("continues after the node restarted and removed an unfinished write", async () => {
+  test("continues after the node restarts and removes an unfinished write", async () => {
     using folder = new Folder();
     const log = logIn(folder).enterTerm(1).write(["leader", register]);
     log.disk.append("node1.log", new Uint8Array(50).fill(7));
@@ -194,7 +198,7 @@ describe("following a log", () => {
     expect(following.indexes).toEqual(upTo(3));
   });
 
-  test("with --key prints entries when their outcome is known, and the others at the end", async () => {
+  test("with --key, prints each entry once its outcome is known, and the remaining entries on exit", async () => {
     using folder = new Folder();
     const log = logIn(folder).enterTerm(1).write(["leader", register]).advanceCommit();
     const following = new Following(folder, ["--key", "k"]);
@@ -208,7 +212,7 @@ describe("following a log", () => {
     expect(following.indexes).toEqual([3, 5, 5]);
   });
 
-  test("supports the filters of a list", async () => {
+  test("supports the same filters as the record list", async () => {
     using folder = new Folder();
     const log = logIn(folder).enterTerm(1).write(["leader", register]);
     const following = new Following(folder, ["--kind", "put", "--json"]);
@@ -259,7 +263,7 @@ describe("following a log", () => {
     expect(await following.exit).toBe(0);
   });
 
-  test("of a closed segment is an error", async () => {
+  test("is an error if the file is a closed segment", async () => {
     using folder = new Folder();
     const log = logIn(folder, 4096).enterTerm(1).write(["leader", register]);
     while (log.disk.list().length < 2) log.write([put("k", "v".repeat(700))]);
@@ -276,7 +280,7 @@ describe("following a log", () => {
   });
 });
 
-describe("the real program", () => {
+describe("inspect as a real process", () => {
   const main = join(import.meta.dir, "../../../src/main.ts");
   const spawn = (command: string) =>
     Bun.spawn(["sh", "-c", command], { stdout: "pipe", stderr: "pipe", stdin: "ignore" });

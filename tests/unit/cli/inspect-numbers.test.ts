@@ -1,4 +1,4 @@
-/** `inspect` of logs whose node ids and terms have two digits, and of files above a MiB. */
+/** Tests `inspect` with two-digit node IDs and terms, and with files larger than 1 MiB. */
 
 import { expect, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -13,7 +13,7 @@ test("the summary lists term 10 after term 9", async () => {
   expect(terms.map(({ term }) => term)).toEqual([9, 10]);
 });
 
-test("side by side, the entry of term 9 comes before its rival of term 10", async () => {
+test("in the side-by-side view, an entry from term 9 comes before a competing entry from term 10", async () => {
   const logOf = (node: number, term: number, key: string) =>
     new LogWriter(node).enterTerm(term).write([put(key, "v")]);
   using folder = Folder.of(logOf(1, 10, "later"), logOf(2, 9, "earlier"));
@@ -23,7 +23,7 @@ test("side by side, the entry of term 9 comes before its rival of term 10", asyn
   expect(stdout).toMatch(/earlier.*later/s);
 });
 
-test("all segments of node 12 are read, and errors name its files", async () => {
+test("all segments of node 12 are read, and errors refer to its files", async () => {
   const log = new LogWriter(12, { segmentBytesMax: 4096 }).enterTerm(1).write([register]);
   for (let at = 0; at < 20; at++) log.write([put("k", "v".repeat(500))]);
   using folder = Folder.of(log);
@@ -45,14 +45,14 @@ function largeLog(): LogWriter {
     .advanceCommit();
 }
 
-test("a snapshot above a MiB is shown up to its end", async () => {
+test("a snapshot larger than 1 MiB is shown completely", async () => {
   using folder = Folder.of(largeLog());
   const name = readdirSync(folder.path).find((file) => file.endsWith(".snap"));
   const { stdout } = await inspect(folder, [`data/${name}`, "--json"]);
   expect(stdout).toContain('"end"');
 });
 
-test("--repair-copy copies every file of an intact log completely", async () => {
+test("--repair-copy copies every file of an intact log in full", async () => {
   using folder = Folder.of(largeLog());
   await inspect(folder, ["data/node1.log", "--repair-copy", "data/copy"], { aliases: aliasTable });
   const names = readdirSync(folder.file("copy"));

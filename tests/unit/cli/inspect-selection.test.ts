@@ -1,11 +1,11 @@
-/** Which entries `inspect --key` shows, and how the brief view explains routine entries. */
+/** Tests which entries `inspect --key` shows, and how the brief view explains routine entries. */
 import { expect, test } from "bun:test";
 import { tagged } from "../../../src/base/sexpr.ts";
 import { Explainer } from "../../../src/cli/commands/inspect/brief-entry.ts";
 import { involvesKey } from "../../../src/cli/commands/inspect/selection.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
-test("a transaction involves the keys of both branches, and a range its keys", () => {
+test("a transaction matches the keys in both branches, including keys covered by a range", () => {
   const operation = {
     kind: "txn",
     compare: { kind: "and", operands: [] },
@@ -17,7 +17,7 @@ test("a transaction involves the keys of both branches, and a range its keys", (
   expect(["a", "b/1", "c"].map((key) => involvesKey(entry, key))).toEqual([true, true, false]);
 });
 
-test("each entry that no user has typed is explained once, in words of its own", () => {
+test("each kind of internal entry has its own explanation, which is shown only once", () => {
   const explainer = new Explainer();
   const explain = (name) => explainer.explain({ command: tagged(name), purpose: null });
   const names = [

@@ -1,4 +1,4 @@
-/** `inspect` on logs that begin with a snapshot, and on snapshot files. */
+/** Tests `inspect` on logs that begin with a snapshot, and on snapshot files. */
 import { describe, expect, test } from "bun:test";
 import { nodeId } from "../../../src/base/ids.ts";
 import {
@@ -14,7 +14,7 @@ import {
 
 const snap = (index: number): string => `data/node1.${`${index}`.padStart(15, "0")}.snap`;
 
-/** 30 entries: a snapshot of the first 22, and a log with the other eight. */
+/** Returns a log of 30 entries, of which the first 22 are covered by a snapshot. */
 function compactedLog(): LogWriter {
   const log = new LogWriter(1, smallSegments)
     .enterTerm(1)
@@ -30,7 +30,7 @@ function compactedLog(): LogWriter {
 }
 
 describe("a log that begins with a snapshot", () => {
-  test("has a state from the index of the snapshot", async () => {
+  test("supports --at from the snapshot's index onward", async () => {
     using folder = Folder.of(compactedLog());
     for (const index of [22, 23, 30]) {
       const [state] = await jsonOf(folder, "data/node1.log", "--at", `${index}`);
@@ -43,7 +43,7 @@ describe("a log that begins with a snapshot", () => {
     expect(early.stderr).toContain("the log begins with entry 22");
   });
 
-  test("has a summary that includes the store of the snapshot", async () => {
+  test("has a summary that includes the snapshot's data", async () => {
     using folder = Folder.of(compactedLog());
     const [summary] = await jsonOf(folder, "data/node1.log", "--summary");
     expect(summary.first).toBeGreaterThan(1);
@@ -51,7 +51,7 @@ describe("a log that begins with a snapshot", () => {
     expect(summary.records.snapshot.count).toBe(1);
   });
 
-  test("has a summary without members that were replaced after a segment boundary", async () => {
+  test("has a summary that ignores a membership entry that was replaced after a segment boundary", async () => {
     const log = new LogWriter(1, smallSegments)
       .enterTerm(1)
       .write([{ kind: "raw", bytes: "x".repeat(5000) }])
@@ -64,7 +64,7 @@ describe("a log that begins with a snapshot", () => {
     expect(summary.members).toEqual({ voters: [1, 2, 3], outgoing: [], learners: [] });
   });
 
-  test("is valid only with its snapshot", async () => {
+  test("is valid only if its snapshot is present and intact", async () => {
     const log = compactedLog();
     using folder = Folder.of(log);
     expect(await inspect(folder, ["data/node1.log", "--verify"])).toMatchObject({ exit: 0 });
@@ -105,7 +105,7 @@ describe("a snapshot file", () => {
     expect(lines(stdout)[0]).toContain('(index 22) (term 1) (time 1022) (cluster "0000000004d2")');
   });
 
-  test("supports --verify, --summary, and --at with its own index", async () => {
+  test("supports --verify and --summary, and --at only for its own index", async () => {
     using folder = Folder.of(compactedLog());
     expect((await inspect(folder, [snap(22), "--verify"])).stdout).toStartWith("valid ");
     const [summary] = await jsonOf(folder, snap(22), "--summary");
@@ -119,7 +119,7 @@ describe("a snapshot file", () => {
     expect((await inspect(folder, [snap(22), "data/node1.log"])).exit).toBe(2);
   });
 
-  test("that is damaged is an error with exit 6", async () => {
+  test("results in exit code 6 if it is damaged", async () => {
     const log = compactedLog();
     const name = snap(22).slice("data/".length);
     const size = log.disk.size(name);

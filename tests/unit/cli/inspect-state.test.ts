@@ -1,4 +1,4 @@
-/** `inspect --at`: the state at any index, compared with a model. */
+/** Tests `inspect --at` by comparing the state at every index with a model. */
 import { describe, expect, test } from "bun:test";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import {
@@ -17,7 +17,7 @@ import {
 } from "./inspect-support.ts";
 
 describe("the state at an index", () => {
-  /** Computes the keys and values from the list of commands. */
+  /** Computes the expected keys and values from a list of commands. */
   const model = (bodies: readonly Body[]): Map<string, string> => {
     const values = new Map<string, string>();
     for (const body of bodies) {
@@ -45,7 +45,7 @@ describe("the state at an index", () => {
     }
   });
 
-  test("does not contain replaced entries", async () => {
+  test("does not include the effects of replaced entries", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const [state] = await jsonOf(folder, "data/node1.log", "--at", "5");
     expect(state.keys).toEqual([
@@ -70,7 +70,7 @@ describe("the state at an index", () => {
     ]);
   });
 
-  test("is printed identically for every node, and is one s-expression in both formats", async () => {
+  test("is printed identically for every node, and is a single s-expression with or without --sexpr", async () => {
     using folder = Folder.of(sampleLogWithTail(1), sampleLogWithTail(2));
     const one = await inspect(folder, ["data/node1.log", "--at", "6"]);
     const two = await inspect(folder, ["data/node2.log", "--at", "6"]);
@@ -90,7 +90,7 @@ describe("the state at an index", () => {
     expect(open.stderr).toContain("entry 7 may still be replaced");
   });
 
-  test("with --key contains only that key; exits with 1 if the key does not exist", async () => {
+  test("contains only the key given with --key, and the exit code is 1 if that key does not exist", async () => {
     using folder = Folder.of(sampleLogWithTail().advanceCommit());
     const found = await inspect(folder, [
       "data/node1.log",
@@ -113,14 +113,14 @@ describe("the state at an index", () => {
     expect(parseSexp(absent.stdout).kind).toBe("list");
   });
 
-  test("after the last entry is an error with exit 1", async () => {
+  test("is an error with exit code 1 if the index is beyond the last entry", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const { exit, stderr } = await inspect(folder, ["data/node1.log", "--at", "9"]);
     expect(exit).toBe(1);
     expect(stderr).toContain("the last entry is 8");
   });
 
-  test("cannot be computed without the first entries, exit 6", async () => {
+  test("is an error with exit code 6 if the first entries are missing", async () => {
     using folder = Folder.of(segmentedLog());
     const closed = [...new Bun.Glob("node1.0*.log").scanSync(folder.path)].sort();
     await Bun.file(folder.file(closed[0]!)).delete();

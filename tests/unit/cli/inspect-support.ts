@@ -1,4 +1,4 @@
-/** Creates logs for the tests of `inspect`, with the code in src/storage that a node uses. */
+/** Creates logs for the `inspect` tests, using the same code in src/storage that a node uses. */
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -29,14 +29,17 @@ const members: Configuration = {
 export type Body =
   | Operation
   | { readonly kind: "register" }
-  /** The bytes of a command. */
+  /** A command given as raw bytes. */
   | { readonly kind: "raw"; readonly bytes: string }
   | "leader"
   | "level-2"
   | "level-3"
   | Configuration;
 
-/** Writes a log as a node does. Each call of `write` is one batch, which is durable when the call returns. */
+/**
+ * Writes a log the same way that a node does. Each call to `write` produces one batch, which is
+ * durable when the call returns.
+ */
 export class LogWriter {
   readonly disk: Disk;
   readonly node: number;
@@ -74,7 +77,10 @@ export class LogWriter {
     return this;
   }
 
-  /** Writes a batch of entries at the end of the log. With `index`, replaces the entries from there. */
+  /**
+   * Appends a batch of entries to the log. If `index` is given, the batch replaces the entries from
+   * that index onward.
+   */
   write(bodies: readonly Body[], index = this.last + 1): this {
     for (const [position, body] of bodies.entries()) {
       this.last = index + position;
@@ -93,7 +99,9 @@ export class LogWriter {
     return this;
   }
 
-  /** Writes a batch header with this commit index. */
+  /**
+   * Marks the entries up to `index` as committed by writing a batch header with that commit index.
+   */
   advanceCommit(index = this.last): this {
     this.commit = index;
     for (const effect of this.#journal.writeTrailer({ commitIndex: logIndex(index) }))
@@ -206,8 +214,8 @@ export const cas = (key: string, expected: string, value: string): Body => ({
 export const remove = (key: string): Body => ({ kind: "delete", key });
 
 /**
- * Six committed entries in two terms. One uncommitted write of the first leader was replaced by the second
- * leader.
+ * Returns a log with six committed entries in two terms. The second leader has replaced one
+ * uncommitted write from the first leader.
  */
 export const sampleLog = (node = 1): LogWriter =>
   new LogWriter(node)
@@ -220,7 +228,7 @@ export const sampleLog = (node = 1): LogWriter =>
     .write(["leader", put("color", "green")], 5)
     .advanceCommit();
 
-/** The same log with two more entries that are not known to be committed. */
+/** Returns `sampleLog` plus two entries that are not known to be committed. */
 export const sampleLogWithTail = (node = 1): LogWriter =>
   sampleLog(node).write([cas("color", "red", "black"), remove("shape")]);
 
@@ -230,7 +238,7 @@ export class Folder {
   [Symbol.dispose](): void {
     rmSync(this.path, { recursive: true, force: true });
   }
-  /** A folder with the files of these logs. */
+  /** Creates a folder that contains the files of `logs`. */
   static of(...logs: readonly LogWriter[]): Folder {
     const folder = new Folder();
     for (const log of logs) log.copyTo(folder.path);
@@ -241,7 +249,10 @@ export class Folder {
   }
 }
 
-/** Runs `inspect`. `data` in the arguments and in the output stands for the path of the folder. */
+/**
+ * Runs `inspect`. In both the arguments and the output, `data` is a placeholder for the folder's
+ * path.
+ */
 export async function inspect(
   folder: Folder,
   words: readonly string[],
@@ -266,9 +277,9 @@ export async function jsonOf(folder: Folder, ...words: string[]) {
   return lines(stdout).map((line) => JSON.parse(line));
 }
 
-/** A new segment about every ten puts. */
+/** Log options that start a new segment about every ten puts. */
 export const smallSegments = { segmentBytesMax: 4096 };
-/** 40 puts of four keys in several segments. */
+/** Returns a log with 40 puts to four keys, spread over several segments. */
 export const segmentedLog = (): LogWriter => {
   const log = new LogWriter(1, smallSegments).enterTerm(1, 1).write(["leader", register]);
   for (let n = 0; n < 40; n++) {

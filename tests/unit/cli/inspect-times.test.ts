@@ -1,4 +1,4 @@
-/** `inspect` shows the time of day of the entries. */
+/** Tests how `inspect` shows the wall-clock time of entries. */
 import { expect, test } from "bun:test";
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
@@ -12,7 +12,7 @@ const time = (text: string) => {
 const timesOf = async (folder: Folder, ...words: string[]) =>
   (await jsonOf(folder, "data/node1.log", ...words)).map(({ at }) => at ?? null);
 
-test("an entry has the time of day from the time command of its term on", async () => {
+test("entries show a wall-clock time once their term has a time command", async () => {
   const log = new LogWriter()
     .enterTerm(1)
     .write(["leader", time("2030-01-01T10:00:00Z"), register, put("k", "1")])
@@ -24,7 +24,7 @@ test("an entry has the time of day from the time command of its term on", async 
   expect((await inspect(folder, ["data/node1.log"])).stdout).toContain(`(at "${second}") (request`);
 });
 
-test("the snapshot tells the time of day if the time command is compacted", async () => {
+test("the wall-clock time comes from the snapshot if the time command has been compacted", async () => {
   const log = new LogWriter(1, { segmentBytesMax: 4096 })
     .enterTerm(1)
     .write(["leader", "level-3", time("2030-01-01T10:00:00Z"), register]);

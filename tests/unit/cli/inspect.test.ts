@@ -1,4 +1,4 @@
-/** `inspect` on intact logs: output formats and flags. */
+/** Tests the output formats and flags of `inspect` on intact logs. */
 import { describe, expect, test } from "bun:test";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -17,7 +17,7 @@ import {
 } from "./inspect-support.ts";
 
 describe("the list of records", () => {
-  test("has one s-expression per line, also with --sexpr", async () => {
+  test("has one s-expression per line, with or without --sexpr", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const text = await inspect(folder, ["data/node1.log"]);
     expect(text.exit).toBe(0);
@@ -37,7 +37,7 @@ describe("the list of records", () => {
     expect(end).toBe(Bun.file(folder.file("node1.log")).size);
   });
 
-  test("contains key, value, index and term of a put", async () => {
+  test("contains the key, value, index and term of a put", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const { stdout } = await inspect(folder, ["data/node1.log"]);
     expect(stdout).toMatch(
@@ -86,7 +86,7 @@ describe("the list of records", () => {
     expect((await inspect(folder, ["data/node1.log", "--kind", kind])).exit).toBe(0);
   });
 
-  test("shows which entries an entry replaces", async () => {
+  test("shows which earlier entries an entry replaces", async () => {
     const log = new LogWriter()
       .enterTerm(1)
       .write(["leader", register, put("a", "1"), put("a", "2")]);
@@ -96,7 +96,7 @@ describe("the list of records", () => {
     expect(replacing[0]).toMatchObject({ index: 3, term: 2, replaces: { from: 3, to: 4 } });
   });
 
-  test("of a single file also shows replaced entries of earlier files", async () => {
+  test("includes replaced entries from earlier segments, even if only one file is listed", async () => {
     const log = new LogWriter(1, smallSegments).enterTerm(1).write(["leader", register]);
     while (log.disk.list().length === 1) log.write([put("k", "v".repeat(500))]);
     const before = log.last;
@@ -106,7 +106,7 @@ describe("the list of records", () => {
     expect(records.at(-1)).toMatchObject({ index: 3, replaces: { from: 3, to: before } });
   });
 
-  test("of several files contains the file names", async () => {
+  test("includes the file names if several files are listed", async () => {
     using folder = Folder.of(sampleLogWithTail(1), sampleLogWithTail(2));
     const { stdout } = await inspect(folder, ["data/node1.log", "data/node2.log"]);
     const named = lines(stdout).filter((line) => line.startsWith("(file "));
@@ -141,7 +141,7 @@ describe("filters", () => {
     expect(await indexes("--term", "2")).toEqual([null as never, 5, 6, 7, 8]);
   });
 
-  test("--kind selects kinds of records, of entries and of commands", async () => {
+  test("--kind selects by record kind, entry kind or command kind", async () => {
     expect(await indexes("--kind", "put")).toEqual([3, 4, 5, 6]);
     expect(await indexes("--kind", "noop,register")).toEqual([1, 2, 5]);
     expect(await indexes("--kind", "entry", "--term", "1")).toEqual([1, 2, 3, 4, 5]);
@@ -153,7 +153,7 @@ describe("filters", () => {
     expect(await indexes("--key", "color", "--term", "2")).toEqual([6, 7]);
   });
 
-  test("by index also read the older segments of the node", async () => {
+  test("--from and --to also read the node's older segments", async () => {
     const log = segmentedLog();
     expect(log.disk.list().length).toBeGreaterThan(3);
     using folder = Folder.of(log);
@@ -224,7 +224,7 @@ describe("the history of a key", () => {
 });
 
 describe("the summary", () => {
-  test("contains the identity of the log and its statistics", async () => {
+  test("contains the log's identity and statistics", async () => {
     using folder = Folder.of(sampleLogWithTail().recordPeer(3, 0xb3).restart());
     const [summary] = await jsonOf(folder, "data/node1.log", "--summary");
     expect(summary).toMatchObject({
@@ -253,7 +253,7 @@ describe("the summary", () => {
     expect(summary.records.entry.count).toBe(9);
   });
 
-  test("covers all segments of the log, and is one s-expression with --sexpr", async () => {
+  test("covers all segments of the log, and is a single s-expression with --sexpr", async () => {
     using folder = Folder.of(segmentedLog());
     const [summary] = await jsonOf(folder, "data/node1.log", "--summary");
     expect(summary.files.length).toBeGreaterThan(3);
@@ -273,7 +273,7 @@ describe("the summary", () => {
 });
 
 describe("a closed pipe", () => {
-  test("ends the command with 0 before the whole log is read", async () => {
+  test("makes the command exit with 0 without printing the rest of the log", async () => {
     const log = new LogWriter().enterTerm(1).write(["leader", register]);
     log.write(Array.from({ length: 2000 }, (_, n) => put(`k${n}`, "v".repeat(100))));
     using folder = Folder.of(log);
