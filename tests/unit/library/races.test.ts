@@ -1,4 +1,7 @@
-/** Calls that read and then rely on it, while another client changes the key faster than their round trip. */
+/**
+ * Tests calls that read a key and then act on it, while another client changes that key faster than
+ * one round trip.
+ */
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
 import type { Boat } from "../../../src/index.ts";
@@ -9,7 +12,10 @@ const t = useBench();
 const warnings = useWarnings();
 afterEach(() => mock.restore());
 
-/** Delays each request of this client. `onRequest` can change the delay. Returns the operations that it has submitted since. */
+/**
+ * Delays every request from this client by `delayMs`, or by the value that `onRequest` returns.
+ * Returns an array that collects the operations that the client submits.
+ */
 async function slowDown(boat: Boat, delayMs: number, onRequest = (_operation) => delayMs) {
   const { submit } = Client.prototype;
   const operations = [];
@@ -26,7 +32,10 @@ async function slowDown(boat: Boat, delayMs: number, onRequest = (_operation) =>
   return operations;
 }
 
-/** A schedule with a moment every 100 ms and a worker, and the queue of a client with a named key. */
+/**
+ * Starts a worker and a schedule that fires every 100 ms. Also returns a second client, `distant`,
+ * and its queue. Both clients use a named key.
+ */
 async function busySchedule() {
   const secret = await t.boat.createKey("billing", { write: "billing/" });
   const [distant, worker] = [
@@ -43,7 +52,7 @@ async function busySchedule() {
 const keysBelow = async (part: string) =>
   (await t.boat.list({ prefix: `queue/billing/q/:${part}/` })).map(({ key }) => key);
 
-test("`removeSchedule` ends a schedule that moves on faster than its round trip", async () => {
+test("`removeSchedule` removes a schedule that fires faster than the client's round trip", async () => {
   const { distant, queue, jobs } = await busySchedule();
   const operations = await slowDown(distant, 150);
   expect(await queue.removeSchedule("beat")).toBe(true);
@@ -58,7 +67,7 @@ test("`removeSchedule` ends a schedule that moves on faster than its round trip"
   ]);
 });
 
-test("of two calls that remove a schedule together, one returns true", async () => {
+test("only one of two concurrent `removeSchedule` calls returns true", async () => {
   const { queue, worker } = await busySchedule();
   const calls = [queue, worker.queue("billing/q")].map((one) => one.removeSchedule("beat"));
   expect((await Promise.all(calls)).sort()).toEqual([false, true]);
@@ -67,32 +76,35 @@ test("of two calls that remove a schedule together, one returns true", async () 
 test.each([
   ["data", { everyMs: 100 }],
   ["timing", { everyMs: 200 }],
-])("`repeat` changes the %s of such a schedule, and no moment has two jobs", async (_, timing) => {
-  const { distant, queue, jobs } = await busySchedule();
-  const operations = await slowDown(distant, 150);
-  expect(await queue.repeat("beat", "new", { ...timing, keepIdMs: 0 })).toMatchObject({
-    changed: true,
-  });
-  // Three attempts, the reservation and its release.
-  expect(operations.length).toBe(11);
-  await t.cluster.advance(50);
-  expect(jobs.at(-1).data).toBe("new");
-  expect(new Set(jobs.map(({ id }) => id)).size).toBe(jobs.length);
-  expect([await keysBelow("reserved"), (await keysBelow("tick")).length]).toEqual([[], 1]);
-});
+])(
+  "a slow client's `repeat` changes the %s of a fast schedule without duplicating a run",
+  async (_, timing) => {
+    const { distant, queue, jobs } = await busySchedule();
+    const operations = await slowDown(distant, 150);
+    expect(await queue.repeat("beat", "new", { ...timing, keepIdMs: 0 })).toMatchObject({
+      changed: true,
+    });
+    // The requests are three attempts, the reservation and its release.
+    expect(operations.length).toBe(11);
+    await t.cluster.advance(50);
+    expect(jobs.at(-1).data).toBe("new");
+    expect(new Set(jobs.map(({ id }) => id)).size).toBe(jobs.length);
+    expect([await keysBelow("reserved"), (await keysBelow("tick")).length]).toEqual([[], 1]);
+  },
+);
 
-test("a reservation outlasts the attempt of a very slow client", async () => {
+test("a reservation lasts long enough for a very slow client's attempt", async () => {
   const { distant, queue } = await busySchedule();
   const operations = await slowDown(distant, 1500);
   expect((await queue.repeat("beat", "new", { everyMs: 100 })).changed).toBe(true);
   expect(operations.filter(({ kind }) => kind === "time").length).toBe(3);
   const steps = operations.flatMap(({ success = [] }) => success);
   const { expiry } = steps.find(({ kind, key }) => kind === "put" && key.includes(":reserved/"));
-  // A second and six round trips.
+  // The TTL is one second plus six round trips.
   expect(expiry.ttlMs).toBeWithin(10_000, 10_100);
 });
 
-test("a call that is aborted releases its reservation", async () => {
+test("an aborted call releases its reservation", async () => {
   const { distant, queue } = await busySchedule();
   const stop = new AbortController();
   let reads = 0;
@@ -104,7 +116,7 @@ test("a call that is aborted releases its reservation", async () => {
   expect([error.code, await keysBelow("reserved")]).toEqual(["aborted", []]);
 });
 
-test("the reservation of a dead process stops only its schedule, until its TTL, and the workers do not poll", async () => {
+test("a dead process's reservation blocks only its own schedule until it expires, and workers do not busy-poll", async () => {
   const { worker, jobs } = await busySchedule();
   await t.boat.put("queue/billing/q/:reserved/beat", "", { ttlMs: 3000 });
   await t.cluster.advance(200);
@@ -118,7 +130,7 @@ test("the reservation of a dead process stops only its schedule, until its TTL, 
   expect(jobs.map(({ data }) => data)).toContain("old");
 });
 
-test("`repeat` gives up if a writer ignores the reservation", async () => {
+test("`repeat` gives up if another writer ignores the reservation", async () => {
   const [queue, key] = [t.boat.queue("q"), "queue/q/:repeat/beat"];
   await queue.repeat("beat", "old", { cron: "0 7 * * *" });
   const { bytes } = await t.boat.get(key);
@@ -134,7 +146,10 @@ test("`repeat` gives up if a writer ignores the reservation", async () => {
   expect(operations.filter(({ kind }) => kind === "time").length).toBe(20);
 });
 
-/** The job "poll" runs every 20 ms. Returns its queue for a slow client. */
+/**
+ * Starts a job "poll" that re-adds itself every 20 ms. Returns the queue as seen by a slow client,
+ * and that client's operations.
+ */
 async function busyJob() {
   const [queue, workers] = [t.boat.queue("q"), t.other.queue("q")];
   await workers.work((_, { tx }) => void tx.add(workers, null, { id: "poll", delayMs: 20 }));
@@ -142,14 +157,14 @@ async function busyJob() {
   return { queue, operations: await slowDown(t.boat, 60) };
 }
 
-test("no attempt of `cancel` starts after its `timeoutMs`", async () => {
+test("`cancel` starts no new attempt after its `timeoutMs`", async () => {
   const { queue } = await busyJob();
   const startedAt = t.cluster.timeOfDay;
   expect((await errorOf(queue.cancel("poll", { timeoutMs: 1000 }))).code).toBe("conflict");
   expect(t.cluster.timeOfDay - startedAt).toBeWithin(1000, 1400);
 });
 
-test("no attempt of `repeat` starts after its `timeoutMs`", async () => {
+test("`repeat` starts no new attempt after its `timeoutMs`", async () => {
   const { distant, queue } = await busySchedule();
   await slowDown(distant, 150);
   const error = await errorOf(queue.repeat("beat", "new", { everyMs: 100, timeoutMs: 700 }));
@@ -163,7 +178,7 @@ test.each([
   ["without", {}, 1],
   ["with", { timeoutMs: 60_000 }, 0],
 ])(
-  "`transact` %s `timeoutMs` has 25 conflicts, and warns only if it has no limit",
+  "`transact` %s `timeoutMs` survives 25 conflicts, and warns only if it has no timeout",
   async (name, options, count) => {
     let runs = 0;
     await t.boat.transact(async (tx) => {
@@ -184,7 +199,7 @@ test.each([
 test.each([
   ["`put` wins", () => t.other.put("hot", "")],
   ["its revision is compacted", async () => t.other.compact((await t.other.put("b", "")).revision)],
-])("`transact` outlasts 110 runs in which %s, and keeps warning", async (_, disturb) => {
+])("`transact` survives 110 runs in which %s, and warns repeatedly", async (_, disturb) => {
   let runs = 0;
   await t.boat.transact(async (tx) => {
     await tx.get("hot");
@@ -197,7 +212,7 @@ test.each([
   expect(warnings.map(({ code }) => code)).toEqual(times(2, () => "transact-conflicts"));
 });
 
-test("`cancel` says so if a job runs again faster than its round trips, and the advice works", async () => {
+test("`cancel` fails with advice if a job reruns faster than a round trip, and the advice works", async () => {
   const { queue, operations } = await busyJob();
   expect(await errorOf(queue.cancel("poll"))).toMatchObject({
     ...{ code: "conflict", applied: "no" },
@@ -209,7 +224,10 @@ test("`cancel` says so if a job runs again faster than its round trips, and the 
   expect(await queue.cancel("poll")).toBe(true);
 });
 
-/** Two jobs that hang, and whose leases are renewed three times in a second. Returns their signals. */
+/**
+ * Starts two jobs that hang while their leases are renewed three times per second. Returns their
+ * abort signals.
+ */
 async function hangingJobs() {
   const signals = {};
   const handler = ({ id }, { signal }) => {
@@ -222,7 +240,7 @@ async function hangingJobs() {
   return signals;
 }
 
-test("`cancel` follows a running job whose lease is renewed faster than the search for it", async () => {
+test("`cancel` catches a running job whose lease is renewed faster than a full lookup", async () => {
   const signals = await hangingJobs();
   await slowDown(t.boat, 130);
   expect(await t.boat.queue("q").cancel("long")).toBe(true);
@@ -233,7 +251,7 @@ test("`cancel` follows a running job whose lease is renewed faster than the sear
   ]);
 });
 
-test("`cancel` names the renewals if they are faster than one round trip", async () => {
+test("`cancel` blames lease renewals if they are more frequent than one round trip", async () => {
   await hangingJobs();
   await slowDown(t.boat, 400);
   expect((await errorOf(t.boat.queue("q").cancel("long"))).message).toBe(
@@ -241,7 +259,7 @@ test("`cancel` names the renewals if they are faster than one round trip", async
   );
 });
 
-/** Writes a key with a TTL again and again, until the result is disposed. */
+/** Keeps rewriting a key with a TTL until the returned object is disposed. */
 function refresh(key: string) {
   let isStopped = false;
   const writing = (async () => {
@@ -255,7 +273,7 @@ function refresh(key: string) {
   };
 }
 
-test("`ttl` of a key that gets a new TTL all the time needs one more round trip", async () => {
+test("`ttl` needs only one retry for a key whose TTL is constantly being replaced", async () => {
   await t.boat.put("session", "", { ttlMs: 60_000 });
   await using _ = refresh("session");
   const operations = await slowDown(t.boat, 50);
@@ -266,12 +284,15 @@ test("`ttl` of a key that gets a new TTL all the time needs one more round trip"
 test.each([
   ["is deleted", () => t.other.delete("session"), null],
   ["loses its TTL", () => t.other.put("session", ""), Number.POSITIVE_INFINITY],
-])("`ttl` of a key that %s between its reads", async (_, change, expected) => {
-  await t.boat.put("session", "", { ttlMs: 60_000 });
-  await t.boat.put("session-2", "", { ttlMs: 5000 });
-  await slowDown(t.boat, 50, ({ kind, limit }) => {
-    if (kind === "leases" && limit === 1) void change();
-    return 50;
-  });
-  expect(await t.boat.ttl("session")).toBe(expected);
-});
+])(
+  "`ttl` returns the up-to-date answer for a key that %s between its reads",
+  async (_, change, expected) => {
+    await t.boat.put("session", "", { ttlMs: 60_000 });
+    await t.boat.put("session-2", "", { ttlMs: 5000 });
+    await slowDown(t.boat, 50, ({ kind, limit }) => {
+      if (kind === "leases" && limit === 1) void change();
+      return 50;
+    });
+    expect(await t.boat.ttl("session")).toBe(expected);
+  },
+);

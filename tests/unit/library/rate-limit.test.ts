@@ -1,10 +1,10 @@
-/** Rate limits with one window, on a simulated cluster. */
+/** Tests rate limits with a single window on a simulated cluster. */
 import { expect, test } from "bun:test";
 import { requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 
-test("a rate limit is exact under contention, takes one request, and leaves no key", async () => {
+test("a rate limit is exact under contention, uses one request per call, and leaves no key behind", async () => {
   const rate = { limit: 10, windowMs: 1000 };
   let allowed = 0;
   const call = async (at: number) =>
@@ -15,7 +15,7 @@ test("a rate limit is exact under contention, takes one request, and leaves no k
   expect(await t.boat.count()).toBe(0);
 });
 
-test("the window of a rate limit slides, and `retryAfterMs` is the time until there is room", async () => {
+test("a rate limit uses a sliding window, and `retryAfterMs` is the time until the call would be allowed", async () => {
   const call = (cost: number) => t.boat.rateLimit("api", { limit: 3, windowMs: 1000, cost });
   expect(await call(1)).toEqual({ allowed: true, remaining: 2, retryAfterMs: 0 });
   await t.cluster.advance(600);

@@ -1,4 +1,7 @@
-/** Rate limits with several windows, looks, refunds and resets, on a simulated cluster. */
+/**
+ * Tests rate limits with multiple windows, zero-cost checks, refunds and resets on a simulated
+ * cluster.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { admit, windowsMax } from "../../../src/store/operations/throttling/rate-window.ts";
@@ -8,7 +11,7 @@ const t = useBench();
 const burst = { limit: 2, windowMs: 200 };
 const hourly = { limit: 5, windowMs: 3_600_000 };
 
-test("each window of one name holds, whichever process calls it", async () => {
+test("each window that shares a name is enforced separately, whichever process uses it", async () => {
   const allowed = { burst: 0, hourly: 0 };
   for (let round = 0; round < 8; round++) {
     for (let call = 0; call < 3; call++)
@@ -25,7 +28,7 @@ test("each window of one name holds, whichever process calls it", async () => {
   expect((await t.boat.rateLimit("login", hourly)).remaining).toBe(4);
 });
 
-test("a look counts nothing, a refund takes back the newest calls, and `resetMs` is the end of the newest one", async () => {
+test("cost 0 consumes nothing, a refund undoes the newest calls, and `resetMs` is when the newest call expires", async () => {
   const rate = { limit: 3, windowMs: 1000 };
   const look = () => t.boat.rateLimit("api", { ...rate, cost: 0 });
   const tenths = ({ allowed, remaining, retryAfterMs, resetMs }) => [
@@ -54,7 +57,7 @@ test("a look counts nothing, a refund takes back the newest calls, and `resetMs`
   expect(await t.boat.count()).toBe(0);
 });
 
-test("at feature level 2, a process keeps its windows apart, and warns once", async () => {
+test("at feature level 2, a process keeps its windows separate, and warns once", async () => {
   await t.restart({ prepare: (server) => server.changeRelease(featureLevel(2)) });
   const warnings = spyOn(process, "emitWarning").mockImplementation(() => undefined);
   let allowed = 0;
@@ -77,12 +80,12 @@ const textAfter = (text: string, { windowMs, level }): string => {
   return new TextDecoder().decode(value!);
 };
 
-test("the value has no lengths below level 3, and its admissions count after the upgrade", () => {
+test("the stored value omits window lengths below level 3, and its admissions still count after the upgrade", () => {
   expect(textAfter("500:1 0:2", { windowMs: 200, level: 2 })).toBe("10:2 0:1");
   expect(textAfter("500:1 0:2", { windowMs: 1000, level: 3 })).toBe("510:1 10:2 0:1/1000");
 });
 
-test("a window beyond the limit shares the nearest one, and does not shorten it", () => {
+test("beyond the maximum number of windows, a new window shares the nearest one without shortening it", () => {
   const windows = (age: number) =>
     Array.from({ length: windowsMax }, (_, at) => `${age}:1/${at + 1}000`);
   expect(textAfter(windows(895).join("|"), { windowMs: 900, level: 3 })).toBe(

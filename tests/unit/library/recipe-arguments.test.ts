@@ -4,7 +4,7 @@ import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 
-test("bad arguments are refused before anything is sent", async () => {
+test("invalid arguments are rejected before anything is sent", async () => {
   const boat = t.boat;
   const [queue, work, rate] = [boat.queue("q"), () => undefined, { limit: 1, windowMs: 1000 }];
   const inTx = (call: (tx) => unknown) => () => boat.transact(call);
@@ -58,6 +58,6 @@ test("bad arguments are refused before anything is sent", async () => {
         message: expect.stringContaining(text),
       });
   });
-  // "work" is the span around the start of a worker, and no request.
+  // "work" is the span around a worker's startup, not a request.
   expect(requests.filter((name) => name !== "work")).toEqual([]);
 });

@@ -1,4 +1,4 @@
-/** A simulated cluster with two clients for each test of the recipes. */
+/** Shared helpers for the recipe tests. Each test gets a simulated cluster and two clients. */
 import { afterEach, beforeEach, expect, spyOn } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import type { Boat } from "../../../src/index.ts";
@@ -42,13 +42,13 @@ export const errorOf = (call: Promise<unknown> | (() => unknown)) =>
 export const times = <T>(count: number, make: (at: number) => T): T[] =>
   Array.from({ length: count }, (_, at) => make(at));
 
-/** A promise that the test resolves. */
+/** Returns a promise, `opened`, that the test resolves by calling `open`. */
 export function gate(): { opened: Promise<void>; open: () => void } {
   const { promise, resolve } = Promise.withResolvers<void>();
   return { opened: promise, open: resolve };
 }
 
-/** The operations that all clients send while `work` runs. */
+/** Returns the names of the operations that any client sends while `work` runs. */
 export async function requestsOf(work: () => Promise<unknown>): Promise<string[]> {
   const names: string[] = [];
   const subscribers = { start: ({ attributes }) => names.push(attributes["db.operation.name"]) };

@@ -1,4 +1,7 @@
-/** The library explains a refusal with the reason and the limit, and keeps its code. */
+/**
+ * Tests that the library's error for a rejected request gives the reason and the limit, and keeps
+ * the error code.
+ */
 import { expect, test } from "bun:test";
 import { classifyReply } from "../../../src/client/failure.ts";
 import { replyError } from "../../../src/library/errors.ts";
@@ -36,13 +39,16 @@ test.each([
     "may have expired",
   ],
   [{ kind: "absent" }, "absent", "no-such-key", "the key does not exist"],
-])("%j is %s in the library and %s on the command line", (reply, code, commandLine, text) => {
-  const message = expect.stringContaining(text);
-  expect(replyError(reply as Reply)).toMatchObject({ code, applied: "no", message });
-  expect(classifyReply(reply as Reply).commandLine).toBe(commandLine);
-});
+])(
+  "the reply %j has the code %s in the library and %s in the CLI",
+  (reply, code, commandLine, text) => {
+    const message = expect.stringContaining(text);
+    expect(replyError(reply as Reply)).toMatchObject({ code, applied: "no", message });
+    expect(classifyReply(reply as Reply).commandLine).toBe(commandLine);
+  },
+);
 
-test("a call gives the limit and the size that exceeds it", async () => {
+test("a call's error gives the reason, including the limit and the actual size of an oversized value", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   await expect(boat.put("k", new Uint8Array(2 << 20))).rejects.toThrow(

@@ -1,11 +1,11 @@
-/** Validating stored values with a schema. */
+/** Tests validating stored values with a schema. */
 import { expect, test } from "bun:test";
 import type { StandardSchema } from "../../../src/index.ts";
 import { useBench } from "./recipe-support.ts";
 
 const t = useBench();
 
-test("a schema gets JSON or text, and an invalid value is an error of its key alone", async () => {
+test("a schema receives JSON or text, and an invalid value causes an error only for its own key", async () => {
   const text: StandardSchema<string> = {
     "~standard": {
       validate: (value) =>

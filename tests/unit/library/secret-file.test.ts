@@ -1,10 +1,12 @@
-/** Which secret file `connect` uses. */
+/** Tests which secret file `connect` uses. */
 import { expect, onTestFinished, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { connect } from "../../../src/index.ts";
 import { Folder } from "../cli/inspect-support.ts";
 
-/** Until the end of the test. An empty variable counts as not set. */
+/**
+ * Sets environment variables until the test ends. The library treats an empty variable as unset.
+ */
 function setVariables(variables: Record<string, string>): void {
   const previous = { ...process.env };
   Object.assign(process.env, variables);
@@ -14,10 +16,10 @@ function setVariables(variables: Record<string, string>): void {
   });
 }
 
-test("the secret file is that of the option, else of the variable, else of cluster.json", async () => {
+test("the secret file comes from the option, then the environment variable, then cluster.json", async () => {
   using folder = new Folder();
   const [option, variable, saved] = [folder.file("a"), folder.file("b"), folder.file("c")];
-  // The error names the file that was read.
+  // All three files are invalid, so the error reveals which one was read.
   for (const path of [option, variable, saved])
     writeFileSync(path, "not a secret", { mode: 0o600 });
   const file = { cluster: "1", nodes: [{ address: "127.0.0.1:28500" }], secretFile: saved };

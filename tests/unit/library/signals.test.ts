@@ -1,11 +1,16 @@
-/** Abort signals in calls: foreign implementations, invalid values, and removal of listeners. */
+/**
+ * Tests abort signals in calls: third-party implementations, invalid values and listener cleanup.
+ */
 import { expect, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import type { Boat } from "../../../src/index.ts";
 import { untilAborted } from "../../../src/library/abort.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-/** The least that a polyfill has: no `reason`, no `throwIfAborted`, and it is no `EventTarget`. */
+/**
+ * Returns a minimal signal polyfill. It has no `reason` or `throwIfAborted`, and is not an
+ * `EventTarget`.
+ */
 function polyfill() {
   const listeners = new Set<() => void>();
   const signal = {
@@ -37,7 +42,7 @@ const calls = (boat: Boat, signal: AbortSignal): readonly (() => Promise<unknown
   },
 ];
 
-test("every call works with the signal of a polyfill, and removes its listener", async () => {
+test("every call accepts a polyfilled signal, and removes its listener afterward", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   const { signal, listeners } = polyfill();
@@ -46,7 +51,7 @@ test("every call works with the signal of a polyfill, and removes its listener",
   expect(listeners.size).toBe(0);
 });
 
-test("the signal of a polyfill ends a call", async () => {
+test("a polyfilled signal can abort a call", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   const { signal, abort } = polyfill();
@@ -55,7 +60,7 @@ test("the signal of a polyfill ends a call", async () => {
   await expect(read).rejects.toMatchObject({ name: "AbortError", applied: "no" });
 });
 
-test("a value that is no signal is refused by its field, and nothing is written", async () => {
+test("an invalid signal is rejected with an error that names `signal`, and nothing is written", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   const halves = [{ aborted: false }, { aborted: false, addEventListener() {} }];
@@ -70,7 +75,7 @@ test("a value that is no signal is refused by its field, and nothing is written"
   expect(await boat.list()).toHaveLength(0);
 });
 
-test("a call that has ended leaves no listener on its signal", async () => {
+test("a finished call leaves no listener on its signal", async () => {
   const { signal } = new AbortController();
   const calls = [Promise.resolve(), Promise.reject(new Error("failed"))];
   await Promise.allSettled(calls.map((call) => untilAborted(call, signal, () => new Error())));

@@ -1,4 +1,7 @@
-/** Inputs far above a limit. Each gets a short error that names the limit, after bounded work. */
+/**
+ * Tests inputs that are far over a limit. Each must fail after a bounded amount of work, with a
+ * short error that names the limit.
+ */
 import { expect, test } from "bun:test";
 import { previewJson, toJson } from "../../../src/library/json-value.ts";
 import { describeThrown } from "../../../src/library/recipes/queue/job-errors.ts";
@@ -8,17 +11,20 @@ const t = useBench();
 const huge = "x".repeat(5_000_000);
 const megabyte = new Uint8Array(1_000_000);
 
-/** Has 2^60 leaves as JSON. */
+/**
+ * Returns a value that is small in memory because it shares its children, but has 2^60 leaves as
+ * JSON.
+ */
 function sharing(wrap: (child: unknown) => unknown = (child) => [child, child]): unknown {
   let value: unknown = 0;
   for (let depth = 0; depth < 60; depth++) value = wrap(value);
   return value;
 }
 
-/** Throws if its bytes are converted to an array. */
+/** A large buffer that fails the test if it is serialized to a JSON array. */
 const hugeBuffer = Object.assign(Buffer.alloc(5_000_000), { toJSON: () => expect.unreachable() });
 
-/** An array whose items from `readMax` on must not be read. */
+/** Returns an array that fails the test if an item at index `readMax` or higher is read. */
 const guarded = (length: number, readMax: number, item: unknown) =>
   new Proxy(new Array(length), {
     get(target, key) {
@@ -83,7 +89,7 @@ test.each([
   ],
   ["many steps", () => t.boat.txn({ do: [{ get: "k" }], else: guarded(10_000, 0, 0) }), txnLimits],
   ["many conditions", () => t.boat.txn({ if: guarded(10_001, 0, 0), do: [] }), txnLimits],
-])("%s", async (_, call, limit) => {
+])("oversized input causes a short, specific error: %s", async (_, call, limit) => {
   const { message, applied } = await errorOf(call);
   expect(message).toContain(limit);
   expect([message.length < 400, applied]).toEqual([true, "no"]);
@@ -91,7 +97,7 @@ test.each([
 
 const argument = { call: "put", name: "value" };
 
-test("fields that JSON leaves out count for no limit", () => {
+test("fields that JSON omits do not count toward the limit", () => {
   const empty = Object.fromEntries(times(1000, (at) => [`f${at}`, undefined]));
   const json = toJson(new Array(5001).fill(empty), argument, { lengthMax: 1e6, rule: "" });
   expect(json).toHaveLength(3 * 5001 + 1);
@@ -105,14 +111,17 @@ test.each([
   [Object.assign(Object.create(null), { 2: "b", 1: "a" })],
   ["text"],
   [['"', "\\", "\x1f", "\ud800", "\udfff", "😀", " !#[]é"]],
-])("value %# is written as by JSON.stringify, and fits a limit of exactly its length", (value) => {
-  const json = JSON.stringify(value);
-  const encode = (lengthMax: number) => toJson(value, argument, { lengthMax, rule: "short" });
-  expect(encode(json.length)).toBe(json);
-  expect(() => encode(json.length - 1)).toThrow("put: `value` must be short");
-});
+])(
+  "toJson matches JSON.stringify, and accepts a limit of exactly the output length (case %#)",
+  (value) => {
+    const json = JSON.stringify(value);
+    const encode = (lengthMax: number) => toJson(value, argument, { lengthMax, rule: "short" });
+    expect(encode(json.length)).toBe(json);
+    expect(() => encode(json.length - 1)).toThrow("put: `value` must be short");
+  },
+);
 
-test("a huge result or progress does not stop the worker", async () => {
+test("a huge result or progress value does not stop the worker", async () => {
   let progressError = "";
   await queue().work(async (_, { progress }) => {
     progressError = (await errorOf(() => progress(sharing()))).message;
@@ -130,7 +139,7 @@ test.each([
   [{ detail: sharing() }, '{"detail":[[[['],
   [hugeBuffer, "an object"],
   [new AggregateError(new Array(1e6).fill(new Error(huge)), huge), "xxxx"],
-])("of the thrown value %#, a job keeps the beginning", (thrown, start) => {
+])("a job stores only the beginning of a huge thrown value (case %#)", (thrown, start) => {
   const error = describeThrown(thrown, 1, 0);
   expect(error.message).toStartWith(start);
   expect(JSON.stringify(error).length).toBeLessThan(10_000);
@@ -140,11 +149,11 @@ test("the stack of an error with a huge message is not read", () => {
   expect(describeThrown(new Error(huge), 1, 0).stack).toBeUndefined();
 });
 
-test("a preview goes on after what JSON cannot represent", () => {
+test("a preview continues past a value that JSON cannot represent", () => {
   expect(previewJson({ seen: new Set(), status: 500 })).toBe('{"seen":"(a Set)","status":500}');
 });
 
-test("a secret is hidden before a message is shortened", async () => {
+test("a secret is redacted before a message is truncated", async () => {
   const key = `${"k".repeat(150)} peer:${"ab".repeat(32)}`;
   expect((await errorOf(t.boat.put(key, "", { ifRevision: 5 }))).message).not.toContain("abab");
 });
@@ -152,19 +161,22 @@ test("a secret is hidden before a message is shortened", async () => {
 test.each([
   ["reads", 500_001, (tx) => tx.get("k"), "500000 unanswered reads"],
   ["cancels", 100_001, (tx, at, q) => tx.cancel(q, `${at}`), "100000 unanswered calls of `cancel`"],
-])("too many %s at a time end a transaction before one is sent", async (_, count, read, limit) => {
-  const jobs = queue();
-  const requests = await requestsOf(async () => {
-    const error = await errorOf(
-      t.boat.transact((tx) => Promise.all(times(count, (at) => read(tx, at, jobs)))),
-    );
-    expect([error.code, error.message]).toEqual([
-      "transaction-too-large",
-      expect.stringContaining(limit),
-    ]);
-  });
-  expect(requests).toEqual([]);
-});
+])(
+  "too many concurrent %s fail a transaction before any of them is sent",
+  async (_, count, read, limit) => {
+    const jobs = queue();
+    const requests = await requestsOf(async () => {
+      const error = await errorOf(
+        t.boat.transact((tx) => Promise.all(times(count, (at) => read(tx, at, jobs)))),
+      );
+      expect([error.code, error.message]).toEqual([
+        "transaction-too-large",
+        expect.stringContaining(limit),
+      ]);
+    });
+    expect(requests).toEqual([]);
+  },
+);
 
 test("a transaction may read its own writes any number of times", async () => {
   await t.boat.transact(async (tx) => {
@@ -175,7 +187,7 @@ test("a transaction may read its own writes any number of times", async () => {
 });
 
 test.each([[new Date()], [new Map()], [Promise.resolve({})]])(
-  "object %# in the place of the options is refused, because they would be lost",
+  "a Date, Map or Promise is rejected as options rather than silently ignored (case %#)",
   async (options) => {
     for (const call of [() => queue().add(1, options), () => t.boat.put("k", "v", options)])
       expect((await errorOf(call)).message).toContain("the options must be an object");

@@ -1,4 +1,7 @@
-/** `skip` of a test cluster returns when the cluster and its clients have reacted. */
+/**
+ * Tests that a test cluster's `skip` returns only after the cluster and its clients have reacted to
+ * the time jump.
+ */
 import { describe, expect, test } from "bun:test";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
 import { times } from "./recipe-support.ts";
@@ -20,24 +23,28 @@ const faults: Record<string, (cluster: TestCluster, leader: number) => void> = {
   "a restart of all nodes": (cluster) => times(3, (at) => cluster.restart(at + 1)),
 };
 
-describe.each(Object.entries(faults))("after %s", (_, fault) => {
-  test.each([1, 2])("each skip runs its job and reports its expiry (seed %d)", async (seed) => {
-    await using cluster = await testCluster({ seed });
-    const [worker, reader] = [await cluster.connect(), await cluster.connect()];
-    for (const day of [1, 2, 3]) await reader.put(`day/${day}`, "", { ttlMs: (day - 0.5) * 864e5 });
-    const mirror = await reader.mirror({ prefix: "day/" });
-    let runs = 0;
-    await worker.queue("q").repeat("nightly", {}, { cron: "0 3 * * *" });
-    await worker.queue("q").work(() => void runs++);
-    for (const day of [1, 2, 3]) {
-      if (day === 2) fault(cluster, await cluster.leader());
-      await cluster.skip("1d");
-      expect([runs, mirror.size]).toEqual([day, 3 - day]);
-    }
-  });
+describe.each(Object.entries(faults))("with the injected fault: %s", (_, fault) => {
+  test.each([1, 2])(
+    "each skip runs the nightly job and delivers that day's key expiry (seed %d)",
+    async (seed) => {
+      await using cluster = await testCluster({ seed });
+      const [worker, reader] = [await cluster.connect(), await cluster.connect()];
+      for (const day of [1, 2, 3])
+        await reader.put(`day/${day}`, "", { ttlMs: (day - 0.5) * 864e5 });
+      const mirror = await reader.mirror({ prefix: "day/" });
+      let runs = 0;
+      await worker.queue("q").repeat("nightly", {}, { cron: "0 3 * * *" });
+      await worker.queue("q").work(() => void runs++);
+      for (const day of [1, 2, 3]) {
+        if (day === 2) fault(cluster, await cluster.leader());
+        await cluster.skip("1d");
+        expect([runs, mirror.size]).toEqual([day, 3 - day]);
+      }
+    },
+  );
 });
 
-test("a skip waits for the election also if no client waits", async () => {
+test("a skip waits for a leader election, even if no client is waiting", async () => {
   await using cluster = await testCluster();
   await cluster.killLeader();
   await cluster.skip("1d");
@@ -46,7 +53,7 @@ test("a skip waits for the election also if no client waits", async () => {
   expect(cluster.now).toBe(now);
 });
 
-test("a skip waits for jobs that need more than 100 ms", async () => {
+test("a skip waits for jobs that take more than 100 ms", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   await Promise.all(times(50, (at) => boat.queue("q").add(at, { delayMs: 3_600_000 })));
@@ -55,7 +62,7 @@ test("a skip waits for jobs that need more than 100 ms", async () => {
   expect((await boat.get("runs"))?.text()).toBe("50");
 });
 
-test("a skip does not wait for what cannot react", async () => {
+test("a skip does not wait for clients or nodes that cannot respond", async () => {
   await using cluster = await testCluster();
   const leader = await cluster.leader();
   const [first, second] = others(leader) as [number, number];
@@ -73,7 +80,7 @@ test("a skip does not wait for what cannot react", async () => {
   expect(await msOfSkip(cluster)).toBeGreaterThan(100);
 });
 
-test("a skip ends beside a client that is never idle", async () => {
+test("a skip returns even if a client is never idle", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect();
   const poll = (): unknown => boat.get("k").then(poll, () => undefined);

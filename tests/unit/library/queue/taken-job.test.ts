@@ -1,4 +1,4 @@
-/** The lease of a job, and each change of its key. */
+/** Tests a claimed job's lease and every change that a worker makes to the job's key. */
 
 import { expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
@@ -44,7 +44,10 @@ const queue = () => new Queue(s.host, "q", undefined);
 const takeNext = async () =>
   (await takeJobs({ host: s.host, keys, count: 1, ttlMs: 900 })).entries[0];
 
-/** Job "a" of a real store, taken with a lease of 900 ms. Its record also has these fields. */
+/**
+ * Adds job "a" to a real store, with `fields` merged into its record, and claims it with a 900 ms
+ * lease.
+ */
 async function takeStored(fields = {}) {
   const store = s.useStore();
   await queue().add(1, { id: "a" });
@@ -60,7 +63,10 @@ async function holdStored() {
   return stored;
 }
 
-/** Does what another worker does when it finds the lease expired. Returns whether it was. */
+/**
+ * Requeues a job whose lease has expired, as another worker would. Returns true if there was such a
+ * job.
+ */
 async function returnIfExpired(store): Promise<boolean> {
   const step = { take: keys.running, clock: keys.clock, into: keys.running, label: "" };
   const [{ entries }] = (await store.calls.txn({ do: [step] })).results;
@@ -75,7 +81,7 @@ const complete = (taken) =>
     isWhole: true,
   });
 
-test("a lease is renewed a third of its time after the last request was sent", async () => {
+test("a lease is renewed a third of its TTL after the previous request was sent", async () => {
   const taken = hold();
   await s.advance(350);
   expect(s.timers()).toEqual([550]);
@@ -84,7 +90,7 @@ test("a lease is renewed a third of its time after the last request was sent", a
   expect([s.timers(), taken.isLate(1199), taken.isLate(1200)]).toEqual([[250], false, true]);
 });
 
-test("each renewal extends the lease by its whole time, and the job can still be found", async () => {
+test("each renewal extends the lease by the full TTL, and the job can still be looked up", async () => {
   const { store, taken } = await holdStored();
   await s.advance(1200);
   taken.drop();
@@ -95,7 +101,7 @@ test("each renewal extends the lease by its whole time, and the job can still be
   expect(await returnIfExpired(store)).toBe(true);
 });
 
-test("a job that is returned after renewals keeps its place, and cannot be completed", async () => {
+test("a job that is released after renewals keeps its position in the queue, and cannot be completed", async () => {
   const { store, taken } = await holdStored();
   await queue().add(2);
   await s.advance(600);
@@ -110,7 +116,7 @@ test.each([
   [450, undefined, [900], 300],
   [0, 3000, [3000], 1000],
 ])(
-  "a lease of the age %d, which must last %p, is first renewed for %j",
+  "a lease that is %d ms old and must last %p gets the initial renewals %j",
   async (ageMs, longMs, renewals, nextMs) => {
     s.replies.txn = () => renewed;
     s.block(ageMs);
@@ -126,7 +132,7 @@ test.each([
   ["its lease could not be renewed", failure("forbidden")],
   ["its lease could not be renewed", Object.assign(new Error(), { applied: "unknown" })],
   ["its lease has ended, or it was cancelled", refused()],
-])("a job leaves its worker if %s (%#)", async (reason, reply) => {
+])("a worker loses a job if %s (case %#)", async (reason, reply) => {
   const taken = hold();
   await s.advance(300);
   await s.answer("txn", reply);
@@ -137,7 +143,7 @@ test.each([
   [899, false],
   [900, true],
 ])(
-  "if the process stops for %d ms at the reply to a renewal, the signal needs no timer",
+  "after a %d ms stall at a renewal's reply, the signal is up to date without waiting for a timer",
   async (ms, isAborted) => {
     const taken = hold();
     await s.advance(300);
@@ -152,7 +158,7 @@ test.each([
   [89, late, undefined],
   [90, blocked(90), 1980],
 ])(
-  "a lease timer shows a blocked event loop if it is a tenth late: %d ms",
+  "a lease timer that is late by a tenth of the TTL indicates a blocked event loop: %d ms",
   async (ms, reason, ttlMs) => {
     const longLeases = new LongLeases();
     const taken = hold(longLeases);
@@ -165,7 +171,7 @@ test.each([
   },
 );
 
-test("the timer of a job that has left shows no blocked event loop", () => {
+test("a job that the worker has dropped does not report a blocked event loop", () => {
   const taken = hold();
   taken.drop();
   s.block(5000);
@@ -174,7 +180,7 @@ test("the timer of a job that has left shows no blocked event loop", () => {
 });
 
 test.each([renewed, refused()])(
-  "a job that is cancelled during a renewal stays cancelled (%#)",
+  "a job that is cancelled during a renewal stays cancelled (case %#)",
   async (reply) => {
     const taken = hold();
     await s.advance(300);
@@ -189,7 +195,7 @@ test.each([renewed, refused()])(
   },
 );
 
-test("only the latest progress waits for a request; a renewal keeps it, and a return does not", async () => {
+test("progress updates are coalesced, survive a renewal, and are cleared when the job is released", async () => {
   const { store, taken } = await holdStored();
   const [slow, before] = [Promise.withResolvers(), s.sent("txn").length];
   s.beforeTxn(() => slow.promise);
@@ -239,7 +245,7 @@ test.each([
     "left",
     async (store) => store.calls.txn({ do: [{ delete: await runningJob(store) }] }),
   ],
-])("a completion changes nothing if %s, and has the outcome %j", async (_, outcome, interfere) => {
+])("if %s, a completion changes nothing and returns %j", async (_, outcome, interfere) => {
   const { store, taken } = await holdStored();
   s.beforeTxn(() => interfere(store, taken));
   expect([await complete(taken), taken.isCompleted]).toEqual([outcome, false]);
@@ -259,7 +265,7 @@ test.each([
     },
   ],
 ])(
-  "a job that was returned while the event loop was blocked is completed if %s: %p",
+  "whether a job requeued during a blocked event loop can still complete if %s: %p",
   async (_, isCompleted, interfere) => {
     const { store, taken } = await holdStored();
     s.block(1000);
@@ -281,7 +287,7 @@ test.each([
   ["keeps its error", {}, error, 0, ["first", error]],
   ["in a full store does not keep its error", {}, error, 1, ["first"]],
   ["without an error costs no attempt", { failures: 2 }, undefined, 0, ["first"]],
-])("a retry %s", async (_, fields, given, refusals, errors) => {
+])("a retried job %s", async (_, fields, given, refusals, errors) => {
   const { store, taken } = await takeStored({ ...fields, progress: 1, errors: ["first"] });
   s.beforeTxn(() => failure("store-full"), refusals);
   await taken.retryAfter(50, given);
@@ -297,7 +303,7 @@ test.each([
   [{}, 700, epoch + 700, undefined],
   [{ keepIdMs: 0, keepFailedMs: 200 }, 700, epoch + 200, epoch + 200],
 ])(
-  "the keys of a failed job with %j and the worker's `keepFailedMs` %p expire together",
+  "with job fields %j and worker `keepFailedMs` %p, a failed job's keys expire together",
   async (fields, workerMs, expiresAt, idExpiresAt) => {
     const { store, taken } = await takeStored({ ...fields, expiries: 3, progress: 1 });
     await taken.fail(error, workerMs);
@@ -315,7 +321,7 @@ test.each([
   },
 );
 
-test("a job that fails in a full store gets a bare record", async () => {
+test("a job that fails in a full store gets a minimal record", async () => {
   const { store, taken } = await takeStored({ expiries: 3, progress: 1 });
   s.beforeTxn(() => failure("store-full"));
   await taken.fail(error, 700);
@@ -323,7 +329,7 @@ test("a job that fails in a full store gets a bare record", async () => {
   expect(await store.names(keys.running)).toEqual([]);
 });
 
-test("each handler gets its own copy of the data, and a group only if there is one", () => {
+test("each handler gets its own copy of the data, and `group` is present only if the job has one", () => {
   const taken = take({ data: [1] });
   taken.toJob({}).data.pop();
   expect({ ...taken.toJob({}) }).toStrictEqual({ id: "a", data: [1], attempt: 1 });

@@ -1,4 +1,4 @@
-/** Adding and cancelling jobs inside `transact`. */
+/** Tests adding and cancelling jobs inside `transact`. */
 import { expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import { TxJobs } from "../../../../src/library/recipes/queue/tx-jobs.ts";
@@ -11,7 +11,10 @@ const record = { ...job, keepIdMs: 9 };
 const waiting = entry(keys.waiting + stamp(due), record);
 const queue = () => new Queue(s.host, "q", undefined);
 
-/** Job "a" is at this place. The transaction adds "a" twice and "b", and then cancels "a". */
+/**
+ * Starts with job "a" in the state `place`. The transaction adds "a" twice and "b" once, and then
+ * cancels "a".
+ */
 async function addAndCancel(place: string, level = 4) {
   const store = s.useStore({ level });
   await store.put("k", record);
@@ -54,18 +57,23 @@ test.each([
   ["running", "rewritten", true],
   ["running", "deleted", false],
   ["completed", "deleted", true],
-])("`tx.cancel` of a %s job whose key is then %s commits: %p", async (place, change, succeeded) => {
-  const { store, commit } = await addAndCancel(place);
-  await store.calls.txn({ do: [change === "deleted" ? { delete: "k" } : { put: "k", value: "" }] });
-  expect((await commit()).succeeded).toBe(succeeded);
-});
+])(
+  "whether `tx.cancel` of a %s job commits if its key is %s before the commit: %p",
+  async (place, change, succeeded) => {
+    const { store, commit } = await addAndCancel(place);
+    await store.calls.txn({
+      do: [change === "deleted" ? { delete: "k" } : { put: "k", value: "" }],
+    });
+    expect((await commit()).succeeded).toBe(succeeded);
+  },
+);
 
-test("`tx.cancel` needs level 3", async () => {
+test("`tx.cancel` requires feature level 3", async () => {
   const { commit } = await addAndCancel("queued", 2);
   await expect(commit()).rejects.toMatchObject({ code: "level-too-low" });
 });
 
-test("the error of a `tx.cancel` that is not awaited ends the transaction", async () => {
+test("an error from `tx.cancel` fails the transaction, even if the call is not awaited", async () => {
   const jobs = new TxJobs(s.host, { find: () => Promise.reject(failure("forbidden")) });
   void jobs.cancel(queue(), "a");
   await expect(jobs.after()).rejects.toThrow("forbidden");
@@ -78,7 +86,7 @@ test.each([
   ["queued", [true, true, false]],
   [null, [true, true, false]],
 ])(
-  "`tx.cancel` after `tx.add` returns true only if the id was free: %p",
+  "`tx.cancel` after `tx.add` returns true unless a completed job holds the ID (existing job: %p)",
   async (place, expected) => {
     const find = async () => place && { place, entry: waiting, record };
     const jobs = new TxJobs(s.host, { reserve: () => undefined, find });
@@ -88,7 +96,7 @@ test.each([
   },
 );
 
-test("`tx.add` reads the name of a queue each time, and reports no job that was added", () => {
+test("`tx.add` reads the queue's name on every call, and calls `onDuplicate` only for duplicates", () => {
   const jobs = new TxJobs(s.host, { reserve: () => undefined });
   const renamed = { add: () => undefined };
   for (const name of "qr")

@@ -1,4 +1,7 @@
-/** A worker's maintenance of its queue: expired leases and old completed jobs. */
+/**
+ * Tests a worker's queue maintenance: requeuing jobs with expired leases and deleting old completed
+ * jobs.
+ */
 
 import { expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
@@ -40,7 +43,7 @@ function start(awaitLateJobs = async () => undefined) {
   return upkeep;
 }
 
-test("expired leases are looked for only after the worker has renewed its own late jobs", async () => {
+test("a worker checks for expired leases only after renewing its own overdue jobs", async () => {
   const late = Promise.withResolvers();
   start(() => late.promise);
   await settle();
@@ -52,14 +55,14 @@ test("expired leases are looked for only after the worker has renewed its own la
 
 const queue = () => new Queue(s.host, "q", undefined);
 
-/** Adds jobs, and takes them with a lease that has expired afterwards. */
+/** Adds jobs, claims them, and lets their leases expire. */
 async function abandonJobs(count: number, options = {}) {
   await queue().addMany(Array.from({ length: count }, (_, data) => ({ data, ...options })));
   await takeJobs({ host: s.host, keys, count, ttlMs: 100 });
   s.block(100);
 }
 
-test("all jobs with expired leases are returned in their order, also more than one request takes", async () => {
+test("all jobs with expired leases are requeued in order, even if that takes several requests", async () => {
   const store = s.useStore();
   await abandonJobs(260);
   await abandonJobs(1, { group: "g" });
@@ -72,7 +75,7 @@ test("all jobs with expired leases are returned in their order, also more than o
   expect(s.errors).toEqual([]);
 });
 
-test("a worker that dies while it returns a job delays that job by one lease", async () => {
+test("if a worker dies while requeuing a job, the job is delayed by one lease period", async () => {
   const store = s.useStore();
   await abandonJobs(1);
   s.replies.txn = (change) => {
@@ -95,13 +98,13 @@ test.each([
   [{ done: { nextMs: 50 } }, [1050]],
   [{ recent: { nextMs: 1e9 } }, [3_600_000]],
   [{ recent: { nextMs: 0 } }, ["txn"]],
-])("after %j, the next look is %j", async (due, next) => {
+])("after the reply %j, the next maintenance check is scheduled as %j", async (due, next) => {
   start();
   await answerTake(due);
   expect([...s.timers(), ...s.open()]).toEqual(next);
 });
 
-test("a look follows a lease after each take, and reads the time every 30 s or when woken", async () => {
+test("maintenance runs one lease period after each take, and reads the time every 30 s or when woken", async () => {
   const upkeep = start();
   await answerTake();
   for (const [idleMs, reads] of [
@@ -120,7 +123,7 @@ test("a look follows a lease after each take, and reads the time every 30 s or w
   expect(s.sent("readTime")).toHaveLength(3);
 });
 
-test("an error is reported, and the look is repeated after a second", async () => {
+test("a maintenance error is reported, and the check is retried after one second", async () => {
   start();
   await answerTake({ groupedRunning: { entries: [entry(runningKey(), { ...job, expiries: 8 })] } });
   const [change] = await s.answer("txn", failure("forbidden"));
@@ -129,7 +132,7 @@ test("an error is reported, and the look is repeated after a second", async () =
 });
 
 test.each([true, false])(
-  "the tenth expiry fails a job, and is reported if that is committed: %p",
+  "the tenth lease expiry fails a job, which is reported only if the commit succeeds: %p",
   async (succeeded) => {
     start();
     await answerTake({ running: { entries: [entry(runningKey(), { ...job, expiries: 9 })] } });
@@ -146,7 +149,10 @@ test.each([true, false])(
   },
 );
 
-/** Stores completed jobs: one note below `prefix` for each count, with that many ids. */
+/**
+ * Stores completed jobs. Each item of `counts` creates one completion record under `prefix` with
+ * that many job IDs.
+ */
 async function keepCompleted(store, prefix: string, counts: number[], delayMs = 0) {
   for (const [at, count] of counts.entries()) {
     const ids = Array.from({ length: count }, (_, one) => `${prefix.at(-2)}${at}-${one}`);
@@ -158,7 +164,7 @@ async function keepCompleted(store, prefix: string, counts: number[], delayMs = 
   }
 }
 
-test("completed jobs are deleted after their time, about 1,000 keys in each transaction", async () => {
+test("completed jobs are deleted when their retention ends, about 1,000 keys per transaction", async () => {
   const store = s.useStore();
   await keepCompleted(store, keys.done, [1]);
   await keepCompleted(store, keys.recent, [997, 999, 1]);
@@ -170,7 +176,7 @@ test("completed jobs are deleted after their time, about 1,000 keys in each tran
   expect(s.errors).toEqual([]);
 });
 
-test("a worker stops deleting completed jobs if another worker was first", async () => {
+test("a worker stops deleting completed jobs if another worker got there first", async () => {
   const store = s.useStore();
   await keepCompleted(store, keys.recent, [999, 1]);
   let count = 0;
@@ -183,7 +189,7 @@ test("a worker stops deleting completed jobs if another worker was first", async
   expect([(await store.names(keys.id)).length, s.errors]).toEqual([1000, []]);
 });
 
-/** Two jobs of this size take an eighth of the 4 MiB for recent jobs, so 16 of them fit. */
+/** Two jobs of this size use an eighth of the 4 MiB budget for recent jobs, so 16 of them fit. */
 const largeJobBytes = (256 << 10) - itemBytes(keys.recent.length + 32, 0);
 
 test.each([
@@ -191,24 +197,27 @@ test.each([
   ["are three too many", [1, 2, 1, 15], 16],
   ["are three too many, but the oldest note has four", [4, 15], 19],
   ["are more than one read returns", [...Array(102).fill(1), 16], 16],
-])("if the recent jobs %s, the oldest are deleted and %j leave %d", async (_, counts, left) => {
-  const store = s.useStore();
-  const upkeep = start();
-  await keepCompleted(store, keys.done, Array(5).fill(1), 1e6);
-  await keepCompleted(store, keys.recent, counts, 1e6);
-  const recentJobs = async () => (await store.values(keys.recent)).flat();
-  const all = await recentJobs();
-  upkeep.onKeptRecent(largeJobBytes);
-  await settle();
-  expect(await recentJobs()).toEqual(all);
-  upkeep.onKeptRecent(largeJobBytes);
-  await settle();
-  expect(await recentJobs()).toEqual(all.slice(-left));
-  expect([(await store.names(keys.id)).length, s.errors]).toEqual([left + 5, []]);
-  for (const [, { limit }] of s.sent("list")) expect(limit).toBeLessThanOrEqual(100);
-});
+])(
+  "if the recent jobs %s, trimming the oldest of the records %j leaves %d jobs",
+  async (_, counts, left) => {
+    const store = s.useStore();
+    const upkeep = start();
+    await keepCompleted(store, keys.done, Array(5).fill(1), 1e6);
+    await keepCompleted(store, keys.recent, counts, 1e6);
+    const recentJobs = async () => (await store.values(keys.recent)).flat();
+    const all = await recentJobs();
+    upkeep.onKeptRecent(largeJobBytes);
+    await settle();
+    expect(await recentJobs()).toEqual(all);
+    upkeep.onKeptRecent(largeJobBytes);
+    await settle();
+    expect(await recentJobs()).toEqual(all.slice(-left));
+    expect([(await store.names(keys.id)).length, s.errors]).toEqual([left + 5, []]);
+    for (const [, { limit }] of s.sent("list")) expect(limit).toBeLessThanOrEqual(100);
+  },
+);
 
-test("the size of the recent jobs is checked again after each further eighth", async () => {
+test("the size of the recent jobs is rechecked each time another eighth of the budget is used", async () => {
   const store = s.useStore();
   const upkeep = start();
   for (const _ of ["first check", "second check"]) {
@@ -224,7 +233,7 @@ test("the size of the recent jobs is checked again after each further eighth", a
   for (const [, { at }] of s.sent("count")) expect(at).toBe(revision);
 });
 
-test("trimming the recent jobs ends if another worker was first", async () => {
+test("a worker stops trimming recent jobs if another worker got there first", async () => {
   const store = s.useStore();
   const upkeep = start();
   await keepCompleted(store, keys.recent, [...Array(102).fill(1), 16], 1e6);

@@ -1,11 +1,11 @@
-/** How a worker measures how long a job has waited. */
+/** Tests how a worker measures the time that a job has waited. */
 import { expect, test } from "bun:test";
 import { WaitingTimes } from "../../../../src/library/recipes/queue/worker/waiting-times.ts";
 import { epoch, failure, keys, runningKey, useScriptedHost } from "./scripted-host.ts";
 
 const s = useScriptedHost();
 
-test("a waiting time is by the store's time, which is read once a second, or else from `addedAt`", async () => {
+test("wait times use the store's clock, read at most once per second, and fall back to `addedAt`", async () => {
   const waiting = new WaitingTimes(s.host, keys);
   const due = 2 ** 40;
   const waitedMs = (at, addedAt?) =>

@@ -1,4 +1,4 @@
-/** The invariants of a worker's state. */
+/** Tests the invariants of a worker's state. */
 import { expect, test } from "bun:test";
 import {
   checkInvariants,
@@ -9,7 +9,10 @@ import { paths, stateWith } from "./worker-states.ts";
 
 const allStates = Object.keys(paths).filter((kind) => kind !== "absent");
 
-/** Whether a job in the state `from` can enter the state `to`. "absent" is outside the worker. */
+/**
+ * Returns true if a job can move from the state `from` to the state `to`. "absent" means that the
+ * worker does not have the job.
+ */
 function canMove(from: string, to: string): boolean {
   const { state, jobs } = stateWith([from]);
   try {
@@ -21,7 +24,7 @@ function canMove(from: string, to: string): boolean {
   }
 }
 
-test("a job never returns to a state that it has been in, so its handler cannot start twice", () => {
+test("a job never re-enters an earlier state, so its handler cannot start twice", () => {
   const visit = (path: string[]) => {
     for (const next of allStates.filter((kind) => canMove(path.at(-1), kind))) {
       expect(path).not.toContain(next);
@@ -36,7 +39,7 @@ test("a job cannot commit before its handler has started", () => {
     for (const to of ["committing", "waiting-for-space"]) expect(canMove(from, to)).toBe(false);
 });
 
-test("a job is not forgotten before it has either run or been returned to the queue", () => {
+test("a prefetched job cannot be dropped without being run or returned to the queue", () => {
   expect(canMove("prefetched", "absent")).toBe(false);
 });
 
@@ -47,7 +50,7 @@ test("a job whose handler has started is not returned as if it had not run", () 
 });
 
 test.each(["running", "committing", "waiting-for-space", "returning"])(
-  "the counts return to zero when a job that is %s leaves the worker",
+  "the counters return to zero when jobs in the state %s leave the worker",
   (kind) => {
     const { state, jobs } = stateWith([kind, kind]);
     for (const job of jobs) setJobState(state, job, null);
@@ -67,7 +70,7 @@ test.each([
   [hasStopped, [], { phase: "stopping" }],
   [hasStopped, [], { phase: "stopped", take: {} }],
   [hasStopped, ["running"], { phase: "stopped" }],
-])("a violation is noticed: %s (%j)", (message, kinds, fields) => {
+])("checkInvariants detects a violation of: %s (%j)", (message, kinds, fields) => {
   const { state } = stateWith(kinds);
   expect(() => checkInvariants({ ...state, ...fields })).toThrow(message);
 });
@@ -78,11 +81,11 @@ test.each([
   ["the worker has the job", [], "ended"],
   ["at most `concurrency` jobs run", ["running", "running"], "timer"],
   ["unreachable", [], "other"],
-])("a step asserts: %s", (message, kinds, kind) => {
+])("step() throws if this assertion fails: %s", (message, kinds, kind) => {
   expect(() => step(stateWith(kinds).state, { kind }, 0)).toThrow(message);
 });
 
-test("no job leaves the middle of the line", () => {
+test("a job cannot leave from the middle of the prefetch queue", () => {
   const { state, jobs } = stateWith(Array(3).fill("prefetched"));
   expect(() => setJobState(state, jobs[1], { kind: "running" })).toThrow(
     "at its front or at its end",

@@ -4,7 +4,7 @@ import {
   setJobState,
 } from "../../../../src/library/recipes/queue/worker/worker-state.ts";
 
-/** The states through which a job reaches each state. */
+/** For each job state, the sequence of states that leads to it. */
 export const paths = {
   absent: [],
   prefetched: ["prefetched"],

@@ -1,4 +1,7 @@
-/** The decisions of a worker, one event at a time. jobs/worker-steps.test.ts uses random events. */
+/**
+ * Tests a worker's decisions one event at a time. See jobs/worker-steps.test.ts for tests with
+ * random events.
+ */
 import { expect, test } from "bun:test";
 import { stateOf } from "../../../../src/library/recipes/queue/worker/worker-state.ts";
 import { jobsToTake, step } from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
@@ -10,13 +13,16 @@ test.each([
   [1, 4, ["running", "prefetched"], 3],
   [1, 4, ["running", "prefetched", "prefetched"], 0],
 ])(
-  "a worker with %d places, %d jobs ahead and %j asks for %d",
+  "a worker with %d slots, a prefetch count of %d and the jobs %j requests %d more",
   (concurrency, ahead, kinds, count) => {
     expect(jobsToTake(stateWith(kinds, concurrency, ahead).state)).toBe(count);
   },
 );
 
-/** The request takes 12 ms. */
+/**
+ * Simulates a take request that lasts 12 ms and returns one job for each item of `expiries`.
+ * Returns the resulting effects as strings.
+ */
 function take(state, expiries: number[], fields = {}) {
   step(state, { kind: "take-sent" }, 100);
   const jobs = expiries.map((count, at) => ({
@@ -40,7 +46,7 @@ test.each([
   [{ hasRate: true }, 0],
   [{ hasBacklog: false }, 0],
   [{ unsentCount: 10 }, 4],
-])("after a job of 2 ms and a reply with %j, %d jobs are taken ahead", (fields, count) => {
+])("after a 2 ms job and a reply with %j, the prefetch count is %d", (fields, count) => {
   const { state, jobs } = stateWith(["running"], 1, 8);
   step(state, { kind: "handled", job: jobs[0] }, 4);
   step(state, { kind: "ended", job: jobs[0] }, 50);
@@ -56,7 +62,7 @@ test.each([
   [[], [1, 0], {}, ["run a"]],
   [[], [0, 0, 1], {}, ["run a", "return b", "return c"]],
 ])(
-  "beside %j, the jobs with the expiries %j start or go back",
+  "a worker with the jobs %j correctly runs or releases new jobs with the expiry counts %j",
   (kinds, expiries, fields, effects) => {
     const { state } = stateWith(kinds, 1, 8);
     expect([take(state, expiries, fields), state.prefetch.count]).toEqual([
@@ -69,13 +75,13 @@ test.each([
 test.each([
   [6, "prefetched"],
   [7, "returning"],
-])("after a pause at revision %d, the jobs of the revisions 6 and 7 are %s", (revision, kind) => {
+])("after a pause at revision %d, the last job, claimed at revision 7, is %s", (revision, kind) => {
   const { state, jobs } = stateWith(["running", "prefetched", "prefetched"]);
   step(state, { kind: "signal", signal: { isPaused: true }, revision }, 0);
   expect(stateOf(state, jobs[2]).kind).toBe(kind);
 });
 
-test("a suspect makes way for the next one once it waits for space, and a worker stops once", () => {
+test("a suspect job that waits for space lets the next suspect be claimed, and a worker stops only once", () => {
   const { state } = stateWith([]);
   take(state, [2]);
   const { suspect } = state;

@@ -1,4 +1,7 @@
-/** A whole worker on a scripted host: its start, what wakes its parts, and what its end leaves. */
+/**
+ * Tests a complete worker on a scripted host: startup, what wakes each of its components, and
+ * cleanup at shutdown.
+ */
 
 import { expect, spyOn, test } from "bun:test";
 import { getEventListeners } from "node:events";
@@ -34,7 +37,10 @@ const signal = (value) =>
   s.watchOf(keys.signal).emit({ type: "put", ...entry(keys.signal, value, 20) });
 const notify = (listeners) => [...listeners].map((listener) => listener()) && settle();
 
-/** Answers a take. Each letter is a job, and a capital one must run alone. */
+/**
+ * Answers a take request. Each character of `ids` is a job ID, and an uppercase letter marks a
+ * suspect job.
+ */
 function give(ids: string, nextMs: number | null = null) {
   const entries = [...ids].map((id) =>
     entry(runningKey(0, id.charCodeAt(0)), { ...job, id, expiries: id < "a" ? 2 : 0 }),
@@ -42,7 +48,10 @@ function give(ids: string, nextMs: number | null = null) {
   return s.answer("txn", committed({ entries, nextMs }));
 }
 
-/** The takes and the requests that `staysOpen` selects wait for the test, and so do the handlers. */
+/**
+ * Starts a worker. Its handlers, its take requests and any request that `staysOpen` selects stay
+ * pending until the test finishes them.
+ */
 async function start(options = {}, staysOpen = (_) => false) {
   Object.assign(s.replies, {
     list: () => page(),
@@ -79,7 +88,7 @@ test.each([
   [undefined, 7000, 1],
   [30, 30, 2],
 ])(
-  "with `timeoutMs` %p, the start has %d ms, and is repeated only in another store",
+  "with `timeoutMs` %p, startup has %d ms, and is retried only if the store was replaced",
   async (given, timeoutMs, count) => {
     const started = observe(Worker.start(s.host, keys, () => 1, { timeoutMs: given }));
     if (count === 2) await notify(s.replacedListeners);
@@ -100,7 +109,7 @@ test("a worker fails to start on a store without queues, instead of waiting fore
   expectEnded();
 });
 
-test("the check at the start of a worker takes no job", async () => {
+test("a worker's startup check does not claim a job", async () => {
   const store = s.useStore();
   await new Queue(s.host, "q", undefined).add(1);
   // The first transaction is the check. Everything after it waits forever.
@@ -119,7 +128,7 @@ test.each(
     "its signal": () => s.abort(),
     "its client": () => s.close(),
   }),
-)("a worker that is ended by %s leaves no timer, watch or listener", async (_, end) => {
+)("a worker that is shut down by %s leaves no timer, watch or listener behind", async (_, end) => {
   const { worker } = await start({ signal: s.signal });
   await give("", 50);
   expect([s.watchOf(keys.signal).options.after, s.host.workers.running.size, s.timers()]).toEqual([
@@ -132,7 +141,7 @@ test.each(
   expectEnded();
 });
 
-test("a wrong handler and a wrong option of `stop` are refused", async () => {
+test("an invalid handler and an unknown `stop` option are rejected", async () => {
   await expect(Worker.start(s.host, keys, 1, {})).rejects.toThrow(
     "work: `handler` must be a function",
   );
@@ -144,18 +153,21 @@ test.each([
   ["another signal", () => signal({}), [1, 2, 2]],
   ["a jump of the time", () => notify(s.skipListeners), [2, 2, 2]],
   ["another store", () => notify(s.replacedListeners), [1, 1, 2]],
-])("the looks for jobs, expired leases and schedules after %s", async (_, happen, looks) => {
-  await start();
-  await give("");
-  await happen();
-  expect([
-    changes().filter(isTake).length,
-    changes().filter(isUpkeep).length,
-    s.sent("list").length / 2,
-  ]).toEqual(looks);
-});
+])(
+  "a worker rechecks jobs, expired leases and schedules only as needed after %s",
+  async (_, happen, looks) => {
+    await start();
+    await give("");
+    await happen();
+    expect([
+      changes().filter(isTake).length,
+      changes().filter(isUpkeep).length,
+      s.sent("list").length / 2,
+    ]).toEqual(looks);
+  },
+);
 
-test("a take that fails is reported, and repeated after a second", async () => {
+test("a failed take is reported, and retried after one second", async () => {
   await start({ onError: s.onError });
   await s.answer("txn", failure("forbidden"));
   expect([s.errors, s.timers()]).toEqual([[failure("forbidden")], [1000]]);
@@ -163,7 +175,7 @@ test("a take that fails is reported, and repeated after a second", async () => {
   expect(s.open()).toEqual(["txn"]);
 });
 
-test("only a worker that has room for a delayed job makes its machine wait", async () => {
+test("a worker calls its host's `wait` only if it has a free slot for a delayed job", async () => {
   const wait = spyOn(s.host, "wait");
   const { runs } = await start();
   await give("a", 50);
@@ -176,7 +188,7 @@ test("only a worker that has room for a delayed job makes its machine wait", asy
   expect(wait).toHaveBeenCalledTimes(0);
 });
 
-test("a worker tries the newest take at its start and without a backlog", async () => {
+test("a worker tries the newest form of take at startup and whenever there is no backlog", async () => {
   s.host.supports = () => false;
   await start();
   for (const nextMs of [0, 1]) await give("", nextMs);
@@ -188,7 +200,7 @@ test("a worker tries the newest take at its start and without a backlog", async 
   ).toEqual([true, undefined, true]);
 });
 
-test("in another store, a job is aborted and sends nothing, and later jobs get a new pin", async () => {
+test("when the store is replaced, a running job is aborted and sends nothing, and later jobs get a new pin", async () => {
   const pinned = spyOn(s.host, "inOneStore");
   const { runs } = await start();
   await give("a", 0);
@@ -201,7 +213,7 @@ test("in another store, a job is aborted and sends nothing, and later jobs get a
   expect([changes().filter((change) => change.if), pinned.mock.calls]).toEqual([[], [[{}]]]);
 });
 
-test("each prefetched job goes back 100 ms after its own arrival", async () => {
+test("each prefetched job is released 100 ms after it arrived", async () => {
   const { runs } = await start();
   for (const ids of ["a", "b", "cd"]) {
     await s.advance(10);
@@ -217,7 +229,7 @@ test("each prefetched job goes back 100 ms after its own arrival", async () => {
   expect(returnedIds()).toEqual(["e"]);
 });
 
-test("a worker that stops returns its prefetched jobs, and reports if that fails", async () => {
+test("a stopping worker releases its prefetched jobs, and reports an error if that fails", async () => {
   const { runs, worker } = await start(
     { onError: s.onError },
     (change) => change.do[1]?.value.id === "b",
@@ -230,7 +242,7 @@ test("a worker that stops returns its prefetched jobs, and reports if that fails
   expectEnded();
 });
 
-test("a job whose retry is refused is not renewed", async () => {
+test("a job's lease is not renewed after its retry is rejected", async () => {
   const { runs } = await start({}, (change) => change.if);
   await give("a");
   await runs.a.end();
@@ -239,7 +251,7 @@ test("a job whose retry is refused is not renewed", async () => {
   expect(s.open()).toEqual([]);
 });
 
-test("after a blocked event loop, the renewals go before the take and the upkeep", async () => {
+test("after a blocked event loop, lease renewals are sent before the next take and maintenance", async () => {
   await start({ concurrency: 2, ttlMs: 900 }, (change) => change.if);
   await give("a", 50);
   const before = changes().length;
@@ -263,27 +275,30 @@ test.each([
   ["its `timeoutMs`", (worker) => void worker.stop({ timeoutMs: 0 })],
   ["its signal", (worker) => void worker.stop({ signal: AbortSignal.abort() })],
   ["the signal of the worker", () => s.abort()],
-])("after %s, `stop` aborts the jobs, and returns them a second later", async (_, stop) => {
-  const { runs, worker } = await start({ concurrency: 2, signal: s.signal });
-  await give("ab");
-  await stop(worker);
-  await settle();
-  expect(runs.a.signal.reason.message).toEndWith(": its worker is stopped");
-  await s.advance(999);
-  expect(returnedIds()).toEqual([]);
-  await s.advance(1);
-  expect([returnedIds(), s.watches.size, s.host.workers.running.size, warnings]).toMatchObject([
-    ["a", "b"],
-    0,
-    0,
-    [tooLate, { code: "job-lost" }],
-  ]);
-  await runs.a.end();
-  await runs.b.end();
-  expectEnded();
-});
+])(
+  "when %s ends the grace period, `stop` aborts the jobs and requeues them one second later",
+  async (_, stop) => {
+    const { runs, worker } = await start({ concurrency: 2, signal: s.signal });
+    await give("ab");
+    await stop(worker);
+    await settle();
+    expect(runs.a.signal.reason.message).toEndWith(": its worker is stopped");
+    await s.advance(999);
+    expect(returnedIds()).toEqual([]);
+    await s.advance(1);
+    expect([returnedIds(), s.watches.size, s.host.workers.running.size, warnings]).toMatchObject([
+      ["a", "b"],
+      0,
+      0,
+      [tooLate, { code: "job-lost" }],
+    ]);
+    await runs.a.end();
+    await runs.b.end();
+    expectEnded();
+  },
+);
 
-test("`stop` waits one timeout for a completion that gets no answer", async () => {
+test("`stop` waits for one request timeout if a completion gets no response", async () => {
   const { runs, worker } = await start(
     { ttlMs: 90_000, onError: s.onError },
     (change) => change.if,
@@ -301,7 +316,7 @@ test("`stop` waits one timeout for a completion that gets no answer", async () =
   ]);
 });
 
-test("a job that waits for room is cut off at once, with that reason", async () => {
+test("`stop` immediately cuts off a job that is waiting for space, and reports that reason", async () => {
   const { runs, worker } = await start(
     {},
     ({ do: steps }) => steps.length === 1 || steps[1]?.ttlMs,
@@ -320,7 +335,7 @@ test.each([
   [1, 1],
   [2, 2],
 ])(
-  "with a concurrency of %d, %d completions of one key are in flight",
+  "with concurrency %d, %d completion(s) that write the same key can be in flight",
   async (concurrency, count) => {
     const { runs } = await start({ concurrency }, (change) => change.if);
     await give("abc");
@@ -333,7 +348,7 @@ test.each([
   },
 );
 
-test("a job whose lease must be renewed first is not passed by a later one", async () => {
+test("a later job does not overtake a job whose lease must be renewed before it starts", async () => {
   const { runs } = await start({ concurrency: 2, ttlMs: 900 }, (change) => change.if);
   await s.advance(450);
   const { txn } = s.replies;
@@ -345,7 +360,7 @@ test("a job whose lease must be renewed first is not passed by a later one", asy
   expect(Object.keys(runs)).toEqual(["a", "b"]);
 });
 
-test("two calls of `stop` report a job once, and none that is completed or cancelled meanwhile", async () => {
+test("two `stop` calls report a cut-off job once, and omit jobs that complete or are cancelled in time", async () => {
   const { runs, worker } = await start(
     { concurrency: 3, prefetch: 0 },
     (change) => change.do[1]?.ttlMs,
@@ -359,7 +374,7 @@ test("two calls of `stop` report a job once, and none that is completed or cance
   expect([returnedIds(), warnings]).toMatchObject([["a"], [tooLate]]);
 });
 
-test("`stop` returns the running jobs at once, and waits for those of its last take", async () => {
+test("`stop` requeues running jobs without waiting for its last take, then releases that take's jobs", async () => {
   const { worker } = await start({ concurrency: 2 });
   await give("a", 0);
   const stopped = observe(worker.stop({ timeoutMs: 0 }));
