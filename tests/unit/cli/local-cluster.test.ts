@@ -1,4 +1,7 @@
-/** The parts of `cluster up`: the plan, cluster.json, the control channel, the logs and the dashboard. */
+/**
+ * Tests the components of `cluster up`: the cluster plan, cluster.json, the control channel, the
+ * logs and the dashboard.
+ */
 import { afterAll, describe, expect, test } from "bun:test";
 import {
   appendFileSync,
@@ -87,7 +90,7 @@ describe("cluster.json", () => {
     expect(readdirSync(folder)).toEqual(["cluster.json"]);
   });
 
-  test("may be missing, but an invalid file is an error with exit 6", () => {
+  test("may be missing, but an invalid file results in exit code 6", () => {
     const folder = newFolder();
     expect(readClusterFile(folder)).toBeNull();
     writeFileSync(clusterFilePath(folder), "{}");
@@ -101,14 +104,14 @@ describe("cluster.json", () => {
     },
   );
 
-  test("may have a control URL with the loopback address of IPv6", () => {
+  test("may contain a control URL with the IPv6 loopback address", () => {
     const folder = newFolder();
     const supervisor = { pid: 1, control: "http://[::1]:80", token: "secret" };
     writeClusterFile(folder, file({ supervisor }));
     expect(readClusterFile(folder)?.supervisor).toEqual(supervisor);
   });
 
-  test("with a control URL on another machine is rejected, so that the token is never sent there", () => {
+  test("is rejected if its control URL points to another machine, so that the token is never sent there", () => {
     const folder = newFolder();
     const elsewhere = { pid: 1, control: "http://10.0.0.1:80", token: "secret" };
     writeClusterFile(folder, file({ supervisor: elsewhere }));
@@ -116,7 +119,7 @@ describe("cluster.json", () => {
   });
 });
 
-describe("the plan", () => {
+describe("the cluster plan", () => {
   const options = (dataFolder: string) => ({
     dataFolder,
     nodes: null,
@@ -126,13 +129,13 @@ describe("the plan", () => {
     isFresh: false,
   });
 
-  test("for an empty folder has three nodes, ports from 7101 and a random cluster id", () => {
+  test("defaults to three nodes, ports starting at 7101 and a random cluster ID in an empty folder", () => {
     const plan = planCluster(options(newFolder()));
     expect(plan.file.nodes.map(({ address }) => address.port)).toEqual([7101, 7102, 7103]);
     expect(plan.file.clusterId).not.toBe(planCluster(options(newFolder())).file.clusterId);
   });
 
-  test("for a folder with data contains the existing cluster", () => {
+  test("reuses the existing cluster if the folder has data", () => {
     const folder = newFolder();
     writeClusterFile(folder, file());
     const plan = planCluster(options(folder));
@@ -141,7 +144,7 @@ describe("the plan", () => {
     expect(planCluster({ ...options(folder), basePort: 9000 }).file.basePort).toBe(9000);
   });
 
-  test("rejects another number of nodes than in the data, except with --fresh", () => {
+  test("rejects a node count that differs from the existing data, unless --fresh is given", () => {
     const folder = newFolder();
     writeClusterFile(folder, file());
     const five = { ...options(folder), nodes: 5 };
@@ -154,7 +157,7 @@ describe("the plan", () => {
     expect(fresh.file.clusterId).not.toBe(0xabc);
   });
 
-  test("needs a cluster id if the folder contains logs but no cluster.json", () => {
+  test("requires a cluster ID if the folder contains logs but no cluster.json", () => {
     const folder = newFolder();
     writeFileSync(join(folder, "node1.log"), "x");
     expect(thrownBy(() => planCluster(options(folder)))?.code).toBe("no-cluster-file");
@@ -165,13 +168,13 @@ describe("the plan", () => {
     expect(planCluster({ ...options(folder), clusterId: 7 }).file.clusterId).toBe(7);
   });
 
-  test("without cluster.json, the suggested command starts nodes with ids above 31, too", async () => {
+  test("suggests a command that works for node IDs above 31 if cluster.json is missing", async () => {
     const folder = newFolder();
     for (const id of [2, 33, 40]) writeFileSync(join(folder, `node${id}.log`), "");
     const run = (line: string) => runArgv(rootCommand, [...line.split(" "), "--json"]);
     const { suggestions } = JSON.parse((await run(`cluster up --data ${folder}`)).stderr).error;
     const suggested = suggestions[1].replace(/.*: rusty-boat /, "").replace(" ID", " 000000000007");
-    // With this flag, the command checks the configuration of each node and starts none.
+    // With this flag, the command checks each node's configuration without starting any node.
     expect(await run(`${suggested} --accept-copied-data`)).toMatchObject({ exit: 0, stderr: "" });
     const plan = planCluster({ ...options(folder), clusterId: 7 });
     expect(plan.file.nodes.map(({ address }) => address.port)).toEqual([7102, 7133, 7140]);
@@ -185,7 +188,7 @@ describe("the plan", () => {
     expect(thrownBy(() => planCluster(last))?.code).toBe("out-of-range");
   });
 
-  test("detects a port in use before any node starts, and suggests another one", async () => {
+  test("detects that a port is in use before any node starts, and suggests another port", async () => {
     const taken = await Bun.udpSocket({ hostname: "127.0.0.1", port: 0 });
     const plan = planCluster({ ...options(newFolder()), nodes: 1, basePort: taken.port });
     const address = { host: "127.0.0.1", port: taken.port };
@@ -196,7 +199,7 @@ describe("the plan", () => {
     expect(JSON.stringify(error?.suggestions[0])).toContain("--base-port");
   });
 
-  test("uses another TCP port if that of the page is in use, unless a flag names it", () => {
+  test("picks another TCP port if the web UI's port is in use, but fails if a flag specified the port", () => {
     const other = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data: () => undefined } });
     const taken = { host: "127.0.0.1", port: other.port };
     const free = findFreeTcpAddress(taken);
@@ -215,7 +218,7 @@ describe("the control channel", () => {
   const state = { ready: null, states: {}, partition: null, added: null };
   const record = (control: string, token: string) => ({ pid: process.pid, control, token });
 
-  test("executes only requests with the right token", async () => {
+  test("executes only requests that have the correct token", async () => {
     const executed: string[] = [];
     const server = serveControl("right", async ({ kind }) => {
       executed.push(kind);
@@ -238,7 +241,7 @@ describe("the control channel", () => {
     }
   });
 
-  test("does not claim that a command without a reply was not executed", async () => {
+  test("reports an unknown outcome if a command gets no reply", async () => {
     const folder = newFolder();
     using listener = Bun.listen({
       hostname: "127.0.0.1",
@@ -253,7 +256,7 @@ describe("the control channel", () => {
     expect(appliedState(error)).toBe("unknown");
   });
 
-  test("returns the error of a command that the supervisor cannot execute", async () => {
+  test("returns the error if the supervisor fails to execute a command", async () => {
     const folder = newFolder();
     const server = serveControl("right", async () => {
       throw new TypeError("a bug");
@@ -267,13 +270,13 @@ describe("the control channel", () => {
     }
   });
 
-  test("of a supervisor that has ended does not respond", async () => {
+  test('reports "not-running" if the supervisor has exited', async () => {
     expect(await callControl(file().supervisor, { kind: "state" }, 1000)).toBe("not-running");
   });
 });
 
 describe("reading a log", () => {
-  test("returns its last lines, then each new line once it is complete", () => {
+  test("returns the last lines, and then each new line once it is complete", () => {
     const path = join(newFolder(), "log");
     expect(lastLines(path, 2)).toEqual({ lines: [], offset: 0 });
     writeFileSync(path, "one\ntwo\nthree\n");
@@ -288,7 +291,7 @@ describe("reading a log", () => {
     expect(readNewLines(path, next.offset).lines).toEqual(["anew"]);
   });
 
-  test("returns the error at its end without the stack trace", () => {
+  test("returns the final error without its stack trace", () => {
     const path = join(newFolder(), "log");
     writeFileSync(path, "begins\nerror[bug]: it broke\n  why  x\n    at f\n    at g\n    at h\n");
     expect(lastLogLines(path, 2)).toEqual(["error[bug]: it broke", "  why  x"]);
@@ -368,7 +371,7 @@ describe("events and dashboard", () => {
     ).toBe("node2 failed (exit 6); last lines of its log:\n    error[log-damaged]: x");
   });
 
-  test("keys act on the selected node", () => {
+  test("keyboard shortcuts act on the selected node", () => {
     expect(key("k", 3)).toEqual({ kind: "kill", node: nodeId(3) });
     expect(key("p", 1)).toEqual({ kind: "pause", node: nodeId(1) });
     expect(key("p", 2)).toEqual({ kind: "resume", node: nodeId(2) });
@@ -379,7 +382,7 @@ describe("events and dashboard", () => {
     expect(key("\u0003")).toEqual({ kind: "quit" });
   });
 
-  test("keys that arrive together are separated", () => {
+  test("keystrokes that arrive together are split apart", () => {
     expect(splitKeys("k\u001b[A3")).toEqual(["k", "\u001b[A", "3"]);
   });
 
@@ -400,7 +403,7 @@ describe("events and dashboard", () => {
   });
 });
 
-test("an event of `cluster up` that cannot be written is dropped, and the nodes continue", async () => {
+test("`cluster up` drops an event that it cannot print and keeps running", async () => {
   const fullDisk = Object.assign(new Error("no space left on device"), { code: "ENOSPC" });
   const written: string[] = [];
   const sink = {

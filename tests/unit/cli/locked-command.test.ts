@@ -1,6 +1,6 @@
 /**
- * LockedCommand: when the command is started and stopped, what signals do, and which result is
- * reported.
+ * Tests `LockedCommand`: when the command is started and stopped, how signals are handled, and
+ * which result is reported.
  */
 
 import { describe, expect, test } from "bun:test";
@@ -28,8 +28,8 @@ type Step =
   | { readonly kind: "end"; readonly result: LockedCommandResult; readonly isReleased: boolean };
 
 /**
- * A locked command with a TTL of 1200 ms, started at 100: the lease is valid until 900, and the
- * command must have ended by 1100. The test plays the cluster.
+ * Drives a locked command that has a TTL of 1200 ms and starts at time 100. Its lease is valid
+ * until 900, and the command must have exited by 1100. The test acts as the cluster.
  */
 class Harness {
   now = millis(100);
@@ -40,7 +40,7 @@ class Harness {
   readonly cluster = new PlayedCluster().at(100);
 
   constructor({ waitMs = Number.POSITIVE_INFINITY } = {}) {
-    // Each lock client draws one number, its nonce.
+    // Each lock client generates exactly one random number, its nonce, so this counts the clients.
     const random = { below: () => ++this.lockClientCount };
     const value = encodeUtf8("me");
     this.command = new LockedCommand(
@@ -111,7 +111,7 @@ class Harness {
     return this.steps.map(({ kind }) => kind);
   }
 
-  /** Operations of the pending requests. */
+  /** The operation kinds of the pending requests. */
   get pendingOperations(): readonly string[] {
     return this.cluster.pendingKinds;
   }
@@ -123,7 +123,7 @@ class Harness {
 }
 
 describe("a locked command", () => {
-  test("starts the command when the lock is held, and releases the lock when the command has ended", () => {
+  test("starts the command once it holds the lock, and releases the lock when the command exits", () => {
     const harness = new Harness().acquire();
     expect(harness.steps).toEqual([{ kind: "start", token: 7, key: waiterKey(prefix, 1) }]);
     harness.at(200).exit({ code: 3, signal: null });
@@ -136,7 +136,7 @@ describe("a locked command", () => {
     expect(harness.lastStep).toEqual({ kind: "end", result, isReleased: true });
   });
 
-  test("does nothing after its last step", () => {
+  test("does nothing after it has finished", () => {
     const harness = new Harness().acquire().exit().confirmRelease();
     const { length } = harness.steps;
     harness.sendSignal("SIGTERM").at(9000);
@@ -144,14 +144,14 @@ describe("a locked command", () => {
     expect(Number(harness.command.wakeAt(harness.now))).toBe(Number.POSITIVE_INFINITY);
   });
 
-  test("reports once whom it waits for, and does not start before it is first", () => {
+  test("reports its predecessor once, and does not start until it is first in the queue", () => {
     const harness = new Harness().enqueue(7).listWaiters([5, 3], [1, 7]);
     expect(harness.steps).toMatchObject([{ kind: "waiting", predecessor: { revision: 3 } }]);
     harness.at(300).cluster.change(keyVersion(waiterKey(prefix, 5), 21, null));
     expect(harness.kinds).toEqual(["waiting", "start"]);
   });
 
-  test("enters the queue again if it lost its entry while waiting", () => {
+  test("rejoins the queue if it loses its entry while waiting", () => {
     const harness = new Harness().enqueue(7).listWaiters([5, 3]);
     expect(harness.lockClientCount).toBe(2);
     harness.enqueue(11).listWaiters([2, 11]);
@@ -200,13 +200,13 @@ describe("a locked command", () => {
     expect(harness.signals).toEqual(["SIGTERM"]);
   });
 
-  test("kills the remaining processes of the command if the lock is lost, before it ends", () => {
+  test("kills the command's remaining processes before finishing if the lock is lost", () => {
     const harness = new Harness().acquire().at(900).at(950).exit({ code: null, signal: "SIGTERM" });
     expect(harness.kinds.slice(-3)).toEqual(["signal", "signal", "end"]);
     expect(harness.signals).toEqual(["SIGTERM", "SIGKILL"]);
   });
 
-  test("reports a lost lock if the command ended after the lease was no longer valid", () => {
+  test("reports a lost lock if the command exits after the lease has become invalid", () => {
     const harness = new Harness().acquire();
     harness.now = millis(5000);
     harness.exit();
@@ -217,7 +217,7 @@ describe("a locked command", () => {
     });
   });
 
-  test("forwards signals to the command, and keeps the lock until the command has ended", () => {
+  test("forwards signals to the command, and keeps the lock until the command exits", () => {
     const harness = new Harness()
       .acquire()
       .sendSignal("SIGINT")
@@ -232,7 +232,7 @@ describe("a locked command", () => {
     expect(harness.lastStep?.result).toMatchObject({ kind: "ran", exit: { signal: "SIGINT" } });
   });
 
-  test("checks its lease after a suspension before the command continues", () => {
+  test("checks its lease after being suspended, before it lets the command continue", () => {
     const early = new Harness().acquire();
     early.command.onResumed();
     expect(early.at(600).signals).toEqual(["SIGCONT"]);
@@ -241,7 +241,7 @@ describe("a locked command", () => {
     expect(late.at(2000).signals).toEqual(["SIGKILL", "SIGCONT"]);
   });
 
-  test("leaves the queue and starts nothing if it is interrupted while waiting, even if it would be first then", () => {
+  test("leaves the queue without starting the command if interrupted while waiting, even if it is then first in line", () => {
     const harness = new Harness().enqueue(7);
     harness.sendSignal("SIGTERM").listWaiters([1, 7]);
     expect(harness.pendingOperations).toEqual(["lease-revoke"]);
@@ -264,7 +264,7 @@ describe("a locked command", () => {
     expect(harness.kinds).toEqual(["start"]);
   });
 
-  test("ends the release on a second signal, but not on a repeated one", () => {
+  test("stops waiting for the release on a second signal, but not on a duplicate of the first", () => {
     const harness = new Harness()
       .acquire()
       .sendSignal("SIGINT")
@@ -275,7 +275,7 @@ describe("a locked command", () => {
     expect(harness.lastStep).toMatchObject({ result: { kind: "ran" }, isReleased: false });
   });
 
-  test("ends without confirmation if no node responds to the release", () => {
+  test("finishes without confirmation if no node responds to the release", () => {
     const harness = new Harness().acquire().at(200).exit().at(5199);
     expect(harness.lastStep).toBeNull();
     harness.at(5200);
@@ -303,25 +303,25 @@ describe("a locked command", () => {
     });
   });
 
-  test("is unanswered, not busy, if no node has responded when the wait ends", () => {
+  test('reports "unanswered" instead of "busy" if no node has responded when the wait times out', () => {
     const harness = new Harness({ waitMs: 500 }).at(700).at(9000);
     expect(harness.lastStep).toMatchObject({ result: { kind: "unanswered" }, isReleased: false });
   });
 
-  test("that should not wait is busy if another client holds the lock", () => {
+  test('reports "busy" immediately if it may not wait and another client holds the lock', () => {
     const harness = new Harness({ waitMs: 0 }).enqueue(7).listWaiters([5, 3], [1, 7]);
     harness.confirmRelease();
     expect(harness.lastStep).toMatchObject({ result: { kind: "busy" }, isReleased: true });
   });
 
-  test("reports in time if it could not enter the queue", () => {
+  test("gives up after the request timeout if it cannot join the queue", () => {
     const harness = new Harness().respond("put", rejected);
     expect(harness.at(5099).lastStep).toBeNull();
     harness.at(5100);
     expect(harness.lastStep?.result).toEqual({ kind: "unanswered", result: rejected });
   });
 
-  test("reports a refusal if the cluster has reached its lease limit", () => {
+  test("reports a rejection if the cluster has reached its lease limit", () => {
     const reply = committed({ kind: "lease-limit", of: "leases" });
     const harness = new Harness().respond("put", reply);
     expect(harness.lastStep?.result).toEqual({ kind: "refused", result: reply });

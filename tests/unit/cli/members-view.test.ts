@@ -1,4 +1,4 @@
-/** Progress messages of a membership change. */
+/** Tests the progress messages for a membership change. */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../../src/base/ids.ts";
 import { formatJoinProgress } from "../../../src/cli/commands/cluster/members.ts";
@@ -12,7 +12,7 @@ const status = (members: Partial<ReportedMembers>): ClusterStatus => ({
 const progress = (members: Partial<ReportedMembers>, isDone: boolean): string | null =>
   formatJoinProgress(status(members), nodeId(4), isDone);
 
-test("each step of a new node is reported, except the last one, which is the result", () => {
+test("each step of joining is reported, except the last one, which is printed as the result", () => {
   expect(progress({}, false)).toBe("node4 has not joined yet");
   expect(progress({ learners: [4] }, false)).toContain("node4 is a learner");
   expect(progress({ voters: [1, 2, 3, 4], outgoing: [1, 2, 3] }, true)).toBe(

@@ -1,4 +1,7 @@
-/** Flags of `node`: parsing, validation, and formatting a configuration as flags again. */
+/**
+ * Tests how the flags of `node` are parsed and validated, and how a configuration is formatted back
+ * into flags.
+ */
 import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -22,7 +25,10 @@ writeFileSync(clientFile, `client:${digits}\n`, { mode: 0o600 });
 writeFileSync(join(folder, "other"), "hello", { mode: 0o600 });
 writeFileSync(join(folder, "exposed"), `peer:${digits}\n`, { mode: 0o644 });
 
-/** Adds a secret, unless the arguments say where it is. */
+/**
+ * Runs `node --check --json`. Adds a secret file unless `args` already specifies a secret file or a
+ * data folder.
+ */
 function runCheck(args: readonly string[]) {
   const secret = args.some((arg) => /^--(secret-file|data)=/.test(arg))
     ? []
@@ -43,7 +49,7 @@ const refused = async (...args: string[]) => {
 const peers = "--peers=1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103";
 
 describe("the effective configuration", () => {
-  test("has defaults for a cluster on this machine", async () => {
+  test("has defaults that suit a cluster on a single machine", async () => {
     expect(
       await check("--id=2", "--listen=127.0.0.1:7102", peers, `--data=${folder}`, "--insecure"),
     ).toEqual({
@@ -72,7 +78,7 @@ describe("the effective configuration", () => {
     });
   });
 
-  test("without --peers is a cluster of one node", async () => {
+  test("is a single-node cluster if --peers is omitted", async () => {
     expect((await check("--id", "node4")).peers).toEqual({ 4: "127.0.0.1:7101" });
   });
 
@@ -82,7 +88,7 @@ describe("the effective configuration", () => {
     expect((await check("--id=1", "--mtu=9000")).datagramBytesMax).toBe(9000);
   });
 
-  test("is printed as in docs/reference/node.md", async () => {
+  test("is printed as shown in docs/reference/node.md", async () => {
     const command = ["node", "--id", "1", "--insecure", "--memory-max", "1GiB", "--check"];
     const { stdout } = await runArgv(rootCommand, [...command, "--data", "/srv/boat/data"]);
     const document = readFileSync(join(import.meta.dir, "../../../docs/reference/node.md"), "utf8");
@@ -100,7 +106,7 @@ describe("the effective configuration", () => {
     expect(result.stdout).not.toContain(digits);
   });
 
-  test("is the same after it was formatted as flags and parsed again", async () => {
+  test("is unchanged after being formatted as flags and parsed again", async () => {
     const config: NodeConfig = {
       id: nodeId(2),
       listen: { host: "127.0.0.1", port: 7102 },
@@ -151,7 +157,7 @@ describe("the effective configuration", () => {
   });
 });
 
-describe("the default cluster id", () => {
+describe("the default cluster ID", () => {
   const address = (port: number) => ({ host: "127.0.0.1", port });
   const one = [nodeId(1), address(7101)] as const;
   const two = [nodeId(2), address(7102)] as const;
@@ -160,10 +166,10 @@ describe("the default cluster id", () => {
     expect(derivedClusterId(new Map([one, two]))).toBe(derivedClusterId(new Map([two, one])));
   });
 
-  test("depends on the peers, and is the same in every version", () => {
+  test("depends on the peers and is stable across releases", () => {
     expect(derivedClusterId(new Map([one]))).not.toBe(derivedClusterId(new Map([one, two])));
-    // Journals contain the id, so it must never change. sha256 of "rusty-boat cluster\n1=127.0.0.1:7101",
-    // first six bytes.
+    // Journals contain the ID, so it must never change. It is the first six bytes of the SHA-256 of
+    // "rusty-boat cluster\n1=127.0.0.1:7101".
     expect(formatClusterId(derivedClusterId(new Map([one])))).toBe("af3be60236c6");
   });
 });
@@ -201,11 +207,11 @@ describe("invalid flags", () => {
     [["--id=1", `--secret-file=${join(folder, "other")}`], "bad-secret"],
     [["--id=1", `--secret-file=${join(folder, "exposed")}`], "secret-exposed"],
     [[peers], "missing-flag"],
-  ] as const)("%p: %s, exit 2", async (args, code) => {
+  ] as const)("%p fails with %s and exit code 2", async (args, code) => {
     expect(await refused(...args)).toMatchObject({ code, exitCode: 2 });
   });
 
-  test("a missing secret file is an error of the environment, exit 7", async () => {
+  test("a missing secret file is an environment error, with exit code 7", async () => {
     const result = await refused("--id=1", `--secret-file=${join(folder, "missing")}`);
     expect(result).toMatchObject({ code: "secret-unreadable", exitCode: 7 });
   });
@@ -216,7 +222,7 @@ describe("invalid flags", () => {
   });
 });
 
-test("a joining node can listen on all addresses if it is given an address for its peers", async () => {
+test("a joining node can listen on all interfaces if it advertises an address to its peers", async () => {
   const flags = [
     "--id=4",
     "--join=db-1:7101",
@@ -227,7 +233,7 @@ test("a joining node can listen on all addresses if it is given an address for i
 });
 
 describe("secrets", () => {
-  test("are parsed as printed, and anything else is rejected", () => {
+  test("are parsed in the format in which they are printed, and any other format is rejected", () => {
     const secret = parseSecret(`peer:${digits}`)!;
     expect(secret.bytes).toHaveLength(32);
     expect(formatSecret(secret)).toBe(`peer:${digits}`);
@@ -242,14 +248,14 @@ describe("secrets", () => {
     }
   });
 
-  test("of the cluster give all keys, and each of them can be given out alone", () => {
+  test("provide the keys of all roles if they are the cluster secret, but only one key if they are a role key", () => {
     const { bytes } = parseSecret(`peer:${digits}`)!;
     const countsOf = (kind: Role) => roles.map((role) => keysOf({ kind, bytes }).of(role).length);
     expect(countsOf("peer")).toEqual([1, 1, 1, 1]);
     expect(countsOf("client")).toEqual([0, 0, 1, 0]);
   });
 
-  test("`cluster client-secret` prints the key of a role", async () => {
+  test("`cluster client-secret` prints the key for a role", async () => {
     const keys = keysOf(parseSecret(`peer:${digits}`)!);
     for (const role of ["reader", "client", "operator"] as const) {
       const args = ["cluster", "client-secret", `--role=${role}`, `--secret-file=${peerFile}`];
@@ -273,7 +279,7 @@ describe("secrets", () => {
     },
   );
 
-  test("in the data folder are found without a flag", async () => {
+  test("are found in the data folder without a flag", async () => {
     writeFileSync(join(folder, "secret"), `peer:${digits}\n`, { mode: 0o600 });
     const { secretFile } = await check("--id=1", `--data=${folder}`, "--listen=10.0.0.1:7101");
     expect(secretFile).toBe(join(folder, "secret"));

@@ -1,8 +1,8 @@
-/** The buffer of a command's output to a pipe. */
+/** Tests the buffering of a command's output to a pipe. */
 import { expect, test } from "bun:test";
 import { Output } from "../../../src/cli/output/output.ts";
 
-test("many short lines are written in a few large parts, before the command ends", async () => {
+test("many short lines are written in a few large chunks while the command is still running", async () => {
   const sizes = [];
   const sink = { write: ({ length }) => sizes.push(length), flush() {} };
   const output = new Output({ sink, format: "text", isTerminal: false });

@@ -1,4 +1,6 @@
-/** Parsing of the command line: cases that citty alone handles wrongly, and usage errors. */
+/**
+ * Tests command-line parsing, including cases that citty gets wrong on its own, and usage errors.
+ */
 import { describe, expect, test } from "bun:test";
 import type { Command } from "../../../src/cli/command.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -30,7 +32,7 @@ describe("arguments", () => {
     ["client put -- k -x", "-x"],
     ["-- client put k --json", "--json"],
   ];
-  test.each(values)("%s writes %p", async (line, value) => {
+  test.each(values)("%s is parsed with the value %p", async (line, value) => {
     expect((await parse(line)).value).toBe(value);
   });
 
@@ -39,14 +41,14 @@ describe("arguments", () => {
     expect(JSON.parse(stdout).value).toBe("");
   });
 
-  test("a variadic command receives all further arguments, after -- also flags", async () => {
+  test("a variadic command receives all remaining arguments, including flags after --", async () => {
     expect(await parse("client lock it -- sh -c --json")).toEqual({
       name: "it",
       rest: ["sh", "-c", "--json"],
     });
   });
 
-  test("flags after the command that `lock` runs belong to the command, also without --", async () => {
+  test("flags after the program that `lock` runs are passed to that program, even without --", async () => {
     for (const [line, rest] of [
       ["client --sexpr lock it make -v", ["make", "-v"]],
       ["client lock it make --json --help -- -v", ["make", "--json", "--help", "--", "-v"]],
@@ -58,7 +60,7 @@ describe("arguments", () => {
 });
 
 describe("flags", () => {
-  test("global flags may precede, separate or follow the arguments", async () => {
+  test("global flags may appear before, between or after the arguments", async () => {
     for (const line of [
       "--sexpr client put k v",
       "client --sexpr put k v",
@@ -70,7 +72,7 @@ describe("flags", () => {
     expect((await parse("--data x client put k v")).data).toBe("x");
   });
 
-  test("a value may follow the flag or =, and may be a negative number; a flag may have a short form", async () => {
+  test("a flag may have a short form, and its value may follow a space or = and may be negative", async () => {
     expect((await parse("client put k v --ttl 5s")).ttl).toBe("5s");
     expect((await parse("client put k v --ttl=-x")).ttl).toBe("-x");
     expect((await parse("client put k v --ttl -5")).ttl).toBe("-5");
@@ -78,35 +80,35 @@ describe("flags", () => {
     expect((await parse("client put k v --ttl=")).ttl).toBe("");
   });
 
-  test("the last one of repeated flags counts", async () => {
+  test("if a flag is repeated, the last value wins", async () => {
     expect((await parse("client put k v --ttl 1s --ttl 2s")).ttl).toBe("2s");
     expect((await parse("client put k v --if-absent --no-if-absent")).absent).toBe(false);
   });
 
-  test("a boolean flag accepts only on and off and their synonyms", async () => {
+  test("a boolean flag accepts only on, off and their synonyms", async () => {
     expect((await parse("client put k v --if-absent=yes")).absent).toBe(true);
     expect((await parse("client put k v --if-absent=0")).absent).toBe(false);
     expect((await usageError("client put k v --if-absent=maybe")).code).toBe("bad-value");
   });
 
-  test("only boolean flags accept --no-; --no-color consumes no argument", async () => {
+  test("only boolean flags accept the --no- prefix, and --no-color does not consume an argument", async () => {
     expect((await parse("client put k --no-color v")).value).toBe("v");
     expect((await usageError("client put k v --no-ttl")).code).toBe("unknown-flag");
   });
 });
 
 describe("usage errors", () => {
-  test("an unknown flag, with the most similar one", async () => {
+  test("an unknown flag is rejected, and the most similar flag is suggested", async () => {
     const error = await usageError("client put k v --tll 5s");
     expect(error.code).toBe("unknown-flag");
     expect(error.suggestions[0]).toBe("--ttl");
   });
 
-  test("a long flag with one dash", async () => {
+  test("for a long flag with a single dash, the two-dash form is suggested", async () => {
     expect((await usageError("client put k v -ttl 5s")).suggestions[0]).toBe("--ttl");
   });
 
-  test("an unknown command, with the most similar one", async () => {
+  test("an unknown command is rejected, and the most similar command is suggested", async () => {
     const error = await usageError("client pt k v");
     expect(error.code).toBe("unknown-command");
     expect(error.suggestions[0]).toBe("rusty-boat client put");
@@ -117,13 +119,13 @@ describe("usage errors", () => {
     expect((await usageError("client put k v --constructor")).code).toBe("unknown-flag");
   });
 
-  test("an unexpected argument", async () => {
+  test("an unexpected argument is rejected", async () => {
     const error = await usageError("client put k v w");
     expect(error.code).toBe("unexpected-argument");
     expect(error.message).toContain('"w"');
   });
 
-  test("a missing argument, with the usage", async () => {
+  test("a missing argument is reported together with the usage", async () => {
     const error = await usageError("client put k");
     expect(error.message).toBe("rusty-boat client put needs VALUE");
     expect(error.suggestions[0]).toBe("rusty-boat client put KEY VALUE");
@@ -131,7 +133,7 @@ describe("usage errors", () => {
     expect((await usageError("client lock it")).suggestions[0]).toEndWith("lock NAME -- COMMAND…");
   });
 
-  test("a flag without a value, also if another flag or -- follows", async () => {
+  test("a flag without a value is rejected, even if another flag or -- follows it", async () => {
     for (const line of ["client put k v --ttl", "client put k v --ttl --if-absent"]) {
       expect((await usageError(line)).code).toBe("missing-value");
     }
@@ -139,15 +141,15 @@ describe("usage errors", () => {
     expect(exit).toBe(2);
   });
 
-  test("an invalid choice, with the most similar one", async () => {
+  test("an invalid choice is rejected, and the most similar choice is suggested", async () => {
     expect((await usageError("client put k v --mode fats")).suggestions).toEqual(["--mode=fast"]);
   });
 
-  test("two output formats", async () => {
+  test("two output formats cannot be combined", async () => {
     expect((await usageError("client put k v --sexpr")).code).toBe("conflicting-flags");
   });
 
-  test("a group without a subcommand", async () => {
+  test("a command group without a default command requires a subcommand", async () => {
     expect((await usageError("tools")).code).toBe("missing-command");
   });
 });
@@ -157,7 +159,7 @@ describe("help and version", () => {
     expect((await run("client")).stdout).toBe("prompt ran\n");
   });
 
-  test("--help prints usage and examples of each command on stdout", async () => {
+  test("--help prints a command's usage and examples to stdout", async () => {
     const leaf = await run("client put --help");
     expect(leaf.exit).toBe(0);
     expect(leaf.stdout).toContain("rusty-boat client put KEY VALUE");
@@ -179,7 +181,7 @@ describe("help and version", () => {
     expect(stdout).toContain("Commands\n  client");
   });
 
-  test("--version prints the version, also as JSON", async () => {
+  test("--version prints the version as text or JSON", async () => {
     expect((await run("--version")).stdout).toMatch(/^rusty-boat \d+\.\d+\.\d+\n$/);
     expect(JSON.parse((await run("--version --json")).stdout)).toHaveProperty("version");
   });
@@ -212,12 +214,12 @@ describe("the environment", () => {
     expect(stderr).toContain("--ttl and --lease cannot be used together");
   });
 
-  test("an empty variable is not set", async () => {
+  test("an empty variable is treated as unset", async () => {
     const value = await parse("client put k v", { environment: { RUSTY_BOAT_TTL: "" } });
     expect(value.ttl).toBeNull();
   });
 
-  test("an invalid variable is named in the error", async () => {
+  test("the error for an invalid value names the variable", async () => {
     const invalid = { RUSTY_BOAT_MODE: "slow" };
     expect((await run("client put k v", { environment: invalid })).stderr).toContain(
       'invalid value "slow" for RUSTY_BOAT_MODE',
@@ -230,7 +232,7 @@ describe("the environment", () => {
     expect((await parse(line, { environment: invalid })).mode).toBe("fast");
   });
 
-  test("variables that describe the node and the cluster have one meaning for all commands", async () => {
+  test("node and cluster variables have the same meaning in every command", async () => {
     const meanings = new Set<string>();
     const visit = async ({ args, commands }: Command): Promise<void> => {
       for (const name of ["id", "nodes", "cluster-id", "secret-file", "timeout"]) {
@@ -246,12 +248,12 @@ describe("the environment", () => {
     ]);
   });
 
-  test("sets the format of errors too", async () => {
+  test("also sets the output format of errors", async () => {
     const json = { environment: { RUSTY_BOAT_JSON: "1" } };
     expect(JSON.parse((await run("client pt", json)).stderr).error.code).toBe("unknown-command");
   });
 
-  test("a format flag on the command line overrides the format of the environment", async () => {
+  test("a format flag on the command line overrides the format set in the environment", async () => {
     const { exit, stderr } = await run("client put k v --sexpr", {
       environment: { RUSTY_BOAT_JSON: "1" },
     });

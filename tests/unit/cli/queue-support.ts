@@ -1,4 +1,4 @@
-/** Runs `client queue` on the simulated cluster of a bench. */
+/** Runs `client queue` against a test bench's simulated cluster. */
 import { spyOn } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
 import type { Bench } from "../library/recipe-support.ts";

@@ -1,4 +1,7 @@
-/** No message repeats a key, and no text of a user controls a terminal. */
+/**
+ * Tests that messages never reveal a secret key, and that user-supplied text cannot send control
+ * sequences to a terminal.
+ */
 import { describe, expect, spyOn, test } from "bun:test";
 import { formatBytes } from "../../../src/base/byte-size.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -21,7 +24,7 @@ describe.each([
   ["a named key", `named:app:${id}:${digits}`],
   ["a child key", `child:app:${id}:00ff00ff:${digits}`],
   ["a key without its last digit", `operator:${digits.slice(0, -1)}`],
-])("%s in the wrong place", (_, key) => {
+])("%s passed in the wrong place", (_, key) => {
   const part = digits.slice(0, 16);
 
   test.each([
@@ -35,14 +38,14 @@ describe.each([
     "cluster client-secret --secret-file KEY",
     "cluster key revoke KEY",
     "inspect KEY",
-  ])("is not repeated by %s", async (line) => {
+  ])("is not echoed by %s", async (line) => {
     const words = line.split(" ").map((word) => (word === "KEY" ? key : word));
     const { exit, stdout, stderr } = await runArgv(rootCommand, words);
     expect(exit).not.toBe(0);
     expect(stdout + stderr).not.toContain(part);
   });
 
-  test("is not repeated by the library, also not in a cause", async () => {
+  test("is not echoed by the library, even in an error's cause", async () => {
     for (const options of [{ nodes: "127.0.0.1:1", secretFile: key }, { nodes: key }]) {
       const error = await connect(options).catch((thrown) => thrown);
       expect(error.name).toBe("BoatError");
@@ -51,24 +54,26 @@ describe.each([
   });
 });
 
-test("the error says that a key was passed in place of its file, also for the digits alone", async () => {
+test("the error says that a key was passed instead of a file name, even if only the key's digits were passed", async () => {
   const { stderr } = await runArgv(rootCommand, ["client", "get", "k", "--secret-file", digits]);
   expect(stderr).toContain("a key was passed in place of the name of its file");
   expect(stderr).not.toContain(digits);
 });
 
-test("the private key of a certificate is not repeated", async () => {
+test("a certificate's private key is not echoed", async () => {
   const pem = "-----BEGIN EC PRIVATE KEY-----\nMHcCAQEE\n-----END EC PRIVATE KEY-----";
   const { stderr } = await runArgv(rootCommand, ["cluster", "gateway", "--http-key", pem]);
   expect(stderr).toContain("error[");
   expect(stderr).not.toContain("MHcCAQEE");
 });
 
-/** It begins like one of our own colours. */
+/**
+ * A string full of control sequences. The first one looks like one of the CLI's own color codes.
+ */
 const hostile = "x\x1b[31m\x1b]0;title\x07\r\x9b2J\x7f\u202ey";
 const hasControl = (text) => /[^\P{Cc}\n]|\u202e/u.test(text);
 
-describe("the text of a user", () => {
+describe("user-supplied text", () => {
   const t = useBench();
 
   test("is escaped by every command, in every format", async () => {
@@ -113,7 +118,7 @@ describe("the text of a user", () => {
     }
   });
 
-  test("is escaped in errors and warnings of the library, in the log and in metrics", async () => {
+  test("is escaped in the library's errors and warnings, in the log and in metrics", async () => {
     const error = await t.boat.put(hostile, "1", { ifRevision: 7 }).catch((thrown) => thrown);
     using warning = spyOn(process, "emitWarning").mockImplementation(() => {});
     warn("code", hostile, hostile);
@@ -128,6 +133,6 @@ describe("the text of a user", () => {
   });
 });
 
-test("one byte is singular", () => {
+test("a size of one byte is formatted in the singular", () => {
   expect([0, 1, 2].map(formatBytes)).toEqual(["0 bytes", "1 byte", "2 bytes"]);
 });

@@ -1,4 +1,4 @@
-/** The printer of s-expressions for people: indentation, colours and shortening. */
+/** Tests the s-expression pretty printer: indentation, colors and truncation. */
 import { describe, expect, test } from "bun:test";
 import { stripVTControlCharacters } from "node:util";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
@@ -23,21 +23,21 @@ describe("indentation", () => {
     ["(and (a) (b))", 12, "(and (a)\n     (b))"],
     ['(a "世界" b)', 12, '(a "世界" b)'],
     ['(a "世界" b)', 11, '(a "世界"\n  b)'],
-  ])("%s in %d columns", (text, columns, expected) => {
+  ])("lays out %s in %d columns", (text, columns, expected) => {
     expect(indent(text, columns)).toBe(expected);
   });
 
-  test("leaves room for the text around the value", () => {
+  test("leaves space for the text before and after the value", () => {
     expect(indent("(a b c)", 10, { column: 2, trailing: 1 })).toBe("(a b c)");
     expect(indent("(a b c)", 10, { column: 2, trailing: 2 })).toBe("(a b\n    c)");
   });
 
-  test("begins a line at the named fields of the outermost list", () => {
+  test("starts a new line at the specified fields, but only in the outermost list", () => {
     const lineStarts = new Set(["c"]);
     expect(indent("(a (b (c)) (c 1) d)", 80, { lineStarts })).toBe("(a (b (c))\n  (c 1) d)");
   });
 
-  test("keeps the value and the width, with and without colours", () => {
+  test("preserves the value and stays within the width, with and without colors", () => {
     const text =
       '(if (and (= (revision "k") 3) (exists "l")) (do (put "k" #x"00ff") (get "l")) (a . b))';
     for (let columns = 30; columns < 100; columns++) {
@@ -52,14 +52,14 @@ describe("indentation", () => {
   });
 });
 
-test("names, strings and parentheses have their colours", () => {
+test("names, strings and parentheses each have their own color", () => {
   const { dim, cyan, green } = colors;
   expect(indentSexp(parseSexp('(put "k" 1 x)'), { columns: 80, colors }).text).toBe(
     `${dim("(")}${cyan("put")} ${green('"k"')} 1 x${dim(")")}`,
   );
 });
 
-describe("shortening", () => {
+describe("truncation", () => {
   test.each([
     ['"12345678"', '"12345678"'],
     ['"123456789"', '"1234567"…'],
@@ -79,7 +79,7 @@ describe("shortening", () => {
     });
   });
 
-  test("fills a line with the longest strings that fit, of at least 16 columns", () => {
+  test("truncates strings just enough to fit the line, but never below 16 columns", () => {
     const value = parseSexp(`(put "key" "${"x".repeat(40)}")`);
     for (let columns = 20; columns < 60; columns++) {
       const { text, width, isShortened } = fitSexp(value, { columns, colors: noColors }, 8);

@@ -1,10 +1,13 @@
-/** Text between the command line and other programs: lines of scripts, and arguments of suggested commands. */
+/**
+ * Tests the text that the CLI exchanges with other programs: script lines, and the arguments of
+ * suggested commands.
+ */
 import { expect, test } from "bun:test";
 import { shellQuote } from "../../../src/cli/output/format-values.ts";
 import { splitLines } from "../../../src/cli/repl/script.ts";
 import { posixTest } from "../../harness/skip.ts";
 
-test("lines end with LF or CRLF, also if a piece ends between CR and LF", async () => {
+test("lines are split at LF or CRLF, even if a chunk ends between the CR and the LF", async () => {
   async function* pieces() {
     yield* ["one\r\n", "tw", "o\r", "\n", "\r\n", "thr\ree\n", "four"];
   }

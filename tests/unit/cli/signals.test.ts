@@ -1,9 +1,9 @@
-/** `Signals`. */
+/** Tests the `Signals` class. */
 import { expect, test } from "bun:test";
 import { duplicateSignalMs, Signals } from "../../../src/cli/signals.ts";
 import { posixTest } from "../../harness/skip.ts";
 
-test("a signal that arrives twice at once is delivered once; a later one is delivered again", async () => {
+test("a signal that arrives twice in quick succession is delivered once, but a later signal is delivered", async () => {
   let now = 0;
   const signals = new Signals(() => now);
   try {
@@ -20,7 +20,8 @@ test("a signal that arrives twice at once is delivered once; a later one is deli
 });
 
 posixTest("a signal to the process is delivered and does not end it", async () => {
-  // After an earlier file has created a temporary folder, the harness would exit at this signal.
+  // If an earlier test file has created a temporary folder, the harness has a listener that would
+  // exit on this signal.
   const others = process.listeners("SIGTERM");
   process.removeAllListeners("SIGTERM");
   const signals = new Signals();
@@ -34,7 +35,7 @@ posixTest("a signal to the process is delivered and does not end it", async () =
   }
 });
 
-test("a signal that arrives again after the first one was handled does not end the process", async () => {
+test("a duplicate signal that arrives just after `close` does not kill the process", async () => {
   const before = process.listenerCount("SIGINT");
   let now = 0;
   const signals = new Signals(() => now);
@@ -46,7 +47,7 @@ test("a signal that arrives again after the first one was handled does not end t
   expect(process.listenerCount("SIGINT")).toBe(before);
 });
 
-test("a second signal that arrives while the first one is handled is not lost", async () => {
+test("a second signal that arrives while the first is being handled is not lost", async () => {
   let now = 0;
   const signals = new Signals(() => now);
   try {

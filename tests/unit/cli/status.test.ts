@@ -1,4 +1,7 @@
-/** `cluster status`: combines the status reports of the nodes and prints them as described in docs/reference/cluster.md. */
+/**
+ * Tests how `cluster status` combines the nodes' status reports and prints them, as described in
+ * docs/reference/cluster.md.
+ */
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
@@ -39,7 +42,7 @@ const cluster = (...answers: StatusResult[]) =>
 const result = (...answers: StatusResult[]) =>
   statusResult({ status: cluster(...answers), clusterId: 0xabc, colors: noColors });
 
-describe("a node's description", () => {
+describe("a node's status", () => {
   test("is parsed from its s-expression, which may contain unknown fields", () => {
     const text = `(node 3 (role follower) (term 2) (voted-for none) (leader 1) (commit 5) (applied 4)
       (log (first 1) (last 6)) (members (voters 1 2 3) (learners 4)) (counters (sent 9)) (new-thing))`;
@@ -81,7 +84,7 @@ describe("a node's description", () => {
     });
   });
 
-  test("of a leader contains the match index of each follower and the current membership change", () => {
+  test("includes each follower's match index and the current membership change if the node is the leader", () => {
     const text = `(node 1 (role leader) (term 2) (commit 5) (log (first 1) (last 6))
       (members (voters 1 2 4) (outgoing 1 2 3)) (changing (index 6))
       (followers (2 (match 6) (next 7)) (4 (match 3) (next 4))))`;
@@ -119,19 +122,19 @@ describe("a quorum", () => {
     });
   });
 
-  test("is missing if a majority responds and follows no leader", () => {
+  test("is missing if a majority responds but does not follow the leader", () => {
     expect(cluster(leader(1), follower(2, 2, 8), follower(3, 2, 8)).quorum).toBe("no");
     expect(cluster(leader(1), follower(2, "none"), follower(3, "none")).quorum).toBe("no");
     expect(cluster(follower(1, "none"), follower(2, "none"), refused).quorum).toBe("no");
   });
 
-  test("is not judged by nodes that did not respond", () => {
+  test("is not reported as missing merely because nodes did not respond", () => {
     // A leader without a quorum steps down.
     expect(cluster(leader(1), refused, silent).quorum).toBe("yes");
     expect(cluster(refused, follower(2, 1), silent).quorum).toBe("unknown");
   });
 
-  test("during a change of voters needs a majority of both configurations", () => {
+  test("needs a majority of both configurations while the voters are changing", () => {
     const joint = (id: number): StatusResult => ({
       ...{ kind: "answered", cluster: 0xabc },
       text: `(node ${id} (role leader) (term 7) (leader ${id}) (commit 4) (log (first 1) (last 5))
@@ -147,7 +150,7 @@ describe("a quorum", () => {
     );
   });
 
-  test("belongs to the leader with the higher term, if there are two", () => {
+  test("belongs to the leader with the higher term if two nodes claim to lead", () => {
     const status = cluster(leader(1, 7), leader(2, 8), follower(3, 2, 8));
     expect(status).toMatchObject({ leader: nodeId(2), term: 8, quorum: "yes" });
   });
@@ -252,14 +255,14 @@ describe("a voter that responds but does not count toward the quorum", () => {
     ["a write to its journal does not complete", leader(1), following("(disk stalled)")],
     ["it does not follow the leader", leader(1), follower(2, "none")],
     ["the leader gets no responses from it", deafLeader, following("")],
-  ])("is reported: %s", (reason, first, second) => {
+  ])("is reported with the reason: %s", (reason, first, second) => {
     const { text, json } = result(first, second, follower(3, 1));
     expect(text()).toContain("nodes reachable, 1 not counting toward the quorum\n");
     expect(text()).toContain(`\nNode 2 does not count toward the quorum: ${reason}`);
     expect(json().quorumProblems).toEqual([{ node: 2, reason: expect.stringContaining(reason) }]);
   });
 
-  test("is neither a node that is down, nor a non-voter, nor a follower during an election", () => {
+  test("is not reported for nodes that are down, non-voters, or followers during an election", () => {
     const outsider = report(4, "(role follower) (term 7) (leader none)");
     for (const answers of [
       [deafLeader, refused, follower(3, 1), outsider],
@@ -269,7 +272,7 @@ describe("a voter that responds but does not count toward the quorum", () => {
   });
 });
 
-test("writes that the leader lacks are reported once, with the way to save them", () => {
+test("committed writes that the leader lacks are reported once, with instructions for recovering them", () => {
   const lost = "(lost-commits (2 (leader 1) (commit 57)))";
   const { text, json } = result(
     report(1, `(role leader) (term 7) (leader 1) ${lost}`),
@@ -281,27 +284,27 @@ test("writes that the leader lacks are reported once, with the way to save them"
   expect(json().lostCommits).toEqual([{ node: 2, leader: 1, commit: 57 }]);
 });
 
-describe("the first line counts only members", () => {
+describe("the first line counts only current members", () => {
   const removed = report(4, "(role follower) (term 7) (leader none) (removed)");
   const advice = "\nNode 4 was removed from the cluster and can be stopped.";
 
   test.each([
     ["with a leader", leader(1), "3 of 3"],
     ["without a leader", refused, "2 of 3"],
-  ])("%s, a removed node that runs is named instead", (_, first, count) => {
+  ])("%s, a removed node that is still running is mentioned separately", (_, first, count) => {
     const text = result(first, follower(2, 1), follower(3, 1), removed).text();
     expect(text).toContain(`, ${count} nodes reachable\n`);
     expect(text).toContain(advice);
   });
 
-  test("a removed node that is stopped is not missed", () => {
+  test("a removed node that has been stopped is not counted as unreachable", () => {
     const text = result(leader(1), follower(2, 1), follower(3, 1), refused).text();
     expect(text).toContain(", 3 of 3 nodes reachable\n");
     expect(text).not.toContain(advice);
   });
 });
 
-test("the text is a table", () => {
+test("the text output is a table", () => {
   expect(result(leader(1), follower(2, 1), silent).text()).toBe(
     `cluster 000000000abc: leader node1, term 7, quorum, 2 of 3 nodes reachable
 node   address         pid   role      term  commit  applied  last  revision  release  level
@@ -312,7 +315,7 @@ The feature level is 1. Level 5 is held back: nodes 1 and 2 run release 0.1.0; n
   );
 });
 
-test("one node is enough to find the others", async () => {
+test("the address of one node is enough to discover the others", async () => {
   const addresses = [1, 2, 3].map((id) => `(${id} "10.0.0.${id}:7101")`).join(" ");
   const asked: string[] = [];
   const target = { clusterId: 0xabc, keys: wellKnownKeys };
@@ -337,7 +340,7 @@ test("one node is enough to find the others", async () => {
   ]);
 });
 
-test("a node that responds at neither of its two addresses counts once", async () => {
+test("a node that does not respond at either of its two addresses is listed once", async () => {
   const nodes = [1, 2].map((id) => ({ id, pid: null, address: { host: `10.0.0.${id}`, port: 1 } }));
   const leads = report(1, '(role leader) (term 7) (leader 1) (addresses (2 "10.1.0.2:1"))');
   const status = await queryCluster(
@@ -348,7 +351,7 @@ test("a node that responds at neither of its two addresses counts once", async (
   expect(status.nodes.map(({ address }) => address.host)).toEqual(["10.0.0.1", "10.0.0.2"]);
 });
 
-test("if only the caller cannot reach the leader, the status names it, and the quorum is not false", () => {
+test("if only the caller cannot reach the leader, the status names the leader and reports the quorum as unknown", () => {
   const { text, json } = result(silent, follower(2, 1), follower(3, 1));
   expect(text()).toContain("leader node1 does not respond, term 7, quorum unknown, 2 of 3");
   expect(json()).toMatchObject({ leader: null, quorum: null });
@@ -359,13 +362,13 @@ test("if only the caller cannot reach the leader, the status names it, and the q
   });
 });
 
-test("a node of another cluster is not part of the status", () => {
+test("a response from a node of another cluster is reported as an error", () => {
   const address = { host: "127.0.0.1", port: 7101 };
   const node = toNodeStatusReport({ id: nodeId(1), pid: null, address }, leader(1), 0xdef);
   expect(node).toMatchObject({ status: null, error: "cluster 000000000abc answers there" });
 });
 
-test("without a response of a leader, the error says what is unknown and suggests nothing that could harm", () => {
+test("if no leader responds, the error says what is unknown and makes only harmless suggestions", () => {
   const target = { source: "--nodes", isLocalCluster: false };
   const check = (): void => throwWithoutQuorum(cluster(refused, follower(2, 1), silent), target);
   expect(check).toThrow("cannot tell whether the cluster accepts writes: no leader responded");
@@ -383,7 +386,7 @@ test("without a response of a leader, the error says what is unknown and suggest
   }
 });
 
-test("while a first start waits for a member, the advice is to start that member", () => {
+test("if a cluster's first start is waiting for a member, the advice is to start that member", () => {
   const waiting = (id: number) =>
     report(id, "(role follower) (term 0) (leader none) (unconfirmed-by 3)");
   const adviceOf = (third: StatusResult) => {
@@ -402,7 +405,7 @@ test("while a first start waits for a member, the advice is to start that member
   expect(adviceOf(follower(3, "none"))).toEqual([expect.stringContaining("an election")]);
 });
 
-test("a stopped node that was given by its address gets the id that the members know", async () => {
+test("a stopped node that was specified by address gets its ID from the other members", async () => {
   const addresses = '(addresses (1 "127.0.0.1:7101") (3 "127.0.0.1:7103"))';
   const answer = report(1, `(role leader) (term 7) (leader 1) ${addresses}`);
   const nodes = [7109, 7103, 7101].map((port) => ({
@@ -422,7 +425,7 @@ test("a stopped node that was given by its address gets the id that the members 
   ]);
 });
 
-test("a response from another node than expected is an error", () => {
+test("a response from an unexpected node is reported as an error", () => {
   const [first] = cluster(follower(2, 1)).nodes;
   expect(first).toMatchObject({ status: null, error: "node2 answers there" });
 });
@@ -442,7 +445,7 @@ test("the exit code is 3 if no node responds, 4 without a quorum, and 0 otherwis
   expect(exitOf(leader(1), follower(2, 1), refused)).toBe(0);
 });
 
-test("at 80 columns, what all nodes share moves below the table", () => {
+test("at 80 columns, values that all nodes share are moved below the table", () => {
   const lines = (columns: number, ...answers: StatusResult[]) =>
     statusResult({ status: cluster(...answers), clusterId: 0xabc, colors: noColors, columns })
       .text()
@@ -468,7 +471,7 @@ test("at 80 columns, what all nodes share moves below the table", () => {
   expect(lines(80, leader(1), newer).join("\n")).toContain("revision\n  release  level\n");
 });
 
-test("nodes that refuse the key are not called unreachable", async () => {
+test("nodes that reject the credential are not reported as unreachable", async () => {
   const denied: StatusResult = { kind: "denied", reason: 'the key "app" has expired' };
   const nodes = [1, 2].map((id) => ({ id, pid: null, address: { host: "db", port: id } }));
   const detailsOf = (...answers: StatusResult[]) =>

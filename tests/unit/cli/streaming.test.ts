@@ -1,4 +1,4 @@
-/** `ls --json` and `inspect` do not hold the values of a store in memory. */
+/** Tests that `ls --json` and `inspect` do not keep a store's values in memory. */
 import { expect, spyOn, test } from "bun:test";
 import { Spool, spoolBufferBytes, TemporaryFileError } from "../../../src/backup/spool.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
@@ -13,7 +13,7 @@ import { jsonToSexp } from "../../../src/cli/output/format-values.ts";
 import { client, FakeCluster } from "./client-support.ts";
 import { cas, Folder, jsonOf, LogWriter, put, register, smallSegments } from "./inspect-support.ts";
 
-test("the pages of a list are printed as one object", async () => {
+test("all pages of a list are printed as a single object", async () => {
   const cluster = new FakeCluster();
   const prefix = '(items"items":[';
   for (let at = 0; at < 2100; at++) cluster.write(`${prefix}${at}`, "v");
@@ -30,7 +30,7 @@ function largeCluster(): FakeCluster {
   return cluster;
 }
 
-test("a long list is printed once and completely, although its last page fails at first", async () => {
+test("a long list is printed exactly once and in full, even if its last page fails on the first attempt", async () => {
   const cluster = largeCluster();
   const submit = cluster.submit.bind(cluster);
   let failures = 0;
@@ -45,7 +45,7 @@ test("a long list is printed once and completely, although its last page fails a
   expect([items.length, items[0].value, failures]).toEqual([7, "later", 2]);
 });
 
-test("without a temporary file, a long list is printed page by page", async () => {
+test("if no temporary file is available, a long list is printed page by page", async () => {
   const { append } = Spool.prototype;
   using _ = spyOn(Spool.prototype, "append").mockImplementation(function (this: Spool, bytes) {
     if (this.bytes > 0) throw Object.create(TemporaryFileError.prototype);
@@ -56,7 +56,7 @@ test("without a temporary file, a long list is printed page by page", async () =
 });
 
 test.each(["log", "snapshot"])(
-  "inspect leaves the values in the %s, and reads them when it needs them",
+  "inspect leaves values in the %s file and reads them on demand",
   async (kind) => {
     const textOf = (at: number): string => `${at}`.padEnd(10_000, "-");
     const log = new LogWriter(1, smallSegments).enterTerm(1).write([register]);
@@ -79,7 +79,7 @@ test.each(["log", "snapshot"])(
     const replay = startReplay(scan)!;
     for (const { entry, record } of finalEntries(scan)) replay.apply(entry, record);
     expect(replay.store.keys.allocatedBytes).toBeLessThan((50 * 10_000) / 2);
-    // Each value was found in a file, so none was copied.
+    // Every value was located in a file, so nothing was copied into memory.
     const values = add.mock.contexts[0] as FileValues;
     expect(values.copiedBytes).toBe(0);
     files!.close();
