@@ -1,4 +1,4 @@
-/** Generators of all messages, for property tests. */
+/** Random generators for every kind of message, for use in property tests. */
 
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import {
@@ -43,7 +43,7 @@ const index = count.map(logIndex);
 const node = fc.integer({ min: 1, max: idLimits.nodeIdMax }).map(nodeId);
 export const anyEndpoints = fc.record({ from: node, to: node });
 
-/** A plain Uint8Array, which compares equal to decoded values. */
+/** Random bytes, copied into a plain Uint8Array so that they compare equal to decoded values. */
 const value = fc
   .oneof(fc.uint8Array({ maxLength: 40 }), fc.uint8Array({ minLength: 250, maxLength: 300 }))
   .map((bytes) => new Uint8Array(bytes));
@@ -57,7 +57,7 @@ export const anyOperation: fc.Arbitrary<Operation> = operationsWith({
   by: fc.integer({ min: -storeLimits.incrementMax, max: storeLimits.incrementMax }),
 });
 
-/** Ascending, as in an expire command. */
+/** Unique lease IDs in ascending order, as an expire command lists them. */
 const leaseIds = fc
   .uniqueArray(positive, { maxLength: 12 })
   .map((ids) => ids.sort((a, b) => a - b));
@@ -194,7 +194,7 @@ const anyOutcome: fc.Arbitrary<RequestOutcome> = fc.oneof(
   fc.record({ kind: kind("replied"), reply: anyReply, index, term: count.map(term) }),
   fc.record({
     ...{ kind: kind("stale-read"), index, term: count.map(term) },
-    // No read has this reply. The combination stands for "store-full".
+    // A read never returns "lease-limit". On the wire, that combination encodes "store-full".
     reply: anyReply.filter((reply) => reply.kind !== "lease-limit"),
     ageMs: fc.option(count, { nil: null }),
   }),
@@ -212,7 +212,7 @@ const anyOutcome: fc.Arbitrary<RequestOutcome> = fc.oneof(
 );
 
 export const anyResponse: fc.Arbitrary<ClientResponse> = fc.record({
-  // No request has the id 0: it marks the tag of the store.
+  // ID 0 is reserved for the store's tag, so requests never use it.
   id: count.filter((id) => id > 0),
   outcome: anyOutcome,
 });
@@ -234,7 +234,9 @@ const host = fc.oneof(
   fc.ipV6(),
 );
 
-/** Some members have member info. */
+/**
+ * A random configuration in which a subset of the members has an address and incarnation record.
+ */
 export const configuration: fc.Arbitrary<Configuration> = groups.chain((members) =>
   fc
     .tuple(
@@ -254,7 +256,7 @@ export const configuration: fc.Arbitrary<Configuration> = groups.chain((members)
 
 const take = <T>(stream: Iterator<T>): T => stream.next().value as T;
 
-/** An entry without index and term, which depend on its position. */
+/** An entry without its index and term, which depend on the entry's position in the log. */
 type Content = { readonly time: number; readonly newTerm: number } & (
   | { readonly kind: "noop"; readonly body: null }
   | { readonly kind: "command"; readonly body: Uint8Array }
@@ -272,7 +274,7 @@ const content: fc.Arbitrary<Content> = fc
   )
   .map(([common, body]) => ({ ...common, ...body }));
 
-/** Consecutive entries after `previous`, with terms that sometimes increase. */
+/** Returns consecutive entries that follow `previous`. The term increases at some of them. */
 function entriesAfter(previous: EntryId, contents: readonly Content[]): readonly Entry[] {
   let lastTerm = previous.term;
   return contents.map(({ time, newTerm, ...body }, at) => {
@@ -286,7 +288,7 @@ function entriesAfter(previous: EntryId, contents: readonly Content[]): readonly
   });
 }
 
-/** Index and term are both 0 or both positive. */
+/** A random entry ID whose index and term are either both 0 or both positive. */
 const entryId: fc.Arbitrary<EntryId> = fc.oneof(
   fc.constant({ index: logIndex(0), term: term(0) }),
   fc
@@ -305,7 +307,7 @@ const answer = fc.constantFrom(
   "leader-alive" as const,
 );
 
-/** A term in which a server can have an entry of term `termMin`. */
+/** Returns a valid current term for a server whose log contains an entry from term `termMin`. */
 const termFrom = (termMin: number, increase: number) => term(Math.max(1, termMin + increase));
 const anyIncrease = fc.nat(1000);
 

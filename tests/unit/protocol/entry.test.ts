@@ -1,4 +1,4 @@
-/** Encoding of log entries. */
+/** Tests the encoding and decoding of log entries. */
 import { describe, expect, test } from "bun:test";
 import { AssertionError } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -67,7 +67,7 @@ const withMemberInfo: Entry = {
 };
 
 describe("an entry", () => {
-  test("is decoded as it was encoded, at any offset", () => {
+  test("survives an encode/decode round trip at any buffer offset", () => {
     fc.assert(
       fc.property(entries, fc.nat(20), (entry, offset) => {
         const bytes = new Uint8Array(offset + entryBytes(entry) + 3).fill(0xee);
@@ -90,7 +90,7 @@ describe("an entry", () => {
     }
   });
 
-  test("copies its body from the buffer", () => {
+  test("does not share its body with the buffer that it was decoded from", () => {
     const bytes = bytesOf(command);
     const read = readEntry(bytes, 0, bytes.length)!;
     bytes.fill(0);
@@ -127,7 +127,7 @@ describe("an entry", () => {
     });
   }
 
-  test("decoded from random bytes encodes to the same bytes; the decoder never throws", () => {
+  test("that is decoded from random bytes encodes back to the same bytes, and decoding never throws", () => {
     fc.assert(
       fc.property(fc.uint8Array({ minLength: 24, maxLength: 60 }), (bytes) => {
         const read = readEntry(bytes, 0, bytes.length);
@@ -137,7 +137,7 @@ describe("an entry", () => {
     );
   });
 
-  test("with impossible fields fails an assertion when it is encoded", () => {
+  test("with invalid fields fails an assertion when it is encoded", () => {
     const impossible: readonly Entry[] = [
       { ...command, index: logIndex(0) },
       { ...command, term: term(0) },

@@ -1,6 +1,9 @@
 /**
- * golden.txt contains one message of every kind, and the datagrams of a handshake; docs/internals/protocol.md quotes them. If they
- * change, the protocol changes: that requires a new version, also in the document.
+ * Checks the wire format against golden.txt, which contains one message of every kind and the
+ * datagrams of a handshake. docs/internals/protocol.md quotes the same bytes.
+ *
+ * Any change to these bytes is a protocol change. It requires a new protocol version, and the
+ * document must be updated to match.
  */
 import { expect, test } from "bun:test";
 import { toHex } from "../../../src/base/bytes.ts";
@@ -23,12 +26,12 @@ test("every kind of datagram has a sample", () => {
 });
 
 for (const { kind, body } of samples) {
-  test(`a ${kind} is encoded to the golden bytes`, () => {
+  test(`the ${kind} sample encodes to its golden bytes`, () => {
     expect(toHex(body)).toBe(goldenHex.get(kind)!);
   });
 }
 
-test("the datagrams of a handshake, and an encrypted heartbeat, are the golden bytes", () => {
+test("the handshake datagrams and an encrypted heartbeat match the golden bytes", () => {
   const wire = new Wire();
   const one = wire.start(1, { node: 1 });
   wire.start(2, { node: 2 });
@@ -41,7 +44,7 @@ test("the datagrams of a handshake, and an encrypted heartbeat, are the golden b
   );
 });
 
-test("the handshake with streams, a streamed heartbeat and its acknowledgement are the golden bytes", () => {
+test("a stream handshake, a streamed heartbeat and its acknowledgment match the golden bytes", () => {
   const wire = new Wire();
   const one = wire.start(1, { node: 1, hasStreams: true });
   const two = wire.start(2, { node: 2, hasStreams: true });
@@ -59,19 +62,22 @@ test("the handshake with streams, a streamed heartbeat and its acknowledgement a
   ).toEqual(names.map((name) => [name, goldenHex.get(name)]));
 });
 
-test("the document quotes all golden bytes", () => {
+test("protocol.md quotes all of the golden bytes", () => {
   expect(protocol).toContain(golden.trim());
 });
 
-/** Bytes in the table that explains one datagram: `| offset | hex | field |`. */
+/**
+ * The hex column of the table in protocol.md that annotates one datagram:
+ * `| offset | hex | field |`.
+ */
 const explained = [...protocol.matchAll(/^\| +\d+ \| `([0-9a-f ]+)` \|/gm)].map(([, cell]) =>
   cell!.replaceAll(" ", ""),
 );
 
-test("the document explains every byte of the encrypted heartbeat", () => {
+test("protocol.md explains every byte of the encrypted heartbeat", () => {
   expect(explained.join("")).toBe(goldenHex.get("encrypted-heartbeat")!);
 });
 
-test("the document names this version", () => {
+test("protocol.md states the current protocol version", () => {
   expect(protocol).toContain(`read and write version ${datagramVersion}.`);
 });

@@ -1,4 +1,7 @@
-/** Joining bursts must save system calls, and must not change the datagrams that the kernel cuts from them. */
+/**
+ * Tests the merging of adjacent bursts into one buffer. Merging must save system calls without
+ * changing the datagrams that the kernel splits the buffer into.
+ */
 import { expect, test } from "bun:test";
 import { segmentLimits } from "../../../src/base/network.ts";
 import { addSegments } from "../../../src/protocol/joined-datagrams.ts";
@@ -38,7 +41,7 @@ function send(
 
 const rarely = fc.constantFrom(0, 0, 0, 0, 1);
 
-test("the datagrams stay the same", () => {
+test("merging bursts does not change the datagrams that are sent", () => {
   const burst = fc.record({
     ...{ to: rarely, memory: rarely, gap: rarely },
     ...{ segmentBytes: fc.constantFrom(4, 4, 4, 6), length: fc.constantFrom(12, 12, 24, 5) },
@@ -56,7 +59,7 @@ test.each([
   ["datagrams", 10, segmentLimits.countMax],
   ["bytes", 4000, Math.floor(segmentLimits.bytesMax / 4000)],
 ])(
-  "adjacent bursts fill one buffer after the other, up to the limit of %s",
+  "adjacent bursts are merged until a buffer holds the maximum number of %s",
   (_, segmentBytes, count) => {
     const one = { to: 0, memory: 0, gap: 0, segmentBytes, length: segmentBytes };
     const { outgoing } = send(Array(3 * count + 1).fill(one));

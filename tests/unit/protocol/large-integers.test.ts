@@ -8,7 +8,7 @@ function readFloat(value: number): number | null {
   return unpacker.uint48();
 }
 
-test("a float is read as an integer exactly if it is one of at most 48 bits", () => {
+test("a float decodes as a uint48 if and only if it is an unsigned integer of at most 48 bits", () => {
   const values = [0, -0, Number.NaN, Number.POSITIVE_INFINITY];
   for (let bits = 0; bits < 54; bits++)
     for (const base of [2 ** bits, Math.floor(2 ** bits * Math.SQRT2)])

@@ -1,4 +1,7 @@
-/** Two ReliableTransfer endpoints and a link that loses, duplicates and reorders datagrams. */
+/**
+ * Connects two ReliableTransfer endpoints with a simulated link that drops, duplicates and reorders
+ * datagrams.
+ */
 import { addMs, type Millis, millis } from "../../../src/base/ids.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import {
@@ -9,7 +12,7 @@ import {
 
 export type LinkConditions = {
   readonly seed: number;
-  /** Probabilities in percent. */
+  /** The probability that a datagram is dropped. This and `duplicate` are percentages. */
   readonly loss: number;
   readonly duplicate: number;
   readonly delayMsMax: number;
@@ -41,12 +44,15 @@ export class Link {
     this.endpoints = { left: this.#createEndpoint(), right: this.#createEndpoint() };
   }
 
-  /** Replaces the endpoint, as a restarted process does. */
+  /** Simulates a process restart by replacing one side's endpoint with a new one. */
   restart(side: Side): void {
     this.endpoints[side] = this.#createEndpoint();
   }
 
-  /** Runs until no datagram is in flight and no transfer is pending, or until the time limit. */
+  /**
+   * Runs until no datagram is in flight and no transfer is pending, or until the clock reaches
+   * `untilMs`.
+   */
   run(untilMs: number): void {
     while (this.now < untilMs) {
       this.#exchange("left");
@@ -84,7 +90,7 @@ export class Link {
 
   #arrive({ from, kind, body }: InFlight): void {
     const endpoint = this.endpoints[otherSide(from)];
-    // Like a socket, the link reuses its buffer.
+    // Overwrite the buffer after delivery, because a real socket reuses its receive buffer.
     const buffer = Buffer.from(body);
     const received = endpoint.receive(from, { kind, body: buffer }, this.now);
     buffer.fill(0xee);

@@ -1,4 +1,7 @@
-/** The encoder of frequent messages writes what the library writes, and malformed bytes do not reach the library. */
+/**
+ * Tests our MessagePack encoder and decoder. The encoder must produce the same bytes as msgpackr,
+ * and the decoder must reject malformed input and unsupported types.
+ */
 import { expect, test } from "bun:test";
 import { Packr } from "msgpackr";
 import { fromHex, toBinaryString } from "../../../src/base/bytes.ts";
@@ -45,7 +48,7 @@ const malformed: readonly (readonly [string, string])[] = [
 ];
 
 for (const [description, hex] of malformed) {
-  test(`${description} is rejected`, () => {
+  test(`the decoder rejects input with ${description}`, () => {
     expect(unpackValue(bytes(hex))).toBeUndefined();
   });
 }
@@ -54,7 +57,7 @@ test("60,000 nested arrays are rejected without a stack overflow", () => {
   expect(unpackValue(new Uint8Array(60_000).fill(0x91))).toBeUndefined();
 });
 
-test("random bytes are decoded or rejected, but never cause an exception", () => {
+test("decoding random bytes never throws", () => {
   let accepted = 0;
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 12 }), (tail) => {
@@ -71,7 +74,7 @@ const number = fc.oneof(
   fc.integer({ min: 0, max: 2 ** 48 - 1 }),
 );
 
-test("every kind of value has the bytes that the library writes, and is read back", () => {
+test("every kind of value encodes to the same bytes as in msgpackr and decodes back", () => {
   const { value } = fc.letrec((self) => ({
     value: fc.oneof(
       { maxDepth: 3 },
@@ -94,19 +97,19 @@ test("every kind of value has the bytes that the library writes, and is read bac
   );
 });
 
-test("arrays are read up to a depth of 300", () => {
+test("arrays can be nested up to 300 levels deep", () => {
   const nested = (depth: number): unknown => unpackValue(bytes(`${"91".repeat(depth)}00`));
   expect([nested(300) !== undefined, nested(301)]).toEqual([true, undefined]);
 });
 
-test("a value can be encoded while a body is being written", () => {
+test("packValue can be called while the packer is in the middle of a message", () => {
   packer.begin();
   packer.array(2, [1]);
   packer.binary(packValue([2]));
   expect(packer.toBytes()).toEqual(bytes("92 01 c4 02 91 02"));
 });
 
-test("the packer writes the same bytes as the library, and the unpacker reads them", () => {
+test("the packer produces the same bytes as packValue, and the unpacker reads them back", () => {
   const numbers = fc.array(number, { maxLength: 20 });
   const lengths = fc.constantFrom(0, 1, 31, 32, 255, 256, 65_535, 65_536);
   fc.assert(
@@ -133,7 +136,7 @@ test("the packer writes the same bytes as the library, and the unpacker reads th
   );
 });
 
-test("decoded binary values are copies, also of a Buffer", () => {
+test("decoded binary values are copies, even if the input is a Buffer", () => {
   for (const body of [bytes("91 c4 02 01 02"), Buffer.from(bytes("91 c4 02 01 02"))]) {
     const value = unpackValue(body);
     body.fill(0);
@@ -141,7 +144,7 @@ test("decoded binary values are copies, also of a Buffer", () => {
   }
 });
 
-test("encoded bytes do not change when other bodies are encoded", () => {
+test("encoding more messages does not overwrite the bytes of an earlier one", () => {
   for (const first of [encodeCommand(put), packValue([1, "first"])]) {
     const copy = new Uint8Array(first);
     for (let more = 0; more < 1000; more++) packValue([more, "other", new Uint8Array(100)]);
@@ -165,7 +168,7 @@ test.each([
   "da 0001 61",
   "d2 00000001",
   "cb 41f0000000000000",
-])("the value %s is read as the last element of a batch, and no part of it is", (hex) => {
+])("the value %s decodes at the end of a batch, but not if it is truncated", (hex) => {
   const body = bytes(`91 ${hex}`);
   for (let length = 1; length <= body.length; length++) {
     unpacker.begin(body.slice(0, length));

@@ -1,4 +1,4 @@
-/** The channels of named keys. */
+/** Tests secure channels that are opened with named keys and their child keys. */
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -32,7 +32,7 @@ const childOf = ({ bytes, keyInfo }, child = rights) => ({
 const [nodeAddress, clientAddress] = [7101, 5000].map((port) => ({ host: "10.0.0.1", port }));
 const streams = { sizes: { base: 1200, max: 1200 }, acceptsSegments: false };
 
-/** A node, and clients that all use one address. */
+/** Creates a node, and a function that connects clients to it. All clients share one address. */
 function setUp(keys = nodeKeys, nodeOptions = { streams }) {
   const wire = { now: 0, toNode: [], toClient: [], sent: [], dropped: [] };
   const start = (node: number, options, queue) =>
@@ -71,7 +71,7 @@ function setUp(keys = nodeKeys, nodeOptions = { streams }) {
   return { wire, connect };
 }
 
-test("the node learns the key info, and the network neither the name nor the rights", () => {
+test("the node receives the key's name and rights, but they are not visible on the network", () => {
   for (const secret of [named(1), childOf(named(1))]) {
     const { wire, connect } = setUp();
     expect(connect(secret).send().sender).toMatchObject({ role: "named", keyInfo: secret.keyInfo });
@@ -81,7 +81,7 @@ test("the node learns the key info, and the network neither the name nor the rig
   }
 });
 
-test("no key opens the channel of a role, a sibling or its parent, and no role key derives a named one", () => {
+test("a named key cannot impersonate a role, a sibling or its parent, and cannot be derived from a client role key", () => {
   const [one, two] = [named(1), named(2)];
   const child = childOf(one);
   const clientRoles = roles.filter((role) => role !== "peer");
@@ -99,7 +99,7 @@ test("no key opens the channel of a role, a sibling or its parent, and no role k
   for (const secret of forged) expect(setUp().connect(secret).send()).toBeUndefined();
 });
 
-test("an open whose key info differs from its ticket is refused", () => {
+test("an open message is rejected if its key info does not match its ticket", () => {
   const keys = deriveChannelKeys(new Uint8Array(32), new Uint8Array(32));
   const proof = { role: "reader", nonce: new Uint8Array(16), cookie: new Uint8Array(16) };
   const { keyInfo } = named(1);
@@ -110,7 +110,7 @@ test("an open whose key info differs from its ticket is refused", () => {
   expect([open[3], verifyOpen(keys, open)]).toEqual([codes.openNamed, null]);
 });
 
-test("what is sent to a client does not reach another key at the same address", () => {
+test("a message for one client is not delivered to a client with a different key at the same address", () => {
   const operator = { kind: "operator", bytes: nodeKeys.of("operator")[0].bytes };
   for (const first of [named(1), childOf(named(2)), operator]) {
     const { connect } = setUp();
@@ -121,7 +121,7 @@ test("what is sent to a client does not reach another key at the same address", 
   }
 });
 
-test("a named key ends with the secret that it was derived from, also in an open channel", () => {
+test("a named key stops working when its secret is retired, even on an open channel", () => {
   let keys = nodeKeys;
   const { wire, connect } = setUp({ of: (role) => keys.of(role) });
   const client = connect(named(1));
@@ -134,7 +134,7 @@ test("a named key ends with the secret that it was derived from, also in an open
   expect(accepted).toEqual([true, false]);
 });
 
-test("a release without named keys is told apart from another secret", () => {
+test("a node that does not support named keys is reported differently from a wrong secret", () => {
   const reasons = [{ streams }, {}].map((options) => {
     const { wire, connect } = setUp(keysOf(secretOf(8)), options);
     connect(named(1)).send();
@@ -143,7 +143,7 @@ test("a release without named keys is told apart from another secret", () => {
   expect(reasons).toEqual([["wrong-key"], ["no-named-keys"]]);
 });
 
-test("a key file has one named key, from up to two secrets", () => {
+test("a key file holds a single well-formed named key, derived from at most two secrets", () => {
   const lines = [named(1), named(1, keysOf(secretOf(8))), named(2), secretOf(7)].map(formatSecret);
   expect(lines.slice(1).map((line) => parseSecrets(`${lines[0]}\n${line}`)?.length)).toEqual([
     2,

@@ -1,4 +1,7 @@
-/** Two values that differ in only one field. Independent random values differ in many, and hide a field that is ignored. */
+/**
+ * Tests with pairs of values that differ in exactly one field. Independent random values differ in
+ * many fields, so they would not reveal that the code ignores one of them.
+ */
 import { expect, test } from "bun:test";
 import { compareKeys } from "../../../src/backup/difference.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
@@ -13,13 +16,18 @@ import {
 import { generateField } from "../../fuzz/fields.ts";
 import { schemasByKind } from "../../fuzz/targets/messages.ts";
 
-/** Our MessagePack has no negative zero. */
+/**
+ * Generates a random field and round-trips it through MessagePack, which removes negative zeros.
+ */
 function generate(random: Random, schema: AnySchema): unknown {
   const field = generateField(random, schema);
   return field === undefined ? undefined : unpackValue(packValue(field));
 }
 
-/** Yields copies of `field` in which one member, at any depth, is drawn again, each with the path of that member. */
+/**
+ * Yields copies of `field` in which one member, at any depth, has a new random value. Each copy is
+ * paired with the path of that member.
+ */
 function* variations(
   random: Random,
   schema: AnySchema,
@@ -43,7 +51,7 @@ function* variations(
   }
 }
 
-/** Only pairs that the schema accepts. */
+/** Yields pairs of values that differ in one field. Skips values that the schema rejects. */
 function* pairsOf<Value>(schema: Schema<Value>, count: number) {
   const random = seededRandom(1);
   for (let left = count; left > 0; left--) {
@@ -64,7 +72,7 @@ const schemas = {
   reply: replySchema,
 };
 
-test.each(Object.keys(schemas))("the encoding of %s keeps each field", (name) => {
+test.each(Object.keys(schemas))("the %s encoding preserves every field", (name) => {
   const schema = schemas[name];
   let count = 0;
   for (const { path, one, other } of pairsOf(schema, 150)) {
@@ -77,7 +85,7 @@ test.each(Object.keys(schemas))("the encoding of %s keeps each field", (name) =>
   expect(count).toBeGreaterThan(20);
 });
 
-test("a restore changes a key that differs only in its value or its lease, and no other one", async () => {
+test("a restore treats a key as changed if its value or lease differs, and ignores its other metadata", async () => {
   const found: Record<string, Set<string>> = {};
   for (const { path, one, other } of pairsOf<KeyVersion>(keyVersion, 300)) {
     if (path === "" || one.value === null || other.value === null) continue;
@@ -94,7 +102,7 @@ test("a restore changes a key that differs only in its value or its lease, and n
     ".created": unchanged,
     ".version": unchanged,
     ".leaseTag": unchanged,
-    // Here the lease is the same, and it decides.
+    // Only the lease is compared, and both keys have the same lease here.
     ".expiresAt": unchanged,
     ".changedAt": unchanged,
   });

@@ -1,4 +1,4 @@
-/** Raft messages are validated before Raft receives them. */
+/** Tests that the decoder validates Raft messages before they reach Raft. */
 import { expect, test } from "bun:test";
 import { fromHex } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -108,12 +108,12 @@ const malformed: readonly (readonly [string, MessageKind, readonly unknown[]])[]
 ];
 
 for (const [description, kind, fields] of malformed) {
-  test(`a ${kind} with ${description} is rejected`, () => {
+  test(`the decoder rejects ${kind} messages with ${description}`, () => {
     expect(decodeMessage(kind, packValue(fields), endpoints)).toBeNull();
   });
 }
 
-test("-0 is rejected", () => {
+test("a field that contains negative zero is rejected", () => {
   const zero = "94 03 cb 00 00 00 00 00 00 00 00 07 09";
   const minusZero = "94 03 cb 80 00 00 00 00 00 00 00 07 09";
   const decode = (hex: string) =>
@@ -122,7 +122,7 @@ test("-0 is rejected", () => {
   expect(decode(minusZero)).toBeNull();
 });
 
-test("valid messages that are similar to the malformed ones are accepted", () => {
+test("valid messages that closely resemble the malformed ones are accepted", () => {
   const valid: readonly (readonly [MessageKind, readonly unknown[]])[] = [
     ["heartbeat", [3, 42, 7, 9]],
     ["heartbeat", [2 ** 48 - 1, 0, 2 ** 48 - 1, 9]],
@@ -142,14 +142,14 @@ test("valid messages that are similar to the malformed ones are accepted", () =>
   }
 });
 
-test("sender and receiver come from the datagram header", () => {
+test("a decoded message takes its sender and receiver from the datagram header", () => {
   for (const message of messages) {
     const decoded = decodeMessage(message.kind, bodyOf(message.kind), endpoints);
     expect(decoded).toEqual(message);
   }
 });
 
-test("kinds that are not Raft messages are rejected", () => {
+test("datagram kinds that are not Raft messages are rejected", () => {
   const known: readonly string[] = messages.map(({ kind }) => kind);
   for (const kind of datagramKinds) {
     if (known.includes(kind)) continue;
@@ -160,8 +160,8 @@ test("kinds that are not Raft messages are rejected", () => {
   expect(known.every((kind) => groupOfKind(kind as MessageKind) === "peer")).toBe(true);
 });
 
-test("an append with fewer entries than the one before contains only these", () => {
-  // The encoder caches the last entries for the next follower.
+test("an append that is shorter than the previous one contains only its own entries", () => {
+  // The encoder caches the most recent entries so that it can reuse them for the next follower.
   const entries = [1, 2, 3].map(
     (index): Entry => ({
       ...{ index: logIndex(index), term: term(1), time: millis(0) },
@@ -185,7 +185,7 @@ test("an append with fewer entries than the one before contains only these", () 
   }
 });
 
-test("followers share the bytes of an append only if it is the same", () => {
+test("an encoded append is reused for another follower only if its content is identical", () => {
   const append = {
     ...{ kind: "append-request", from: 1, to: 2, term: 3, commitIndex: 0 },
     ...{ previous: { index: 4, term: 2 }, entries: [entry(5, 2), entry(6, 2)] },

@@ -1,4 +1,7 @@
-/** Secure channels between servers and clients that restart and move, on a network that loses, repeats and reorders. */
+/**
+ * Randomized tests of secure channels. Servers and clients restart and change addresses while the
+ * network drops, duplicates and reorders datagrams.
+ */
 import { expect, test } from "bun:test";
 import { formatAddress } from "../../../src/base/address.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
@@ -6,7 +9,7 @@ import { cluster, type Process, Wire } from "./wire.ts";
 
 const runs = 60;
 const stepsPerRun = 200;
-/** The body of a datagram is one byte. */
+/** The limit on distinct datagram contents in a run, since each body is a single byte. */
 const contentsMax = 250;
 const servers = [1, 2, 3];
 const clients = [8, 9];
@@ -17,9 +20,9 @@ const pick = <Item>(random: Random, items: readonly Item[]): Item =>
 class RandomRun {
   readonly wire = new Wire();
   readonly random: Random;
-  /** The running process of each server and client. */
+  /** The current process of each server and client, by ID. */
   readonly running = new Map<number, Process>();
-  /** All processes that have run, with their id. */
+  /** Every process that has been started, mapped to its server or client ID. */
   readonly all = new Map<Process, number>();
   readonly sent = new Map<number, { readonly by: number; readonly to: number }>();
   readonly #freeHosts = [20, 21, 22];
@@ -35,7 +38,7 @@ class RandomRun {
     this.all.set(process, id);
   }
 
-  /** Returns the content of the datagram. */
+  /** Sends a datagram and returns its content, a number that is unique in this run. */
   send(by: number, to: number): number {
     const content = this.sent.size + 1;
     this.sent.set(content, { by, to });
@@ -50,7 +53,7 @@ class RandomRun {
     return content;
   }
 
-  /** Delivers the datagrams in any order, with old ones among them. */
+  /** Delivers the pending datagrams in random order, drops some, and replays a few old ones. */
   deliver(): void {
     const { random, wire } = this;
     const old = Array.from({ length: random.below(4) }, () =>
@@ -84,7 +87,7 @@ class RandomRun {
 
 const hostOf = (process: Process): number => Number(process.address.host.split(".").at(-1));
 
-test("each datagram is received once at most, by its receiver, with the identity of its sender", () => {
+test("each datagram is delivered at most once, to the intended receiver, with the correct sender identity", () => {
   for (let seed = 1; seed <= runs; seed++) {
     const run = new RandomRun(seed);
     for (let step = 0; step < stepsPerRun; step++) run.step();
@@ -96,7 +99,8 @@ test("each datagram is received once at most, by its receiver, with the identity
         expect(seen, `seed ${seed}`).not.toContain(content);
         seen.add(content);
         expect(Number(sender.node)).toBe(servers.includes(by) ? by : 0);
-        // A client addresses any server at the address.
+        // A client sends to whichever server is at the address, so only check datagrams from
+        // servers.
         if (servers.includes(by))
           expect<readonly number[]>([sender.cluster, id]).toEqual([cluster, to]);
       }
@@ -105,7 +109,7 @@ test("each datagram is received once at most, by its receiver, with the identity
   }
 });
 
-test("when the network is reliable again, every message arrives after a few attempts, and its response too", () => {
+test("once the network recovers, every message and its response arrive within a few attempts", () => {
   for (let seed = 1; seed <= runs; seed++) {
     const run = new RandomRun(1000 + seed);
     for (let step = 0; step < stepsPerRun; step++) run.step();

@@ -1,4 +1,4 @@
-/** Limits, timeouts and cleanup of chunked transfers, one datagram at a time. */
+/** Tests the limits, timeouts and cleanup of chunked transfers, one datagram at a time. */
 import { beforeEach, describe, expect, test } from "bun:test";
 import { crc32 } from "../../../src/base/checksum.ts";
 import { millis, noDeadline } from "../../../src/base/ids.ts";
@@ -31,7 +31,7 @@ describe("a sender", () => {
   const enqueue = (bytes: number, to = 1) =>
     endpoint.enqueue(to, { kind, body: new Uint8Array(bytes) });
 
-  /** Returns the indexes of the chunks that are due at this time. */
+  /** Advances the clock to `time` and returns the indexes of the chunks that are sent. */
   function sendAt(time: number): number[] {
     now = time;
     const chunks = drain().map(({ body }) => chunkSchema.decode(body)!);
@@ -54,14 +54,14 @@ describe("a sender", () => {
     expect([enqueue(1), enqueue(1, 2)]).toEqual(["refused", "queued"]);
   });
 
-  test("does not start again while chunks are unacknowledged", () => {
+  test("does not restart a transfer just because some chunks are still unacknowledged", () => {
     enqueue(3000);
     expect(sendAt(0)).toEqual([0, 1, 2]);
     acknowledge(1);
     expect(sendAt(1)).toEqual([]);
   });
 
-  test("wakes for the earliest retransmission of all chunks and destinations", () => {
+  test("sets its deadline to the earliest retransmission across all chunks and destinations", () => {
     enqueue(30_000);
     sendAt(0);
     now = 100;
@@ -90,7 +90,10 @@ describe("a sender", () => {
 });
 
 describe("a receiver", () => {
-  /** Receives a chunk of one byte. By default, it is the first of three. */
+  /**
+   * Delivers a one-byte chunk and returns the kind of result. By default, it is the first of three
+   * chunks.
+   */
   function receive({ totalBytes = 3, ...fields }: Partial<Chunk>, from = 1): string {
     const checksum = crc32(new Uint8Array(totalBytes));
     const body = chunkSchema.encode({
@@ -103,20 +106,20 @@ describe("a receiver", () => {
   }
   const acks = () => drain().map(({ body }) => chunkAckSchema.decode(body));
 
-  test("passes on a datagram that is not a chunk", () => {
+  test("passes a datagram through unchanged if it is not a chunk", () => {
     const message = { kind, body: new Uint8Array(1) } as const;
     expect(endpoint.receive(1, message, millis(0))).toEqual({ kind: "message", message });
   });
 
-  test("drops an empty chunk after the last one", () => {
+  test("drops an empty chunk that lies past the end of the message", () => {
     expect(receive({ index: 3, bytes: new Uint8Array(0) })).toBe("dropped");
   });
 
-  test("keeps equal transfer ids of different senders apart", () => {
+  test("does not confuse transfers from different senders that have the same ID", () => {
     for (const from of [1, 2]) expect(receive({ totalBytes: 1 }, from)).toBe("message");
   });
 
-  test("acknowledges a chunk at once, and its duplicate again", () => {
+  test("acknowledges a chunk immediately, even if it is a duplicate", () => {
     for (let copy = 0; copy < 2; copy++) {
       receive({ index: 2 });
       expect(endpoint.nextDeadline()).toBeLessThanOrEqual(now);
@@ -124,12 +127,12 @@ describe("a receiver", () => {
     }
   });
 
-  test("sends a valid ack after more chunks than an ack can list", () => {
+  test("sends a valid ack even if more chunks have arrived than an ack can list", () => {
     for (let index = 1; index < 100; index++) receive({ totalBytes: 100, index });
     expect(acks()[0]?.selectiveAcks).toHaveLength(transferLimits.selectiveAcksMax);
   });
 
-  test("discards the message with the oldest progress if a sender starts too many", () => {
+  test("discards the message that has been idle the longest if a sender starts too many", () => {
     const { messagesPerSenderMax } = receiverLimits;
     for (; now < messagesPerSenderMax; now++) receive({ transferId: now });
     receive({ transferId: 0, index: 1 });
@@ -137,20 +140,20 @@ describe("a receiver", () => {
     expect(acks().map((ack) => ack?.transferId)).toEqual([0, 2, 3, 4]);
   });
 
-  /** Starts a message of this many MiB. */
+  /** Delivers the first chunk of a message whose total size is `mebibytes` MiB. */
   const start = (transferId: number, mebibytes: number, from = 1) =>
     receive(
       { transferId, totalBytes: mebibytes << 20, chunkSize: 1024, bytes: new Uint8Array(1024) },
       from,
     );
 
-  test("discards as many messages of a sender as a large one needs", () => {
+  test("discards just enough of a sender's incomplete messages to fit a large new one", () => {
     for (const transferId of [0, 1, 2]) start(transferId, 3);
     start(3, 5);
     expect(acks().map(({ transferId }) => transferId)).toEqual([2, 3]);
   });
 
-  test("discards as many stalled messages of other senders as a large one needs", () => {
+  test("discards just enough stalled messages from other senders to fit a large new one", () => {
     const senders = receiverLimits.bytesMax / 2 ** 21;
     for (let from = 1; from <= senders; from++) start(from, 2, from);
     now = receiverTiming.evictableAfterMs;
@@ -158,7 +161,7 @@ describe("a receiver", () => {
     expect(acks()).toHaveLength(senders - 3 + 1);
   });
 
-  test("discards a message of which only duplicates arrive", () => {
+  test("discards an incomplete message if only duplicate chunks arrive", () => {
     receive({});
     now = receiverTiming.idleMsMax;
     receive({});
@@ -166,7 +169,7 @@ describe("a receiver", () => {
     expect(endpoint.nextDeadline()).toBe(noDeadline);
   });
 
-  test("does not postpone the cleanup for new messages", () => {
+  test("does not postpone its cleanup when new messages arrive", () => {
     for (; now < 2; now++) receive({ transferId: now });
     drain();
     expect(endpoint.nextDeadline()).toBe(millis(receiverTiming.cleanupIntervalMs));

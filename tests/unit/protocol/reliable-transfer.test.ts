@@ -1,4 +1,6 @@
-/** Messages larger than a datagram are delivered once and intact, or not at all. */
+/**
+ * Tests that a message that is larger than a datagram is delivered once and intact, or not at all.
+ */
 import { expect, test } from "bun:test";
 import { concat, toHex } from "../../../src/base/bytes.ts";
 import { millis, noDeadline } from "../../../src/base/ids.ts";
@@ -34,7 +36,7 @@ const chunkWith = (overrides: Partial<Chunk>): Uint8Array =>
     ...{ bytes: new Uint8Array(100), ...overrides },
   });
 
-test("a message of 1 MiB is delivered despite 30 % loss, duplicates and reordering", () => {
+test("a 1 MiB message is delivered despite 30% loss, duplication and reordering", () => {
   const link = new Link({ seed: 5, loss: 30, duplicate: 10, delayMsMax: 20 }, bodyBytesMax(1200));
   link.endpoints.left.enqueue("right", { kind: append, body: mebibyte });
   link.run(120_000);
@@ -42,10 +44,11 @@ test("a message of 1 MiB is delivered despite 30 % loss, duplicates and reorderi
   expect(link.endpoints.left.pendingTo("right")).toBe(0);
 });
 
-test("with up to 33 % loss, all messages are delivered once and intact", () => {
+test("with up to 33% loss, every message is delivered exactly once and intact", () => {
   const conditions = fc.record({
     seed: fc.nat(),
-    // With a loss of 33 %, 20 retries of the last chunk fail in a row, and the transfer times out, once in 200,000 runs.
+    // At 33% loss, about one run in 200,000 loses all 20 retries of the last chunk, so that the
+    // transfer times out.
     loss: fc.integer({ min: 0, max: 33 }),
     duplicate: fc.integer({ min: 0, max: 50 }),
     delayMsMax: fc.integer({ min: 1, max: 200 }),
@@ -66,7 +69,7 @@ test("with up to 33 % loss, all messages are delivered once and intact", () => {
   );
 });
 
-test("with up to 99 % loss, a message is delivered once and intact, or its transfer times out", () => {
+test("with up to 99% loss, a message is either delivered once and intact or times out", () => {
   fc.assert(
     fc.property(fc.nat(), fc.integer({ min: 50, max: 99 }), (seed, loss) => {
       const link = new Link({ seed, loss, duplicate: 30, delayMsMax: 300 }, 400);
@@ -82,7 +85,7 @@ test("with up to 99 % loss, a message is delivered once and intact, or its trans
   );
 });
 
-test("without loss, no chunk is sent twice", () => {
+test("no chunk is sent twice on a lossless link", () => {
   const link = new Link(reliableLink);
   const sent: string[] = [];
   link.onSend = ({ kind, body }) => kind === "peer-chunk" && sent.push(toHex(body));
@@ -94,7 +97,7 @@ test("without loss, no chunk is sent twice", () => {
   expect(link.now).toBeLessThan(1000);
 });
 
-test("at most one window of chunks is unacknowledged, and each ack allows new ones", () => {
+test("at most one window of chunks is in flight, and an ack lets the sender send more", () => {
   const sender = endpoint();
   sender.enqueue(1, { kind: append, body: mebibyte });
   const first = sender.drainDatagrams(at(0));
@@ -106,13 +109,13 @@ test("at most one window of chunks is unacknowledged, and each ack allows new on
   expect(sender.drainDatagrams(at(2)).length).toBe(2);
 });
 
-test("the window of large chunks is limited in bytes", () => {
+test("with large chunks, the window is limited by its size in bytes", () => {
   const sender = endpoint(bodyBytesMax(60_000));
   sender.enqueue(1, { kind: append, body: mebibyte });
   expect(sender.drainDatagrams(at(0)).length).toBe(3);
 });
 
-test("the chunks of one turn are limited in bytes for all destinations together", () => {
+test("one turn sends a limited number of bytes across all destinations", () => {
   const sender = endpoint(bodyBytesMax(60_000));
   for (let to = 1; to <= 50; to++) sender.enqueue(to, { kind: append, body: mebibyte });
   const bytes = sender.drainDatagrams(at(0)).reduce((sum, { body }) => sum + body.length, 0);
@@ -134,7 +137,7 @@ test("an unacknowledged chunk is retransmitted with exponential backoff", () => 
   expect(timeouts).toEqual([200, 400, 500, 500]);
 });
 
-test("if a destination is silent, all transfers to it time out; others continue", () => {
+test("transfers to a silent destination time out without affecting other destinations", () => {
   const sender = endpoint();
   for (const to of [1, 1, 2]) sender.enqueue(to, { kind: append, body: randomBytes(3000) });
   let acknowledged = 0;
@@ -189,7 +192,7 @@ test("all chunks are sent again if the receiver restarts", () => {
   expect(link.endpoints.left.pendingTo("right")).toBe(0);
 });
 
-test("the messages of a restarted sender are not taken for duplicates of earlier ones", () => {
+test("messages from a restarted sender are not mistaken for duplicates of earlier ones", () => {
   const link = new Link(reliableLink);
   const bodies = [1, 2, 3].map(() => randomBytes(5000));
   for (const body of bodies) {
@@ -200,7 +203,7 @@ test("the messages of a restarted sender are not taken for duplicates of earlier
   expect(link.delivered.right.map(({ body }) => body)).toEqual(bodies);
 });
 
-test("an ack of an earlier transfer does not end the next one", () => {
+test("a duplicate ack for an earlier transfer does not complete the next one", () => {
   const sender = endpoint();
   for (let n = 0; n < 2; n++) sender.enqueue(1, { kind: append, body: randomBytes(3000) });
   const [first] = sender.drainDatagrams(at(0));
@@ -210,7 +213,7 @@ test("an ack of an earlier transfer does not end the next one", () => {
   expect(sender.pendingTo(1)).toBe(1);
 });
 
-test("a queue that is never empty accepts any number of messages", () => {
+test("completed transfers free their queue space even if the queue never becomes empty", () => {
   const sender = endpoint();
   const next = () => sender.enqueue(1, { kind: append, body: mebibyte });
   next();
@@ -224,7 +227,7 @@ test("a queue that is never empty accepts any number of messages", () => {
   expect(sender.pendingTo(1)).toBe(1);
 });
 
-test("destinations take turns, chunk by chunk", () => {
+test("chunks are sent to the destinations in round-robin order", () => {
   const sender = endpoint();
   for (let to = 1; to <= 10; to++) sender.enqueue(to, { kind: append, body: mebibyte });
   const first = sender.drainDatagrams(at(0));
@@ -232,12 +235,12 @@ test("destinations take turns, chunk by chunk", () => {
   const chunksByDestination = Map.groupBy(first, ({ to }) => to);
   expect(chunksByDestination.size).toBe(10);
   for (const chunks of chunksByDestination.values()) expect(chunks.length).toBeLessThanOrEqual(7);
-  // The remaining chunks are due at once.
+  // The remaining chunks are due immediately.
   expect(sender.nextDeadline()).toBeLessThanOrEqual(0);
   expect(sender.drainDatagrams(at(0)).length).toBe(senderLimits.burstChunks);
 });
 
-test("a burst that is not full leaves no chunk that is due, whichever destinations respond", () => {
+test("a burst that is not full includes every chunk that is due, no matter which destinations respond", () => {
   for (let seed = 1; seed <= 8; seed++) {
     const { below } = seededRandom(seed);
     const sender = endpoint();
@@ -250,7 +253,7 @@ test("a burst that is not full leaves no chunk that is due, whichever destinatio
         below(unacknowledged.length + 1),
         1,
       );
-      // The first destinations respond rarely.
+      // The lower a destination's number, the less often it responds.
       if (chunk !== null && below(7) < to) {
         const { transferId, index } = chunk;
         const ack = { transferId, cumulativeAck: index + 1, selectiveAcks: [] };
@@ -266,7 +269,7 @@ test("a burst that is not full leaves no chunk that is due, whichever destinatio
   }
 });
 
-test("if there are more destinations than chunks in a burst, the next burst serves the others", () => {
+test("destinations that do not fit in one burst are served by the next burst", () => {
   const sender = endpoint();
   const destinations = senderLimits.burstChunks + 36;
   for (let to = 1; to <= destinations; to++)
@@ -277,7 +280,7 @@ test("if there are more destinations than chunks in a burst, the next burst serv
   expect(new Set(served).size).toBe(destinations);
 });
 
-test("messages that are too large or exceed the queue limits are refused; cancelled transfers free the queue", () => {
+test("messages that are too large or exceed the queue limits are rejected, and canceling transfers frees space", () => {
   const sender = endpoint();
   const tooLarge = new Uint8Array(transferLimits.messageBytesMax + 1);
   const large = { kind: append, body: mebibyte };
@@ -291,7 +294,7 @@ test("messages that are too large or exceed the queue limits are refused; cancel
   expect(sender.enqueue(1, large)).toBe("queued");
 });
 
-test("the number of destinations is limited, and a finished transfer makes room for another one", () => {
+test("the number of destinations is limited, and canceling the transfers to one makes room for another", () => {
   const sender = endpoint();
   const body = new Uint8Array(2000);
   for (let to = 1; to <= senderLimits.destinationsMax; to++)
@@ -302,7 +305,7 @@ test("the number of destinations is limited, and a finished transfer makes room 
   expect(sender.enqueue(5000, { kind: append, body })).toBe("queued");
 });
 
-test("messages of another group and nested chunks are rejected", () => {
+test("chunks are dropped if they contain another chunk or a message from a different group", () => {
   const clients = new ReliableTransfer<number>({ group: "client", chunkBodyBytes: 1158, random });
   const message = { totalBytes: 1, chunkSize: 1, bytes: new Uint8Array(1), checksum: 0xd202ef8d };
   const receive = (kind: Chunk["kind"]) =>
@@ -340,7 +343,7 @@ test("malformed chunks are dropped", () => {
   expect(receiver.drainDatagrams(at(0))).toEqual([]);
 });
 
-test("chunks that are inconsistent with the first one of their transfer are dropped", () => {
+test("chunks are dropped if they contradict the first chunk of their transfer", () => {
   const receiver = endpoint();
   const receive = (overrides: Partial<Chunk>) =>
     receiver.receive(1, { kind: "peer-chunk", body: chunkWith(overrides) }, at(0));
@@ -376,7 +379,7 @@ test("a duplicate of a completed transfer is acknowledged but not delivered agai
   expect(receiver.drainDatagrams(at(1000))).toEqual([{ to: 1, kind: "peer-chunk-ack", body: ack }]);
 });
 
-test("the number of completed transfers that are remembered is limited", () => {
+test("the receiver remembers a limited number of completed transfers", () => {
   const receiver = endpoint();
   const only = { totalBytes: 1, bytes: new Uint8Array(1), checksum: 0xd202ef8d };
   const receive = (transferId: number) =>
@@ -387,11 +390,12 @@ test("the number of completed transfers that are remembered is limited", () => {
     expect(receive(transfer)).toBe("message");
   expect(receive(completedMax)).toBe("incomplete");
   expect(receive(1)).toBe("incomplete");
-  // The first one is forgotten. After so many others, a duplicate of it is no longer in the network.
+  // The first transfer has been forgotten. That is safe, because after this many transfers no
+  // duplicate of it can still be in the network.
   expect(receive(0)).toBe("message");
 });
 
-test("an incomplete transfer expires, and then no deadline remains", () => {
+test("an incomplete transfer expires and leaves no deadline behind", () => {
   const receiver = endpoint();
   receiver.receive(1, { kind: "peer-chunk", body: chunkWith({}) }, at(0));
   let now = 0;
@@ -404,7 +408,7 @@ test("an incomplete transfer expires, and then no deadline remains", () => {
   expect(now).toBeLessThanOrEqual(receiverTiming.idleMsMax + receiverTiming.cleanupIntervalMs);
 });
 
-test("a message that arrives slowly is not discarded while new chunks arrive", () => {
+test("a slow transfer is not discarded as long as new chunks keep arriving", () => {
   const receiver = endpoint();
   const sender = endpoint(161);
   const body = randomBytes(1000);
@@ -419,7 +423,7 @@ test("a message that arrives slowly is not discarded while new chunks arrive", (
   expect(received.at(-1)).toBe("message");
 });
 
-/** The first chunk of a message of 1 MiB. */
+/** Returns the first chunk of a 1 MiB message. */
 const firstChunk = (transfer: number): Uint8Array =>
   chunkWith({
     transferId: transfer,
@@ -428,7 +432,7 @@ const firstChunk = (transfer: number): Uint8Array =>
     bytes: new Uint8Array(1000),
   });
 
-test("a sender with too many incomplete transfers loses its own, not those of other senders", () => {
+test("a sender that starts too many transfers does not displace the transfers of other senders", () => {
   const receiver = endpoint();
   const honest = concat([randomBytes(150), randomBytes(150)]);
   const sender = endpoint(161);
@@ -442,7 +446,7 @@ test("a sender with too many incomplete transfers loses its own, not those of ot
   expect(received.at(-1)).toEqual({ kind: "message", message: { kind: append, body: honest } });
 });
 
-test("incomplete transfers of all senders are limited, and stale ones are evicted for new ones", () => {
+test("the total size of incomplete transfers is limited, and stale transfers are evicted for new ones", () => {
   const receiver = endpoint();
   const transfers = receiverLimits.bytesMax / (1 << 20);
   const begin = (from: number, now: number) =>
@@ -450,7 +454,8 @@ test("incomplete transfers of all senders are limited, and stale ones are evicte
   for (let from = 1; from <= transfers; from++) expect(begin(from, 0)).toBe("incomplete");
   expect(begin(transfers + 1, 10)).toBe("dropped");
   expect(begin(transfers + 1, receiverTiming.evictableAfterMs)).toBe("incomplete");
-  // The number of senders is limited as well: each of these 10,000 senders completes a transfer.
+  // The number of senders is limited too, yet each of these 10,000 senders must be able to complete
+  // a transfer.
   const tiny = chunkWith({ totalBytes: 1, bytes: new Uint8Array(1), checksum: 0xd202ef8d });
   for (let from = 1000; from < 11_000; from++) {
     expect(receiver.receive(from, { kind: "peer-chunk", body: tiny }, at(2000)).kind).toBe(

@@ -1,4 +1,4 @@
-/** Messages of journal repair. */
+/** Tests the encoding of the messages that nodes use to repair a damaged journal. */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, noIndex, term } from "../../../src/base/ids.ts";
@@ -47,7 +47,7 @@ const answers: readonly RepairAnswer[] = [
   { kind: "snapshot-chunk", offset: 990, chunk: encodeUtf8("ten bytes!") },
 ];
 
-test("requests and responses are decoded as they were encoded", () => {
+test("repair requests and responses survive an encode/decode round trip", () => {
   for (const request of requests) {
     expect(repairRequestSchema.decode(repairRequestSchema.encode(request))).toEqual(request);
   }
@@ -110,7 +110,7 @@ describe("the decoder rejects", () => {
   });
 });
 
-test("the decoders never throw", () => {
+test("decoding random bytes never throws", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
       repairRequestSchema.decode(bytes);
