@@ -151,8 +151,7 @@ describe("following a log", () => {
       await following.stdout.until("(index 2)");
       for (let n = 3; n <= 100; n++) {
         log.write([put("k", "v".repeat(300))]);
-        // The test waits for the command only occasionally, so that it sees both single and multiple
-        // rotations.
+        // Wait only occasionally, so that the command sees both single and multiple rotations.
         if (n % 30 === 0) await following.stdout.until(`(index ${n})`);
       }
       await following.stdout.until("(index 100)");

@@ -1,4 +1,7 @@
-/** The supervisor with fake nodes instead of processes: signals, their order, and events. */
+/**
+ * Tests the supervisor with fake nodes instead of real processes: which signals it sends and in
+ * what order, and which events it reports.
+ */
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { type NodeId, nodeId } from "../../../src/base/ids.ts";
@@ -7,7 +10,7 @@ import { Supervisor, type SupervisorEvent } from "../../../src/devcluster/superv
 import type { BlockedLinks } from "../../../src/node/link-filter.ts";
 import type { ProcessExit } from "../../../src/platform/child-process.ts";
 
-/** Exits on SIGKILL, and on SIGTERM unless it is paused or hangs. */
+/** A fake node process. It exits on SIGKILL, and also on SIGTERM unless it is paused or hanging. */
 class FakeNode implements NodeProcess {
   readonly pid: number;
   readonly messages: BlockedLinks[] = [];
@@ -53,7 +56,10 @@ class FakeCluster {
   readonly hanging = new Set<NodeId>();
   readonly events: SupervisorEvent[] = [];
   readonly running = new Map<NodeId, FakeNode>();
-  /** Calling one of these lets the corresponding wait of the supervisor end. */
+  /**
+   * One callback for each of the supervisor's timeouts. Calling a callback makes its timeout
+   * expire.
+   */
   readonly deadlines: (() => void)[] = [];
   readonly supervisor: Supervisor;
 
@@ -99,8 +105,8 @@ async function errorOf(action: Promise<void>): Promise<OperatorError["details"]>
   return (error as OperatorError).details;
 }
 
-describe("one node", () => {
-  test("is killed with SIGKILL only, and is not restarted", async () => {
+describe("a supervised node", () => {
+  test("is killed with just SIGKILL, and is not restarted", async () => {
     const cluster = await started(3);
     await cluster.supervisor.kill(n2);
     expect(cluster.signals).toEqual(["SIGKILL 2"]);
@@ -127,7 +133,7 @@ describe("one node", () => {
     expect(cluster.states()).toEqual(["killed"]);
   });
 
-  test("is resumed before it is stopped, if it is paused", async () => {
+  test("is resumed after SIGTERM if it is paused, so that it can stop", async () => {
     const cluster = await started(1);
     await cluster.supervisor.pause(n1);
     await cluster.supervisor.stop(n1);
@@ -135,7 +141,7 @@ describe("one node", () => {
     expect(cluster.states()).toEqual(["stopped"]);
   });
 
-  test("gets a new process by a restart, even if it was not running", async () => {
+  test("gets a new process on restart, even if it was not running", async () => {
     const cluster = await started(1);
     await cluster.supervisor.restart(n1);
     await cluster.supervisor.kill(n1);
@@ -143,7 +149,7 @@ describe("one node", () => {
     expect(cluster.supervisor.nodes[0]).toMatchObject({ state: "running", pid: 102 });
   });
 
-  test("that exits unexpectedly is reported with the end of its log, and not restarted", async () => {
+  test("is reported with the end of its log if it exits unexpectedly, and is not restarted", async () => {
     const cluster = await started(2);
     cluster.process(2).exit({ code: 6, signal: null });
     await cluster.process(2).exited;
@@ -158,7 +164,7 @@ describe("one node", () => {
     });
   });
 
-  test("rejects commands that are not possible in its state", async () => {
+  test("rejects commands that are not valid in its current state", async () => {
     const cluster = await started(1);
     expect((await errorOf(cluster.supervisor.resume(n1))).message).toBe("node1 is not paused");
     await cluster.supervisor.pause(n1);
@@ -171,7 +177,7 @@ describe("one node", () => {
     expect((await errorOf(cluster.supervisor.kill(nodeId(9)))).code).toBe("unknown-node");
   });
 
-  test("executes commands one after the other: a kill after a stop finds the node stopped", async () => {
+  test("executes commands one at a time, so a kill after a stop finds the node already stopped", async () => {
     const cluster = await started(1);
     const stopping = cluster.supervisor.stop(n1);
     const killing = errorOf(cluster.supervisor.kill(n1));
@@ -182,7 +188,7 @@ describe("one node", () => {
 });
 
 describe("the whole cluster", () => {
-  test("is stopped node by node, the leader last", async () => {
+  test("is stopped one node at a time, with the leader last", async () => {
     const cluster = await started(3);
     await cluster.supervisor.kill(n3);
     cluster.signals.length = 0;
@@ -229,13 +235,13 @@ describe("a network partition", () => {
     ]);
   });
 
-  test("with --one-way blocks only datagrams from the first group to the second", async () => {
+  test("blocks only datagrams from the first group to the second with --one-way", async () => {
     const cluster = await started(3);
     partition(cluster, [[1], [2, 3]], true);
     expect(blockedLinks(cluster)).toEqual(["<-|->2,3", "1<-|->", "1<-|->"]);
   });
 
-  test("separates a single group from all others, and does not affect a node in no group", async () => {
+  test("isolates a single group from all other nodes, but with several groups does not affect unlisted nodes", async () => {
     const cluster = await started(3);
     partition(cluster, [[2]]);
     expect(blockedLinks(cluster)).toEqual(["2<-|->2", "1,3<-|->1,3", "2<-|->2"]);
@@ -243,7 +249,7 @@ describe("a network partition", () => {
     expect(blockedLinks(cluster)).toEqual(["3<-|->3", "<-|->", "1<-|->1"]);
   });
 
-  test("also applies to a restarted node, and ends with a heal", async () => {
+  test("also applies to a restarted node, and lasts until it is healed", async () => {
     const cluster = await started(3);
     partition(cluster, [[1]]);
     await cluster.supervisor.restart(n1);
@@ -258,7 +264,7 @@ describe("a network partition", () => {
     [[[1], [9]], false, "the cluster does not have all of these nodes"],
     [[[1, 2], [2]], false, "a node is in more than one group"],
     [[[1], [2], [3]], true, "--one-way needs exactly two groups"],
-  ] as const)("with the groups %p (one way: %p) is rejected", async (groups, isOneWay, reason) => {
+  ] as const)("is rejected for the groups %p (one-way: %p)", async (groups, isOneWay, reason) => {
     const cluster = await started(3);
     expect(() => partition(cluster, groups as unknown as number[][], isOneWay)).toThrow(reason);
     expect(cluster.supervisor.partition).toBeNull();

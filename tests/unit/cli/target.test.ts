@@ -1,4 +1,4 @@
-/** The command line and the library find the same cluster. */
+/** Tests that the CLI and the library locate the same cluster. */
 import { afterAll, afterEach, expect, test } from "bun:test";
 import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -39,10 +39,14 @@ function setVariables(variables: Variables): void {
     process.env[`RUSTY_BOAT_${name}`] = value;
 }
 
-/** The nodes of the command line, and those of the library. */
+/**
+ * Returns the nodes that the CLI finds and the nodes that the library finds with these environment
+ * variables.
+ */
 async function nodesWith(variables: Variables): Promise<readonly string[]> {
   setVariables(variables);
-  // The parser gives a flag the value of its variable.
+  // The argument parser would fill in --nodes from its environment variable, so the test does the
+  // same.
   const { nodes } = await resolveTarget({ data, nodes: variables.NODES || undefined });
   return [format(nodes), format((await findTarget({})).target.nodes)];
 }
@@ -56,9 +60,12 @@ test.each([
   [{ NODES: "", URL: two }, two, two],
   [{ NODES: one, URL: " " }, one, one],
   [{ NODES: " ", URL: "", SECRET_FILE: "", CLUSTER_ID: "" }, "127.0.0.1:9", "127.0.0.1:9"],
-])("with %j, the command line uses %s and the library %s", async (variables, ...expected) => {
-  expect(await nodesWith(variables)).toEqual(expected);
-});
+])(
+  "with the variables %j, the CLI uses %s and the library uses %s",
+  async (variables, ...expected) => {
+    expect(await nodesWith(variables)).toEqual(expected);
+  },
+);
 
 test.each([
   `${one},${two}`,
@@ -67,11 +74,14 @@ test.each([
   `udp://${one},${two}`,
   `udp://${one}/,UDP://${two}`,
   `1=${one},node2 = udp://${two}`,
-])("both read %j in either variable", async (list) => {
-  const both = [`${one} ${two}`, `${one} ${two}`];
-  expect(await nodesWith({ URL: list })).toEqual(both);
-  expect(await nodesWith({ NODES: list })).toEqual(both);
-});
+])(
+  "the CLI and the library accept %j in both RUSTY_BOAT_URL and RUSTY_BOAT_NODES",
+  async (list) => {
+    const both = [`${one} ${two}`, `${one} ${two}`];
+    expect(await nodesWith({ URL: list })).toEqual(both);
+    expect(await nodesWith({ NODES: list })).toEqual(both);
+  },
+);
 
 test.each([
   "db",
@@ -82,14 +92,17 @@ test.each([
   "ws://",
   `ws://${one},${two}`,
   "127.0.0.1:70000",
-])("both refuse %j, name the variable, and do not use the local cluster", async (list) => {
-  setVariables({ URL: list });
-  await expect(resolveTarget({ data, nodes: undefined })).rejects.toThrow("RUSTY_BOAT_URL");
-  const message = expect.stringContaining("RUSTY_BOAT_URL");
-  await expect(findTarget({})).rejects.toMatchObject({ code: "invalid-address", message });
-});
+])(
+  "the CLI and the library reject %j and name the variable, instead of using the local cluster",
+  async (list) => {
+    setVariables({ URL: list });
+    await expect(resolveTarget({ data, nodes: undefined })).rejects.toThrow("RUSTY_BOAT_URL");
+    const message = expect.stringContaining("RUSTY_BOAT_URL");
+    await expect(findTarget({})).rejects.toMatchObject({ code: "invalid-address", message });
+  },
+);
 
-test("the command line accepts the URLs of gateways", async () => {
+test("the CLI accepts gateway URLs", async () => {
   const { gateways } = await resolveTarget({
     data,
     nodes: "wss://a.example, ws://b.example:7100/x?k=v",
@@ -97,12 +110,12 @@ test("the command line accepts the URLs of gateways", async () => {
   expect(gateways).toEqual(["wss://a.example", "ws://b.example:7100/x?k=v"]);
 });
 
-test("a command without --nodes is about the data folder, whatever the variables say", async () => {
+test("a command that has no --nodes flag targets the data folder, regardless of environment variables", async () => {
   setVariables({ URL: one, NODES: two });
   expect((await resolveTarget({ data })).isLocalCluster).toBe(true);
 });
 
-test("the library takes the cluster and its secret from RUSTY_BOAT_DATA, and obeys RUSTY_BOAT_CLUSTER_ID", async () => {
+test("the library finds the cluster and its secret through RUSTY_BOAT_DATA, and respects RUSTY_BOAT_CLUSTER_ID", async () => {
   setVariables({});
   const { target, hint } = await findTarget({});
   expect([target.cluster, hint]).toEqual([0xabc, `; nodes from ${data}/cluster.json`]);
@@ -111,7 +124,7 @@ test("the library takes the cluster and its secret from RUSTY_BOAT_DATA, and obe
   expect((await findTarget({ nodes: two })).target.cluster).toBe(0);
 });
 
-test("a secret file that cannot be used is a BoatError with the code of the command line", async () => {
+test("an unusable secret file results in a BoatError with the same code as in the CLI", async () => {
   const secretFile = join(data, "wrong");
   writeFileSync(secretFile, "text", { mode: 0o600 });
   const error = await findTarget({ nodes: one, secretFile }).catch((thrown: unknown) => thrown);
@@ -120,7 +133,7 @@ test("a secret file that cannot be used is a BoatError with the code of the comm
 });
 
 test.each(["mistyped", "empty"])(
-  "a folder that is named and has no cluster is an error, unless nodes are named too: %s",
+  "an explicitly specified folder without a cluster is an error, unless nodes are also specified (%s folder)",
   async (name) => {
     const folder = join(data, name);
     if (name === "empty") mkdirSync(folder);
@@ -140,22 +153,28 @@ test.each([
   [["--data", "data"], {}, "--data"],
   [[], { RUSTY_BOAT_DATA: "data" }, "RUSTY_BOAT_DATA"],
   [[], { RUSTY_BOAT_DATA: "" }, null],
-])("with %j and %j, the folder is named by %p", async (words, environment, expected) => {
-  const sources: unknown[] = [];
-  const run = async ({ args }) => void sources.push(args.dataSource);
-  const root = named("rusty-boat", command({ description: "", examples: {}, args: {}, run }));
-  await runArgv(root, words, { environment });
-  expect(sources).toEqual([expected]);
-});
+])(
+  "with the arguments %j and the environment %j, the source of the data folder is %p",
+  async (words, environment, expected) => {
+    const sources: unknown[] = [];
+    const run = async ({ args }) => void sources.push(args.dataSource);
+    const root = named("rusty-boat", command({ description: "", examples: {}, args: {}, run }));
+    await runArgv(root, words, { environment });
+    expect(sources).toEqual([expected]);
+  },
+);
 
 test.each([
   ["format-1-log", 0xd0c95d71c2e6],
   ["level-2/cluster", 0x28173f3bf3a4],
-])("a named folder with only the journal of %s stands for that cluster", async (name, id) => {
-  const folder = join(data, name);
-  cpSync(join(import.meta.dir, "../../fixtures", name, "node1.log"), join(folder, "node1.log"));
-  process.env["RUSTY_BOAT_DATA"] = folder;
-  const { target } = await findTarget({});
-  const { clusterId } = await resolveTarget({ data: folder, dataSource: "--data" });
-  expect([clusterId, target.cluster, target.mayFollow?.(0xabc)]).toEqual([id, id, false]);
-});
+])(
+  "a specified folder that contains only a journal (%s) identifies that journal's cluster",
+  async (name, id) => {
+    const folder = join(data, name);
+    cpSync(join(import.meta.dir, "../../fixtures", name, "node1.log"), join(folder, "node1.log"));
+    process.env["RUSTY_BOAT_DATA"] = folder;
+    const { target } = await findTarget({});
+    const { clusterId } = await resolveTarget({ data: folder, dataSource: "--data" });
+    expect([clusterId, target.cluster, target.mayFollow?.(0xabc)]).toEqual([id, id, false]);
+  },
+);

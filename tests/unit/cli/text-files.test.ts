@@ -1,4 +1,7 @@
-/** Files in the encodings of editors and shells, and the printing of text in any script. */
+/**
+ * Tests reading files in the encodings that editors and shells produce, and printing text in any
+ * writing system.
+ */
 import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -34,7 +37,7 @@ function fileOf(name: string, bytes: Uint8Array): string {
   return join(folder, name);
 }
 
-/** In UTF-16, the last two characters contain the byte of a line feed. */
+/** In UTF-16, each of the last two characters contains the line feed byte (0x0a). */
 const value = "Köln🚤上ਅ";
 const secrets = [`peer:${"ab".repeat(32)}`, `peer:${"cd".repeat(32)}`];
 const cluster: ClusterFile = {
@@ -47,25 +50,25 @@ const cluster: ClusterFile = {
   supervisor: null,
 };
 
-describe.each([...savedForms])("saved as %s", (_, save) => {
+describe.each([...savedForms])("a file saved as %s", (_, save) => {
   const listAfter = async (argv: readonly string[], stdin: Uint8Array) => {
     const cluster = new FakeCluster();
     expect(await client(argv, { cluster, stdin })).toMatchObject({ exit: 0, stderr: "" });
     return (await client(["ls", "--values"], { cluster })).stdout;
   };
 
-  test("a script is run", async () => {
+  test("can be run as a script", async () => {
     const stdin = save(`(put "a" "${value}")\n\nput b \\\n  2\n`);
     expect(await listAfter([], stdin)).toBe(`a = ${value}\nb = 2\n`);
   });
 
-  test("an import is read from a file and from standard input", async () => {
+  test("can be imported by path or from standard input", async () => {
     const bytes = save(`{"key":"a","value":"${value}"}\n{"key":"b","value":"2"}\n`);
     for (const file of ["-", fileOf("import", bytes)])
       expect(await listAfter(["import", file], bytes)).toBe(`a = ${value}\nb = 2\n`);
   });
 
-  test("an error names its line", async () => {
+  test("has the correct line numbers in errors", async () => {
     const stdin = save('{"key":"a","value":"1"}\n\nnonsense\n');
     expect((await client(["import", "-"], { stdin })).stderr).toContain("line 3 is not");
     expect((await client([], { stdin: save("put a \\\n1\nput b '\n") })).stderr).toContain(
@@ -73,19 +76,19 @@ describe.each([...savedForms])("saved as %s", (_, save) => {
     );
   });
 
-  test("a secret file is read", () => {
+  test("can be read as a secret file", () => {
     const path = fileOf("secret", save(`${secrets.join("\n\n")}\n`));
     expect(readSecrets(path).map(formatSecret)).toEqual(secrets);
   });
 
-  test("cluster.json is read", () => {
+  test("can be read as cluster.json", () => {
     writeClusterFile(folder, cluster);
     fileOf("cluster.json", save(readFileSync(clusterFilePath(folder), "utf8")));
     expect(readClusterFile(folder)).toEqual(cluster);
     expect(readInLibrary(folder)).toMatchObject({ clusterId: 7, secretFile: cluster.secretFile });
   });
 
-  test("the text is the same if it arrives byte by byte", () => {
+  test("decodes to the same text if it arrives one byte at a time", () => {
     const decoder = new TextFileDecoder();
     const pieces = [...save(`a${value}\ufeff`)].flatMap((byte) => [
       ...decoder.push(Uint8Array.of(byte)),
@@ -101,7 +104,7 @@ describe("a file that cannot be decoded", () => {
     details: expect.objectContaining({ reason: expect.stringContaining(problem) }),
   });
 
-  test("is reported with its encoding and line, whatever it is for", async () => {
+  test("is reported with its encoding and line number, for every kind of file", async () => {
     const cluster = new FakeCluster();
     const file = fileOf("import", latin1('{"key":"a","value":"1"}\n{"key":"b","value":"é"}\n'));
     expect(await client(["import", file], { cluster })).toMatchObject({
@@ -124,16 +127,19 @@ describe("a file that cannot be decoded", () => {
     [Buffer.from("a\n\n\udc00b\n", "utf16le"), "line 3 is not valid UTF-16LE"],
     [Buffer.from("a\n\ud800", "utf16le").swap16(), "line 2 is not valid UTF-16BE"],
     [Buffer.from([97, 0, 0, 0, 0, 0xd8, 0, 0]), "line 1 is not valid UTF-32LE"],
-  ])("because it is cut off or damaged is not changed silently (%#)", (bytes, message) => {
-    expect(() => decodeTextFile(bytes)).toThrow(message);
-  });
+  ])(
+    "is rejected instead of silently altered if it is truncated or corrupt (case %#)",
+    (bytes, message) => {
+      expect(() => decodeTextFile(bytes)).toThrow(message);
+    },
+  );
 });
 
-test("a short line of a pipe is decoded before more input arrives", () => {
+test("a short line from a pipe is decoded without waiting for more input", () => {
   expect([...new TextFileDecoder().push(encodeUtf8("?\n"))]).toEqual(["?\n"]);
 });
 
-describe("printing", () => {
+describe("printing text", () => {
   test.each([
     ["Persian", "می\u200cخواهم"],
     ["Hindi", "क्\u200dष"],
@@ -149,7 +155,7 @@ describe("printing", () => {
       "emoji",
       "👩\u200d💻 🏳\ufe0f\u200d🌈 🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}",
     ],
-  ])("ordinary %s is text", (_, text) => {
+  ])("ordinary %s text is printed unescaped", (_, text) => {
     const bytes = encodeUtf8(text);
     for (const printed of [
       formatKey(toBinaryString(bytes)),
@@ -168,12 +174,12 @@ describe("printing", () => {
     ["שלום\u202e", "שלום\\u{202e}"],
     ["漢\u{e0041}", "漢\\u{e0041}"],
     ["漢\u001b[2J\u009b", "漢\\x1b[2J\\x9b"],
-  ])("what would hide or control is escaped (%#)", (text, escaped) => {
+  ])("hidden characters and control characters are escaped (case %#)", (text, escaped) => {
     expect(escapeControl(text)).toBe(escaped);
     expect(stringOrBytes(encodeUtf8(text)).kind).toBe("bytes");
   });
 
-  test("a long text is cut between characters", () => {
+  test("a long string is truncated at a character boundary", () => {
     const describeGet = (key: string) =>
       describeOperation({ kind: "delete", key: toBinaryString(encodeUtf8(key)) });
     expect(describeGet(`a${"漢".repeat(30)}`)).toBe(`del "a${"漢".repeat(30)}"`);

@@ -1,4 +1,7 @@
-/** A running local cluster whose nodes are fakes: its leader over time, and changes of its members. */
+/**
+ * Tests how a running local cluster tracks its leader and handles membership changes. The nodes are
+ * fakes.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +16,7 @@ import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
 
 afterEach(restoreStubs);
 
-/** Three nodes. They report what the test writes into `status`. */
+/** Starts a cluster of three fake nodes, which report whatever the test writes to `status`. */
 async function startCluster() {
   const time = stubTime();
   stub(Bun, "sleep", time.sleep);
@@ -50,7 +53,7 @@ async function startCluster() {
 
 const addVoter = { kind: "add", as: "voter", replaces: null };
 
-test("each loss of the leader is reported once, and so is its return", async () => {
+test("each loss and each return of a leader is reported once", async () => {
   const { time, status, events } = await startCluster();
   events.length = 0;
   for (const leader of [1, null, null, 1, 1, null, 2]) {
@@ -66,7 +69,7 @@ test("each loss of the leader is reported once, and so is its return", async () 
   ]);
 });
 
-test("a restart waits until the node responds, however many polls that takes", async () => {
+test("a restart waits until the node responds, no matter how many polls that takes", async () => {
   const { cluster, time, status } = await startCluster();
   const restarted = track(cluster.execute({ kind: "restart", node: 2 }));
   await time.advance(200);
@@ -77,14 +80,14 @@ test("a restart waits until the node responds, however many polls that takes", a
   expect(restarted.value.states[2]).toBe("running");
 });
 
-test("a removed node is forgotten, and its id is not used again", async () => {
+test("a removed node is forgotten, and its ID is not reused", async () => {
   const { cluster, savedIds } = await startCluster();
   await cluster.execute({ kind: "remove", node: 3 });
   const { added, states } = await cluster.execute(addVoter);
   expect([added, Object.keys(states), savedIds()]).toEqual([4, ["1", "2", "4"], [1, 2, 4]]);
 });
 
-test("two nodes that are added at the same time get different ids", async () => {
+test("two nodes that are added concurrently get different IDs", async () => {
   const { cluster, startedIds, savedIds } = await startCluster();
   const results = await Promise.all([cluster.execute(addVoter), cluster.execute(addVoter)]);
   expect(results.map(({ added }) => added)).toEqual([4, 5]);
@@ -94,7 +97,7 @@ test("two nodes that are added at the same time get different ids", async () => 
   ]);
 });
 
-test("the journals in a folder are found in the order of their node ids", () => {
+test("the journals in a folder are listed in numeric order of node ID", () => {
   const folder = temporaryFolder();
   for (const id of [10, 9, 100]) writeFileSync(join(folder, `node${id}.log`), "");
   expect(nodesWithJournal(folder)).toEqual([9, 10, 100]);

@@ -1,4 +1,4 @@
-/** How a node divides its memory and its disk. */
+/** Tests how a node budgets its memory and disk space. */
 import { expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir, totalmem } from "node:os";
@@ -13,7 +13,7 @@ const budgets = (memoryMib: number, diskMib = Number.POSITIVE_INFINITY) =>
   budgetsFor({ memoryBytes: memoryMib * mib, diskBytes: diskMib * mib, segmentBytesMax: 64 * mib });
 
 test.each([40, 100, 1000, 100_000])(
-  "on a disk of %d MiB, two snapshots of a full store and the log fit",
+  "a disk of %d MiB has space for the log and two snapshots of a full store",
   (diskMib) => {
     const own = budgets(1_000_000, diskMib);
     const { diskBytes, historyBytes } = capacityOf(own, {
@@ -27,28 +27,29 @@ test.each([40, 100, 1000, 100_000])(
   },
 );
 
-test("a disk that another program fills has no room while the log still fits", () => {
+test("if another program fills the disk, the store's capacity drops to zero while the log still fits", () => {
   expect(capacityOf(budgets(4096), { roomBytes: 300 * mib, snapshotBytes: 0 }).diskBytes).toBe(0);
 });
 
-test("the snapshot of a store that was larger is no room until it is replaced", () => {
+test("the space used by an oversized old snapshot does not count as capacity until that snapshot is replaced", () => {
   const roomWith = (snapshotMib: number): number =>
     capacityOf(budgets(16_384), { roomBytes: 2416 * mib, snapshotBytes: snapshotMib * mib })
       .diskBytes / mib;
   expect([0, 500, 1064].map(roomWith)).toEqual([500, 500, 0]);
 });
 
-test("docs/reference/limits.md has the quotas for some sizes of memory", () => {
+test("docs/reference/limits.md lists the correct quotas for several memory sizes", () => {
   const quotas = [200, 300, 512, 1024, 4096, 16_384].map((size) => budgets(size).storeBytes);
   const document = readFileSync(join(import.meta.dir, "../../../docs/reference/limits.md"), "utf8");
   expect(document).toContain(`| quota | ${quotas.map(formatBytes).join(" | ")} |`);
 });
 
-// A lower quota would make existing stores full. These are the highest quotas of any release.
+// These are the highest quotas of any release. A lower quota could leave an existing store full
+// after an upgrade.
 test.each([
   [false, { 200: 4, 300: 50, 512: 162, 1024: 451 }],
   [true, { 128: 32, 160: 51, 256: 107, 512: 258, 1024: 578 }],
-])("no quota is lower than in a release (embedded: %p)", (isEmbedded, released) => {
+])("no quota is lower than in an earlier release (embedded: %p)", (isEmbedded, released) => {
   for (const [memoryMib, quotaMib] of Object.entries(released)) {
     const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded };
     const { storeBytes } = budgetsFor({ ...machine, memoryBytes: Number(memoryMib) * mib });
@@ -56,7 +57,7 @@ test.each([
   }
 });
 
-test("docs/reference/limits.md has the quotas of an embedded node", () => {
+test("docs/reference/limits.md lists the correct quotas for an embedded node", () => {
   const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded: true };
   const quotas = [128, 160, 256, 512, 1024].map((size) =>
     formatBytes(budgetsFor({ ...machine, memoryBytes: size * mib }).storeBytes),
@@ -65,18 +66,18 @@ test("docs/reference/limits.md has the quotas of an embedded node", () => {
   expect(document).toContain(`| quota | ${quotas.join(" | ")} |`);
 });
 
-test("a small node writes smaller slices, and loads only smaller snapshots besides its store", () => {
+test("a node with little memory writes smaller snapshot slices, and has a lower limit for loading a snapshot alongside its store", () => {
   expect([256, 512].map((size) => budgets(size))).toMatchObject([
     { sliceBytes: 3 * mib, secondStateBytes: 3 * mib },
     { sliceBytes: 4 * mib, secondStateBytes: 4 * mib },
   ]);
 });
 
-test("the changes that are kept for watchers follow the memory", () => {
+test("the budget for changes kept for watchers scales with memory", () => {
   expect([300, 16_384].map((size) => budgets(size).watchBytes / mib)).toEqual([9, 64]);
 });
 
-test("nodes and gateways share the memory of their machine", () => {
+test("nodes and gateways on one machine share its memory", () => {
   expect(memoryShare({ bytes: 1060 * mib, nodes: 3, gateways: 2 })).toBe(300 * mib);
 });
 
@@ -113,7 +114,7 @@ test.each<[string, Record<string, string>, number]>([
     },
     5000,
   ],
-])("the memory of a process with %s", (_, files, expected) => {
+])("detects the memory limit of a process with %s", (_, files, expected) => {
   expect(readFromFiles(files, memoryLimitBytes)).toBe(expected);
 });
 
@@ -137,11 +138,13 @@ test.each([
     },
     12,
   ],
-])("the number of CPU throttles of a process with %s", (_, files, expected) => {
+])("counts CPU throttling events for a process with %s", (_, files, expected) => {
   expect(readFromFiles(files, countCpuThrottles)).toBe(expected);
 });
 
-/** Calls `read` with the root of a temporary file tree. */
+/**
+ * Writes `files` to a temporary folder and calls `read` with that folder as the file system root.
+ */
 function readFromFiles(files: Record<string, string>, read: (root: string) => number): number {
   const root = mkdtempSync(join(tmpdir(), "cgroup-"));
   for (const [name, text] of Object.entries(files)) {

@@ -1,4 +1,4 @@
-/** How often a node measures the free space of its disk. */
+/** Tests how often a node measures its free disk space. */
 import { afterEach, expect, test } from "bun:test";
 import { startCapacityMonitor } from "../../../src/node/capacity-monitor.ts";
 import { nodeDefaults } from "../../../src/node/config.ts";
@@ -7,7 +7,7 @@ import { restoreStubs, settle, stub } from "../../harness/stubs.ts";
 
 afterEach(restoreStubs);
 
-test("a busy node notices each change of the free space within half a second", async () => {
+test("a busy node notices every change in free space within half a second", async () => {
   let freeBytes = 2 ** 40;
   stub(resources, "measureFolder", async () => ({ freeBytes, fileBytes: new Map() }));
   const monitor = await startCapacityMonitor({ ...nodeDefaults, id: 1, memoryBytesMax: 2 ** 30 });

@@ -1,4 +1,4 @@
-/** Detection of copied and restored journals on the real file system. */
+/** Tests the detection of copied and restored journals on the real file system. */
 
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import {
@@ -30,7 +30,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true }));
 
-/** Opens and closes the journal as a node does, without running the node. */
+/** Opens and closes the journal the same way that a node does, without running a node. */
 function run(where: string): void {
   const disk = new FileDisk(where, () => {});
   try {
@@ -61,8 +61,8 @@ test("a renamed folder is accepted", () => {
 });
 
 /**
- * Waits until a new file gets a later creation time than the existing ones. File systems have a coarse
- * clock.
+ * Waits until a new file would get a later creation time than the existing files. This is needed
+ * because file system timestamps are coarse.
  */
 function waitForNextTimestamp(): void {
   const probe = join(folder, "probe");
@@ -75,7 +75,7 @@ function waitForNextTimestamp(): void {
   for (const now = born(); now !== 0n && born() === now; );
 }
 
-test("a copied folder is rejected, even if its files have the inode numbers of the original files", () => {
+test("a copied folder is rejected, even if its files have the same inode numbers as the originals", () => {
   run(data);
   waitForNextTimestamp();
   const copy = join(folder, "copy");
@@ -89,7 +89,7 @@ test("a copied folder is rejected, even if its files have the inode numbers of t
   }
 });
 
-test("an older copy that overwrites the files is detected", () => {
+test("overwriting the files with an older copy is detected", () => {
   run(data);
   const copy = join(folder, "copy");
   cpSync(data, copy, { recursive: true });
@@ -98,7 +98,7 @@ test("an older copy that overwrites the files is detected", () => {
   expect(refusal(data)).toBe("journal-rolled-back");
 });
 
-test("a copied folder can be accepted, but not while a node uses it", async () => {
+test("a copied folder can be explicitly accepted, but not while a node is using it", async () => {
   run(data);
   const copy = join(folder, "copy");
   cpSync(data, copy, { recursive: true });

@@ -1,4 +1,4 @@
-/** The claim of a data folder, and the commands that need one. */
+/** Tests claiming a data folder, and the commands that need a claim. */
 import { afterAll, describe, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -22,7 +22,7 @@ const claimToServe = (folder: string, id: number) =>
   FolderClaim.take(folder, { purpose: "serve", nodes: [nodeId(id)], locks });
 const locked = { details: { code: "folder-locked" } };
 
-describe("a claim to delete", () => {
+describe("a claim for deleting a data folder", () => {
   test.each([
     "node1.log",
     "node12.txt",
@@ -59,7 +59,7 @@ describe("a claim to delete", () => {
     expect(isDataFile(name)).toBe(false);
   });
 
-  test("deletes no other files, no folders, and no journal that has begun since", async () => {
+  test("does not delete unrelated files, folders, or journals created after the claim", async () => {
     const folder = newFolder();
     for (const name of ["node1.log", "cluster.json", "notes.txt"])
       writeFileSync(join(folder, name), "");
@@ -71,7 +71,7 @@ describe("a claim to delete", () => {
     expect(names.sort()).toEqual(["node1.log.new", "node2.log", "notes.txt"]);
   });
 
-  test("fails while a node starts, and then keeps no lock", async () => {
+  test("fails while a node is starting, and leaves no lock behind", async () => {
     const folder = newFolder();
     writeFileSync(join(folder, "node1.log"), "");
     using _ = await claimToServe(folder, 2);
@@ -79,20 +79,20 @@ describe("a claim to delete", () => {
     (await claimToServe(folder, 1)).release();
   });
 
-  test("also finds a node whose id has two digits", async () => {
+  test("also detects a node with a two-digit ID", async () => {
     const folder = newFolder();
     using _ = await claimToServe(folder, 12);
     await expect(claimToDelete(folder)).rejects.toMatchObject(locked);
   });
 
-  test("fails while a guest takes over", async () => {
+  test("fails while a client of a shared node is taking over", async () => {
     const folder = newFolder();
     const lock = await lockTakeOver(folder, nodeId(1));
     await expect(claimToDelete(folder)).rejects.toMatchObject(locked);
     lock!.release();
   });
 
-  test("excludes nodes until it supervises, and other supervisors until it ends", async () => {
+  test("locks out nodes until it starts supervising, and other supervisors until it is released", async () => {
     const folder = newFolder();
     writeFileSync(join(folder, "node1.log"), "");
     const claim = await claimToDelete(folder);
@@ -111,7 +111,7 @@ describe("a claim to delete", () => {
   });
 });
 
-test("a claim for another purpose cannot delete", async () => {
+test("a claim for any other purpose cannot delete files", async () => {
   using claim = await claimToServe(newFolder(), 1);
   expect(() => claim.removeDataFiles()).toThrow("the claim allows deleting");
 });
@@ -142,14 +142,15 @@ describe.each([
     "up 2 --cluster-id 000000000007 --accept-copied-data",
     "recover --dry-run",
     "recover --from 2 --out OUT",
-  ])("`cluster %s` changes nothing, and does not advise deleting", async (command) => {
+  ])("`cluster %s` changes nothing and does not suggest deleting the data", async (command) => {
     const folder = newFolder();
-    // `--accept-copied-data` claims one journal after the other.
+    // `--accept-copied-data` claims the journals one at a time, so it would create node 1's lock
+    // files before it fails. Create them up front to keep the folder listing unchanged.
     if (command.includes("accept")) (await claimToServe(folder, 1)).release();
     await expectRefusal(folder, command);
   });
 
-  test("nor does `cluster up` with another number of nodes", async () => {
+  test("`cluster up` with a different node count changes nothing and does not suggest deleting the data", async () => {
     const dataFolder = newFolder();
     const defaults = { nodes: null, basePort: null, clusterId: null, secretFile: null };
     writeClusterFile(dataFolder, planCluster({ ...defaults, dataFolder, isFresh: false }).file);
@@ -157,14 +158,14 @@ describe.each([
   });
 });
 
-test("only the owner of a data folder creates one, opens its disk, or takes its locks", () => {
+test("only the modules that own data folders create one, open its disk or acquire its locks", () => {
   const src = join(import.meta.dir, "../../../src");
   const use = /new FileDisk\(|\b(createDataFolder|lockJournal|lockSupervisor|flockJournals)\b/;
   const users = findFiles("**/*.ts", src).filter(
     (file) => !file.startsWith("platform/") && use.test(readFileSync(join(src, file), "utf8")),
   );
   expect(users.sort()).toEqual([
-    // It writes a copy to an empty folder, on which no node can start.
+    // This command writes a copy to an empty folder, in which no node can start.
     "cli/aliases/repair-copy.ts",
     "node/data-folder.ts",
     "node/executable-claim.ts",

@@ -13,7 +13,10 @@ afterAll(() => rmSync(folder, { recursive: true }));
 
 const names = { here: ["127.0.1.1"], there: ["192.0.2.9"], unknown: [] };
 
-/** Starts node 2, and returns the advice of the error, or null if the node may start. */
+/**
+ * Runs the first-start check for node 2. Returns the error code and first suggestion, or null if
+ * the node may start.
+ */
 function check(listen: string, peerList: string, { advertise = "", data = "new" } = {}) {
   const peers = parsePeers(peerList);
   const settings = {
@@ -37,11 +40,11 @@ test.each([
   ["192.0.2.9:1", "2=unknown:1,3=there:1"],
   ["there:1", "2=192.0.2.2:1,3=192.0.2.9:1"],
   ["unknown:1", "2=there:1,3=unknown:1"],
-])("a new node 2 on %s is refused with the peers %s", async (listen, peers) => {
+])("a new node 2 listening on %s is rejected with the peers %s", async (listen, peers) => {
   expect(await check(listen, peers)).toBe(refusal);
 });
 
-test("a new node that advertises the address of a peer is refused", async () => {
+test("a new node that advertises a peer's address is rejected", async () => {
   expect(await check("0.0.0.0:9", "2=unknown:1,3=there:1", { advertise: "there:1" })).toBe(refusal);
 });
 
@@ -50,11 +53,11 @@ test.each([
   ["behind a forwarded port", "0.0.0.0:1", "2=192.0.2.2:1,3=192.0.2.3:1"],
   ["whose peers have no address yet", "0.0.0.0:1", "2=unknown:1,3=there:1"],
   ["whose machine also has the address of a peer", "0.0.0.0:1", "2=127.0.0.2:1,3=127.0.0.3:1"],
-])("a new node %s starts", async (_, listen, peers) => {
+])("a new node %s is allowed to start", async (_, listen, peers) => {
   expect(await check(listen, peers)).toBeNull();
 });
 
-test("a node may move to the former address of a peer, but not take its folder", async () => {
+test("a node may move to a peer's former address, but may not take over the peer's folder", async () => {
   const peers = "2=127.0.0.1:2,3=127.0.0.1:3";
   writeFileSync(join(folder, "node3.log"), "");
   expect(await check("127.0.0.1:3", peers, { data: "" })).toBe(refusal);
@@ -62,14 +65,14 @@ test("a node may move to the former address of a peer, but not take its folder",
   expect(await check("127.0.0.1:3", peers, { data: "" })).toBeNull();
 });
 
-test("a wildcard address receives at the addresses of the machine, in its IP version", () => {
+test("a wildcard address matches the machine's own addresses, and 0.0.0.0 matches only IPv4", () => {
   const own = ["10.0.0.3", "fd00::3"];
   const hosts = ["10.0.0.3", "10.0.0.4", "fd00::3"];
   expect(hosts.map((host) => receivesAt("0.0.0.0", host, own))).toEqual([true, false, false]);
   expect(hosts.map((host) => receivesAt("::", host, own))).toEqual([true, false, true]);
 });
 
-test("an embedded node with the wrong id is refused before it creates a journal", async () => {
+test("an embedded node with the wrong ID is rejected before it creates a journal", async () => {
   const data = join(folder, "embedded");
   const peers = "1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3";
   const error = await open({ data, id: 2, peers, listen: "127.0.0.1:3", insecure: true }).catch(

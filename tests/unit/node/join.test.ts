@@ -1,4 +1,4 @@
-/** How a node joins a cluster: it repeats its requests, and finds its promotion in its own log. */
+/** Tests how a joining node retries its requests and detects its promotion in its own log. */
 import { afterEach, expect, test } from "bun:test";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import * as nodeClients from "../../../src/connection/node-client.ts";
@@ -13,7 +13,7 @@ type Case = {
   readonly outgoing?: readonly number[];
   readonly learners?: readonly number[];
   readonly replaces?: number;
-  /** The configuration has index 10. */
+  /** The commit index. Defaults to 10, which is the index of the configuration entry. */
   readonly commit?: number;
 };
 
@@ -52,7 +52,7 @@ test.each(cases)("node 4 %s", (_, given, expected) => {
 
 const { signal } = new AbortController();
 
-test("a new node asks for the id of its cluster until a member knows it", async () => {
+test("a new node keeps asking for the cluster ID until a member knows it", async () => {
   const time = stubTime();
   const results = [
     { kind: "refused" },
@@ -63,7 +63,7 @@ test("a new node asks for the id of its cluster until a member knows it", async 
   expect(await time.finish(discoverClusterId([], {}, signal))).toBe(7);
 });
 
-test("a request to join is repeated until it is answered, and each new reason is logged once", async () => {
+test("a join request is retried until it succeeds, and the reason is logged whenever it changes", async () => {
   const reasons = ["busy", "busy", null, "busy"];
   stub(nodeClients, "runAdminRequest", async () =>
     reasons.length > 0 ? { kind: "timed-out", reason: reasons.shift() } : { kind: "done" },

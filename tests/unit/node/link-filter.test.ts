@@ -1,4 +1,4 @@
-/** Simulated network partitions: which datagrams a node drops. */
+/** Tests which datagrams a node drops during a simulated network partition. */
 import { expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { type NodeId, nodeId } from "../../../src/base/ids.ts";
@@ -14,7 +14,7 @@ const datagram = (to: Address) => ({ to, bytes: new Uint8Array(1) });
 const block = (receiveFrom: readonly number[], sendTo: readonly number[]) =>
   ({ kind: "block", receiveFrom, sendTo }) as const;
 
-test("datagrams to a blocked peer are dropped, all others are sent", () => {
+test("datagrams to a blocked peer are dropped, and all others are sent", () => {
   const filter = new LinkFilter(isAddressOf);
   filter.apply(block([], [2]));
   const passed = filter.filterOutgoing([
@@ -25,7 +25,7 @@ test("datagrams to a blocked peer are dropped, all others are sent", () => {
   expect(passed.map(({ to }) => to)).toEqual([address(3), client]);
 });
 
-test("datagrams from a blocked peer are dropped, all others are accepted", () => {
+test("datagrams from a blocked peer are dropped, and all others are accepted", () => {
   const filter = new LinkFilter(isAddressOf);
   filter.apply(block([2], []));
   expect([2, 3].map((id) => filter.acceptsFrom(address(id)))).toEqual([false, true]);
@@ -40,7 +40,7 @@ test("each direction is blocked separately, and a new message replaces the previ
   expect(filter.acceptsFrom(address(2))).toBe(true);
 });
 
-test("messages of another shape are rejected", () => {
+test("malformed messages are rejected", () => {
   expect(isBlockedLinks(block([1], [2]))).toBe(true);
   for (const other of [null, "block", {}, { kind: "block", receiveFrom: [1] }, { kind: "stop" }]) {
     expect(isBlockedLinks(other)).toBe(false);

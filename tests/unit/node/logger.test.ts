@@ -1,4 +1,4 @@
-/** The log of a node while its reader is too slow. */
+/** Tests a node's logging when the reader of stderr is too slow. */
 import { afterEach, expect, test } from "bun:test";
 import { createLogger } from "../../../src/node/logger.ts";
 import { restoreStubs, stub } from "../../harness/stubs.ts";
@@ -6,7 +6,7 @@ import { restoreStubs, stub } from "../../harness/stubs.ts";
 afterEach(restoreStubs);
 
 test.each(["drain", "error"])(
-  "lines are dropped while stderr is full, each time until %s",
+  'whenever stderr is full, lines are dropped until it emits "%s"',
   (event) => {
     const on = stub(process.stderr, "on", () => {});
     const write = stub(process.stderr, "write", () => false);

@@ -1,4 +1,4 @@
-/** While a node replays its log, it tells its callers so, and it can be stopped. */
+/** Tests that a node that is replaying its log reports this to clients and can be stopped. */
 
 import { expect, test } from "bun:test";
 import { nodeId } from "../../../src/base/ids.ts";
@@ -15,7 +15,7 @@ import { storeDefinition } from "../../../src/store/machine.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { temporaryFolder } from "../../harness/real-cluster.ts";
 
-/** A replay that lasts until `finish` or `stop` is called. */
+/** Starts a replay that runs until `finish` or `stop` is called. */
 async function startReplay() {
   const me = nodeId(1);
   const definition = storeDefinition();
@@ -47,7 +47,7 @@ async function startReplay() {
   return { listen, result, announced: announced.promise, finish, stop: stopRequest.resolve };
 }
 
-test("callers learn that the node is replaying its log, and the port is free afterwards", async () => {
+test("clients are told that the node is replaying its log, and the port is released afterwards", async () => {
   const { listen, result, announced, finish } = await startReplay();
   try {
     expect(await announced).toBe("n1 is replaying its log");
@@ -67,7 +67,7 @@ test("callers learn that the node is replaying its log, and the port is free aft
   (await Bun.udpSocket({ hostname: listen.host, port: listen.port })).close();
 });
 
-test("a stop ends the replay", async () => {
+test("a stop request aborts the replay", async () => {
   const { result, stop } = await startReplay();
   stop("SIGTERM");
   expect(await result).toBe("stopped");

@@ -1,4 +1,4 @@
-/** The start and the orderly stop of a node. */
+/** Tests starting a node and stopping it gracefully. */
 
 import { expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -38,7 +38,7 @@ const start = (dataFolder: string, port = 0, changes = {}) => {
   return startNode({ ...config, ...changes }, createLogger("silent"), processHost);
 };
 
-test("nodes run side by side in one process, install no signal handlers, and release folder and port", async () => {
+test("several nodes can run in one process, install no signal handlers, and release their folder and port", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
   const handlers = () =>
     ["SIGTERM", "SIGINT", "SIGUSR1"].map((name) => process.listenerCount(name));
@@ -64,7 +64,7 @@ test("nodes run side by side in one process, install no signal handlers, and rel
   rmSync(folder, { recursive: true });
 });
 
-test("the garbage collector learns of each turn, so that separate turns do not add up to long work", async () => {
+test("the garbage collector is notified of each replica turn, so that separate turns are not mistaken for one long task", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
   using onTurn = spyOn(garbageCollector, "onTurn");
   const node = start(folder);
@@ -79,7 +79,7 @@ test("the garbage collector learns of each turn, so that separate turns do not a
   expect(turns).toBeGreaterThanOrEqual(20);
 });
 
-test("a node whose peers have ids with two digits starts again with the same `--peers`", async () => {
+test("a node whose peers have two-digit IDs can restart with the same `--peers`", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
   const first = await freePorts();
   const peers = new Map([1, 10, 9].map((id, at) => [id, { host: "127.0.0.1", port: first + at }]));
@@ -92,7 +92,7 @@ test("a node whose peers have ids with two digits starts again with the same `--
   rmSync(folder, { recursive: true });
 });
 
-test("a running node records a write in its location file, without a further request", async () => {
+test("a running node records a write in its location file without waiting for another request", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
   const node = start(folder);
   const { port } = (await node.listening)!;
