@@ -1,14 +1,17 @@
-/** testCluster: when simulated time passes, what a seed decides, and the failures that a test can cause. */
+/**
+ * Tests `testCluster`: when simulated time advances, what the seed determines, and the faults that
+ * a test can inject.
+ */
 import { expect, test } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
 import { testCluster } from "../../../src/testing.ts";
 
-/** Lets everything happen that needs no simulated time. */
+/** Runs all pending work that does not need simulated time to pass. */
 const settle = async (): Promise<void> => {
   for (let turn = 0; turn < 20; turn++) await new Promise((resolve) => setImmediate(resolve));
 };
 
-test("the first request of a client is not lost behind its handshake", async () => {
+test("a client's first request is not lost while its handshake is in progress", async () => {
   for (let seed = 1; seed <= 12; seed++) {
     await using cluster = await testCluster({ nodes: 1, seed });
     const boat = await cluster.connect();
@@ -18,7 +21,7 @@ test("the first request of a client is not lost behind its handshake", async () 
   }
 });
 
-test("the same seed gives the same run", async () => {
+test("the same seed produces the same run", async () => {
   const run = async (seed: number): Promise<readonly number[]> => {
     await using cluster = await testCluster({ seed });
     const clients = [await cluster.connect(), await cluster.connect()];
@@ -35,7 +38,7 @@ test("the same seed gives the same run", async () => {
   expect(await run(3)).not.toEqual(await run(4));
 });
 
-test("no time passes while the test waits for something else", async () => {
+test("simulated time stands still while the test awaits something outside the cluster", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   await boat.put("k", "v", { ttlMs: 1000 });
@@ -49,14 +52,14 @@ test("no time passes while the test waits for something else", async () => {
   expect(cluster.now).toBe(before);
   expect(await boat.get("k")).not.toBeNull();
   expect(lock.signal.aborted).toBe(false);
-  // The lease ends, which is a change.
+  // Advancing the time expires the key, which the watch reports.
   expect(await Promise.all([change, cluster.advance("2s")])).toMatchObject([
     { value: { type: "delete", key: "k" } },
     undefined,
   ]);
 });
 
-test("a change reaches a watch although the test waits for something else", async () => {
+test("a change reaches a watch even while the test awaits something outside the cluster", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   let seen = "";
@@ -71,7 +74,7 @@ test("a change reaches a watch although the test waits for something else", asyn
   expect(seen).toBe("k");
 });
 
-test("a call ends although the test has replaced the timers", async () => {
+test("calls complete even if the test has replaced the global timers", async () => {
   const { setImmediate, setTimeout } = globalThis;
   const never = (() => undefined) as unknown;
   Object.assign(globalThis, { setImmediate: never, setTimeout: never });
@@ -84,7 +87,7 @@ test("a call ends although the test has replaced the timers", async () => {
   }
 });
 
-test("`advance` takes durations, and several can run at once", async () => {
+test("`advance` accepts duration strings and milliseconds, and calls can overlap", async () => {
   await using cluster = await testCluster();
   const began = cluster.now;
   const ends: number[] = [];
@@ -97,7 +100,7 @@ test("`advance` takes durations, and several can run at once", async () => {
   await expect(cluster.advance("soon" as "1s")).rejects.toThrow("soon");
 });
 
-test("time passes again after a restart and after `resume`", async () => {
+test("simulated time continues after a restart and after `resume`", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   const { revision } = await boat.put("k", "v");
@@ -123,7 +126,7 @@ test("killed nodes keep their data", async () => {
   expect((await boat.get("k"))?.text()).toBe("v");
 });
 
-test("a partition cuts nodes and clients until it is healed", async () => {
+test("a partition isolates nodes and clients until it is healed", async () => {
   await using cluster = await testCluster({ nodes: 5 });
   const [inside, outside] = [await cluster.connect(), await cluster.connect()];
   cluster.partition([1, 2, inside], [3, 4, 5]);
@@ -138,7 +141,7 @@ test("a partition cuts nodes and clients until it is healed", async () => {
   expect((await inside.get("k"))?.text()).toBe("outside");
 });
 
-test("a paused leader is replaced, and follows after it was resumed", async () => {
+test("a paused leader is replaced, and becomes a follower when it is resumed", async () => {
   await using cluster = await testCluster();
   const boat = await cluster.connect();
   const old = await cluster.leader();
@@ -152,7 +155,7 @@ test("a paused leader is replaced, and follows after it was resumed", async () =
   expect(nodes.find(({ id }) => id === old)).toMatchObject({ role: "follower" });
 });
 
-test("a paused client that holds a lock can be disposed, and its lock stays", async () => {
+test("a paused client can be disposed of, and its lock stays held", async () => {
   await using cluster = await testCluster();
   const [paused, other] = [await cluster.connect(), await cluster.connect()];
   await paused.lock("job");

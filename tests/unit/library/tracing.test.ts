@@ -1,10 +1,10 @@
-/** Subscribers of the library's tracing channels. */
+/** Tests subscribers to the library's tracing channels. */
 import { expect, onTestFinished, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import { testCluster } from "../../../src/testing.ts";
 
 test.each(["start", "asyncEnd", "error"] as const)(
-  "a failed call is published to a subscriber that has only `%s`",
+  "a failed call is published even if only `%s` has a subscriber",
   async (event) => {
     await using cluster = await testCluster({ nodes: 1 });
     const boat = await cluster.connect();

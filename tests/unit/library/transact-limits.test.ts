@@ -1,4 +1,7 @@
-/** `transact` and handlers where one commit cannot hold all conditions, or the first outcome is unknown. */
+/**
+ * Tests `transact` and job handlers when the conditions do not fit in one commit, or when the
+ * outcome is unknown at first.
+ */
 import { expect, test } from "bun:test";
 import { errorOf, times, useBench } from "./recipe-support.ts";
 
@@ -8,7 +11,7 @@ test.each([
   [null, 1],
   ["k0", 2],
   ["k299", 2],
-])("a handler that only reads 300 keys, of which %p changes, runs %d times", async (key, count) => {
+])("a read-only handler with 300 keys (changed key: %p) runs %d time(s)", async (key, count) => {
   const keys = times(300, (at) => `k${at}`);
   const queue = t.boat.queue("q");
   let runs = 0;
@@ -24,7 +27,7 @@ test.each([
   expect(await queue.result(id)).toBe(count);
 });
 
-test("`settle` can be asked again while the outcome stays unknown", async () => {
+test("`settle` can be called again while the outcome is still unknown", async () => {
   await t.boat.put("session", "");
   const error = await errorOf(
     t.boat.transact(async (tx) => {

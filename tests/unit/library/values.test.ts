@@ -1,4 +1,7 @@
-/** Which values the library stores, and that it refuses those that JSON would lose. */
+/**
+ * Tests which values the library can store, and that it rejects values that JSON would not
+ * preserve.
+ */
 import { expect, test } from "bun:test";
 import { Readable } from "node:stream";
 import { runInNewContext } from "node:vm";
@@ -51,7 +54,7 @@ test.each<[string, unknown, string]>([
     '{"a":[{}],"b":"1970-01-01T00:00:00.000Z"}',
   ],
   ["an ArrayBuffer of another realm", runInNewContext("Uint8Array.of(104, 105).buffer"), "hi"],
-])("%s is stored", (_, value, text) => expect(stored(value)).toBe(text));
+])("a value can be stored: %s", (_, value, text) => expect(stored(value)).toBe(text));
 
 const lossy: readonly (readonly [string, unknown])[] = [
   ["a Map", new Map([[1, 2]])],
@@ -84,20 +87,23 @@ const lossy: readonly (readonly [string, unknown])[] = [
   ["a function", () => 1],
 ];
 
-/** Each refusal ends with advice. */
+/** Returns a pattern for the error message, which must end with advice. */
 const refusal = (path: string, what: string) =>
   new RegExp(
     `^put: \`${path}\` is ${what}( without public fields)?, which JSON cannot represent: \\w+ `,
   );
 
-test.each(lossy)("%s is refused, also inside a value, and the error says where", (what, value) => {
-  expect(() => stored(value)).toThrow(refusal("value", what));
-  expect(() => stored({ a: { b: null }, list: [1, { "x y": value }] })).toThrow(
-    `put: \`value.list[1]["x y"]\` is ${what}`,
-  );
-});
+test.each(lossy)(
+  "%s is rejected, even when nested, and the error gives its path",
+  (what, value) => {
+    expect(() => stored(value)).toThrow(refusal("value", what));
+    expect(() => stored({ a: { b: null }, list: [1, { "x y": value }] })).toThrow(
+      `put: \`value.list[1]["x y"]\` is ${what}`,
+    );
+  },
+);
 
-test("nested bytes, circles, failing getters and broken text are refused", () => {
+test("nested binary data, circular references, a throwing toJSON and malformed strings are rejected", () => {
   expect(() => stored({ photo: Uint8Array.of(1) })).toThrow(
     refusal("value.photo", "binary data .Uint8Array."),
   );
@@ -112,13 +118,13 @@ test("nested bytes, circles, failing getters and broken text are refused", () =>
   expect(() => stored("😀".slice(1))).toThrow("lone surrogates");
 });
 
-test("a path has the syntax of JavaScript", () => {
+test("paths in error messages use JavaScript syntax", () => {
   const value = { deep: [[[[[]]]]], 12: { a1: { "1a": new Set() } } };
   expect(() => stored(value)).toThrow('`value[12].a1["1a"]` is');
   expect(() => stored([value.deep, new Set()])).toThrow("`value[1]` is");
 });
 
-test("the error of a conversion is the cause", () => {
+test("an error thrown by toJSON becomes the `cause`", () => {
   const toJSON = () => JSON.parse("{");
   expect(() => stored({ toJSON })).toThrow(
     expect.objectContaining({
@@ -129,12 +135,12 @@ test("the error of a conversion is the cause", () => {
   );
 });
 
-test("a value can have exactly the largest size", () => {
+test("a value of exactly the maximum size is accepted", () => {
   for (const value of ["a".repeat(1_572_864), new SharedArrayBuffer(1_572_864)])
     expect(stored(value).length).toBe(1_572_864);
 });
 
-test("the length of a key is that of its UTF-8", () => {
+test("a key's length is measured in UTF-8 bytes, and a key must be a well-formed string", () => {
   expect(["abc", "€", "abcd", "€a", null].map((text) => isLongerThan(text, 3))).toEqual([
     false,
     false,
@@ -146,6 +152,6 @@ test("the length of a key is that of its UTF-8", () => {
     expect(() => encodeKey(key)).toThrow("a key must be a string without lone surrogates");
 });
 
-test("JSON loses a byte order mark only at its start", () => {
+test("json() preserves a byte order mark that is not at the start", () => {
   expect(entryOf({ key: "k", value: Buffer.from('"\ufeff"') }).json()).toBe("\ufeff");
 });

@@ -1,4 +1,7 @@
-/** Watches of the library, on a simulated cluster: where they begin, how they end, and many at once. */
+/**
+ * Tests the library's watches on a simulated cluster: where they start, how they end, and many
+ * watches at the same time.
+ */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import type { Boat, Watch, WatchedChange } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
@@ -23,7 +26,7 @@ async function take(watch: Watch, count: number): Promise<WatchedChange[]> {
 const keysOf = (changes: readonly WatchedChange[]) => changes.map(({ key }) => key);
 const putAll = (...keys: string[]) => other.txn({ do: keys.map((put) => ({ put, value: "1" })) });
 
-test("a watch continues after the cursor of any change, also several times in one transaction", async () => {
+test("a watch can resume from the cursor of any change, even repeatedly within one transaction", async () => {
   const keys = ["t/c", "t/a", "t/b", "t/z"];
   let after: number | string = (await putAll("t/c", "x", "t/a", "t/b")).revision - 1;
   await putAll("t/z");
@@ -36,14 +39,14 @@ test("a watch continues after the cursor of any change, also several times in on
   }
 });
 
-test("the cursor of a watch of other keys repeats its transaction, and skips nothing", async () => {
+test("resuming from the cursor of a watch on other keys replays that transaction, so nothing is skipped", async () => {
   const { revision } = await putAll("a/1", "b/1", "a/2", "b/2");
   const [change] = await take(boat.watch({ prefix: "a/", after: revision - 1 }), 1);
   const changes = await take(boat.watch({ prefix: "b/", after: change!.cursor }), 1);
   expect(keysOf(changes)).toEqual(["b/1"]);
 });
 
-test("the cursor of the last change of a revision survives its compaction", async () => {
+test("the cursor of a revision's last change is still valid after compacting up to that revision", async () => {
   const { revision } = await putAll("a", "b");
   const [, last] = await take(boat.watch({ after: revision - 1 }), 2);
   await other.compact(revision);
@@ -51,7 +54,7 @@ test("the cursor of the last change of a revision survives its compaction", asyn
   expect(keysOf(await take(boat.watch({ after: last!.cursor }), 1))).toEqual(["c"]);
 });
 
-test("batches are whole revisions", async () => {
+test("each batch contains one whole revision", async () => {
   const watch = boat.watch({ prefix: "t/" });
   await watch.ready;
   const many = Array.from({ length: 500 }, (_, at) => `t/${"k".repeat(200)}${at}`);
@@ -66,7 +69,7 @@ test("batches are whole revisions", async () => {
   expect(await watch.next()).toEqual({ done: true, value: undefined });
 });
 
-test("after `ready`, no write of another client is missed, also if the first datagrams are lost", async () => {
+test("after `ready`, a watch misses no write from another client, even if its first datagrams were lost", async () => {
   await putAll("x");
   for (let round = 0; round < 10; round++) {
     cluster.partition([boat], [1, 2, 3]);
@@ -80,7 +83,7 @@ test("after `ready`, no write of another client is missed, also if the first dat
   }
 });
 
-test("`ready` fails while no node answers; the watch waits, and says whether it is connected", async () => {
+test("while no node responds, `ready` rejects but the watch keeps waiting and reports `connected`", async () => {
   const { revision: after } = await putAll("x");
   cluster.partition([boat], [1, 2, 3]);
   const watch = boat.watch({ after });
@@ -96,7 +99,7 @@ test("`ready` fails while no node answers; the watch waits, and says whether it 
   }
   await putAll("y");
   expect(keysOf(await first)).toEqual(["y"]);
-  // One node is left, and cannot know whether it has all changes.
+  // The one remaining node cannot know whether it has all changes.
   for (const node of [1, 2]) cluster.kill(node);
   await cluster.advance("4s");
   expect(watch.connected).toBe(false);
@@ -106,7 +109,7 @@ test.each([
   ["return", (watch: Watch) => watch.return()],
   ["throw", (watch: Watch) => watch.throw(new Error("mine")).catch(() => undefined)],
   ["disposal", (watch: Watch) => watch[Symbol.asyncDispose]()],
-])("%s ends a watch that waits, also before the cluster has answered", async (_, end) => {
+])("%s ends a waiting watch, even before the cluster has responded", async (_, end) => {
   const quiet = boat.watch();
   await quiet.ready;
   for (const node of [1, 2, 3]) cluster.kill(node);
@@ -120,7 +123,7 @@ test.each([
   expect(cluster.now).toBe(began);
 });
 
-test("`return` ends batches that wait", async () => {
+test("`return` ends a `batches` iterator that is waiting", async () => {
   const watch = boat.watch();
   await watch.ready;
   const batches = watch.batches();
@@ -129,7 +132,7 @@ test("`return` ends batches that wait", async () => {
   expect((await pending).done).toBe(true);
 });
 
-test("a watch of one key reports only this key, with the entries that it replaces", async () => {
+test("a watch on a single key reports only that key, along with its previous entries", async () => {
   const { revision: after } = await other.put("k", "0");
   const watch = boat.watch({ key: "k", after, previous: true });
   await other.put("k", "1");
@@ -147,7 +150,7 @@ test("a watch of one key reports only this key, with the entries that it replace
   expect(changes[0]!.previous!.revision).toBe(after);
 });
 
-test("a watch that is up to date survives the compaction of changes that it was not sent yet", async () => {
+test("an up-to-date watch survives the compaction of changes that have not been sent to it yet", async () => {
   const [mine, unrelated] = [boat.watch({ prefix: "big/" }), boat.watch({ prefix: "other/" })];
   await Promise.all([mine.ready, unrelated.ready]);
   const values = Array.from({ length: 4 }, (_, at) => new Uint8Array(900_000).fill(at));
@@ -168,7 +171,7 @@ test("a watch that is up to date survives the compaction of changes that it was 
   expect(keysOf(await take(unrelated, 1))).toEqual(["other/a"]);
 });
 
-test("of watches that begin together, only those fail that are compacted or beyond the store", async () => {
+test("when watches start together, only those with a compacted or future revision fail", async () => {
   await putAll("a");
   const { revision } = await putAll("b");
   await other.compact(revision);
@@ -185,7 +188,7 @@ test("of watches that begin together, only those fail that are compacted or beyo
   expect(await Promise.all(firsts)).toEqual(["compacted", "c", "replaced"]);
 });
 
-test("3,000 watches each get their change, across the death of every node", async () => {
+test("each of 3,000 watches receives its change while every node restarts in turn", async () => {
   const keys = Array.from({ length: 3000 }, (_, at) => `w/${at}`);
   const watches = keys.map((key) => boat.watch({ key }));
   await Promise.all(watches.map(({ ready }) => ready));
@@ -206,6 +209,6 @@ test.each([
   [{ after: null }, "`after`"],
   [{ previous: "yes" }, "`previous`"],
   [{ from: 1 }, "`from`"],
-])("%j is refused at once", (options, field) => {
+])("watch(%j) throws immediately", (options, field) => {
   expect(() => boat.watch(options as never)).toThrow(`watch: ${field}`);
 });

@@ -1,4 +1,4 @@
-/** The table and the chart of `bun run measure bench`. */
+/** Tests the table and the chart that `bun run measure bench` produces. */
 import { expect, test } from "bun:test";
 import { drawChart } from "../../../scripts/measure/bench/chart.ts";
 import { formatRows, putLoads, type Row, ratioTo } from "../../../scripts/measure/bench/results.ts";
@@ -25,7 +25,7 @@ const rows: readonly Row[] = [
   },
 ];
 
-test("a ratio is the median of the ratios of the turns, not the ratio of the medians", () => {
+test("a ratio is the median of the per-round ratios, not the ratio of the medians", () => {
   expect(ratioTo(rows[0]!, "etcd")).toEqual({ median: 2, min: 1, max: 9 });
   expect(ratioTo(rows[0]!, "Valkey")).toBeNull();
 });
@@ -43,7 +43,7 @@ test("the table compares each client with the other systems, and shows failed re
   ]);
 });
 
-test("the lengths of the bars are proportional to the ratios", () => {
+test("bar lengths are proportional to the ratios", () => {
   const bars = drawChart(rows, "").matchAll(/<rect [^>]*width="(\d+\.\d)"/g);
   const widths = [...bars].map(([, width]) => Number(width));
   expect(widths.map((width) => ((2 * width) / widths[0]!).toFixed(1))).toEqual([
@@ -53,7 +53,7 @@ test("the lengths of the bars are proportional to the ratios", () => {
   ]);
 });
 
-test("the processor time of the servers leaves out the warm-up of the generator", () => {
+test("server CPU time excludes the load generator's warm-up", () => {
   const samples = [
     { at: 0, usedMs: [0, 0] },
     { at: 100, usedMs: [10, 20] },

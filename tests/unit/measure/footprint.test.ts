@@ -1,4 +1,7 @@
-/** Footprint measurements: memory figures of the system, growth, and the table. */
+/**
+ * Tests the footprint measurements: memory usage reported by the operating system, growth over
+ * time, and the results table.
+ */
 import { describe, expect, test } from "bun:test";
 import { growth } from "../../../scripts/measure/footprint/growth.ts";
 import { memoryOf, parseRollup } from "../../../scripts/measure/footprint/memory.ts";
@@ -15,8 +18,8 @@ const rollup = [
   "",
 ].join("\n");
 
-describe("a process's memory", () => {
-  test("is parsed in bytes; private memory is clean plus dirty", () => {
+describe("a process's memory usage", () => {
+  test("is parsed into bytes, with private memory as the sum of clean and dirty", () => {
     const memory = { rss: 58_368 * 1024, pss: 25_088 * 1024, own: 14_336 * 1024 };
     expect(parseRollup(rollup)).toEqual(memory);
   });
@@ -32,7 +35,7 @@ describe("a process's memory", () => {
 });
 
 describe("the growth of a series", () => {
-  test("compares the minima of both halves", () => {
+  test("compares the minimums of its two halves", () => {
     expect(growth([50, 40, 90, 80, 60, 120])).toBe(1.5);
     expect(growth([40, 50, 60, 70, 80, 90])).toBe(1.75);
   });
@@ -41,7 +44,7 @@ describe("the growth of a series", () => {
     expect(growth([40, 90, 50, 120, 40, 170])).toBe(1);
   });
 
-  test("ignores the middle value of an odd count", () => {
+  test("ignores the middle value if the length is odd", () => {
     expect(growth([10, 1, 20])).toBe(2);
   });
 
@@ -51,7 +54,7 @@ describe("the growth of a series", () => {
   });
 });
 
-test("the table has the figures, or the reason why one is missing", () => {
+test("the table shows each result, or the reason it was not measured", () => {
   const rows = [row("start", "7 ms"), notMeasured("memory", "needs /proc")];
   expect(rowsTable(rows).split("\n").slice(2)).toEqual([
     "| start | 7 ms |",

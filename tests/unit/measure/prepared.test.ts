@@ -1,4 +1,7 @@
-/** A prepared log is one that the journal reads back: the same on every node, committed to its end, every key there. */
+/**
+ * Tests that the journal can read back a prepared log, and that the log is identical on every node,
+ * fully committed, and contains every key.
+ */
 
 import { afterAll, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
@@ -45,7 +48,7 @@ test("every node has the same committed entries and all keys", () => {
   expect(machine.store.keys.size).toBe(300);
 });
 
-test("nodes start from a copy of prepared logs", () => {
+test("nodes can start from a copy of prepared logs", () => {
   const copy = join(folder, "copy");
   prepareLogs(join(folder, "logs"), 2, { entries: 10, keys: 3, valueBytes: 16 });
   copyLogs(join(folder, "logs"), copy, 2);
@@ -54,7 +57,7 @@ test("nodes start from a copy of prepared logs", () => {
   disk.close();
 });
 
-test("puts use the given number of keys, reproducibly", () => {
+test("generated puts use the requested number of keys and are reproducible", () => {
   const keysOf = (): readonly string[] => {
     const source = new Puts({ keys: 5, valueBytes: 1, order: "chance" });
     return Array.from({ length: 200 }, () => {

@@ -1,15 +1,15 @@
-/** What several measurements come to. */
+/** Tests the statistics that summarize repeated measurements. */
 import { describe, expect, test } from "bun:test";
 import { median, quantile, spread, summary } from "../../../scripts/measure/statistics.ts";
 
 describe("the median", () => {
-  test("is the middle value in any order, and does not change its argument", () => {
+  test("is the middle value of unsorted input, which is left unmodified", () => {
     const numbers = [30, 1, 200];
     expect(median(numbers)).toBe(30);
     expect(numbers).toEqual([30, 1, 200]);
   });
 
-  test("of an even count is the mean of the two middle values", () => {
+  test("of an even number of values is the mean of the two middle ones", () => {
     expect(median([4, 1, 2, 100])).toBe(3);
   });
 
@@ -22,7 +22,7 @@ describe("the median", () => {
   });
 });
 
-test("a quantile is one of the values; 0 and 1 give minimum and maximum", () => {
+test("a quantile is always one of the values, with 0 as the minimum and 1 as the maximum", () => {
   const numbers = Array.from({ length: 100 }, (_, at) => 100 - at);
   expect(quantile(numbers, 0.99)).toBe(99);
   expect(quantile(numbers, 0)).toBe(1);

@@ -1,4 +1,4 @@
-/** Tables as Markdown, and numbers as people read them. */
+/** Tests Markdown tables and human-readable number formatting. */
 import { expect, test } from "bun:test";
 import { bytes, counted, markdownTable, number } from "../../../scripts/measure/table.ts";
 
@@ -29,10 +29,10 @@ test.each([
   [150 * 1024 + 1, "150 KiB"],
   [64 << 20, "64 MiB"],
   [-2048, "-2 KiB"],
-])("%p bytes are %p", (value, shown) => {
+])("%p bytes is shown as %p", (value, shown) => {
   expect(bytes(value)).toBe(shown);
 });
 
-test("counted() uses singular and plural", () => {
+test("counted() picks the singular or plural form", () => {
   expect([counted(1, "turn"), counted(1200, "turn")]).toEqual(["1 turn", "1,200 turns"]);
 });

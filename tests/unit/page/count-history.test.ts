@@ -1,8 +1,8 @@
-/** The history of the view "Queues". */
+/** Tests the history of job counts in the web UI's "Queues" view. */
 import { expect, test } from "bun:test";
 import { CountHistory, historyLimits } from "../../../src/page/model/count-history.ts";
 
-test("the history is bounded, and keeps its beginning and its newest samples", () => {
+test("the history is bounded, and keeps its first and its newest samples", () => {
   const history = new CountHistory();
   const add = (queue: string, at: number) =>
     history.add(queue, { at, waiting: 0, delayed: 0, running: 0, failed: 0 });
@@ -17,7 +17,7 @@ test("the history is bounded, and keeps its beginning and its newest samples", (
   expect(history.of("q")).toEqual([]);
 });
 
-test("the queue that was read longest ago is forgotten first", () => {
+test("the least recently sampled queue is evicted first", () => {
   const history = new CountHistory();
   for (let at = 0; at <= historyLimits.queuesMax; at++) {
     history.add("watched", { at });

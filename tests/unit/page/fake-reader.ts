@@ -1,10 +1,13 @@
-/** A store for the web UI to read, which counts the cost of the reads. */
+/** An in-memory store for web UI tests that tracks the cost of reads. */
 import { revision } from "../../../src/base/ids.ts";
 import type { Read } from "../../../src/page/model/reader.ts";
 import { putValue } from "../../../src/store/keys/keyspace.ts";
 import { createStore, readStore } from "../../../src/store/store.ts";
 
-/** Each key has a revision of its own. `cost` counts what the page has asked for. */
+/**
+ * Creates a store in which each key has its own revision. `cost` counts the requests, key names and
+ * value bytes that the web UI has read.
+ */
 export function storeWith(keys: readonly string[], valueBytes = 1) {
   const store = createStore();
   for (const [at, key] of keys.entries())

@@ -1,4 +1,4 @@
-/** How the web UI lists the keys of a store as folders. */
+/** Tests how the web UI lists a store's keys as folders. */
 import { describe, expect, test } from "bun:test";
 import { withinRights } from "../../../src/connection/visible-keys.ts";
 import { folderLimits, parentOf, readFolder } from "../../../src/page/model/folders.ts";
@@ -14,7 +14,7 @@ import { numbered, storeWith } from "./fake-reader.ts";
 const top = { prefix: "", from: "" };
 
 describe("a folder", () => {
-  test("has its keys and subfolders, without reading the keys below them", async () => {
+  test("lists its keys and subfolders without reading every key in the subfolders", async () => {
     const { read, cost } = storeWith([
       ...numbered(2000, (n) => `a/${n}`),
       "a",
@@ -38,7 +38,7 @@ describe("a folder", () => {
     expect(cost.requests).toBe(requests + 1);
   });
 
-  test("has each row on exactly one page", async () => {
+  test("shows each row on exactly one page", async () => {
     const names = numbered(120, (n) => (Number(n) % 3 === 0 ? `${n}/` : n));
     const { read } = storeWith(
       names.flatMap((name) => (name.endsWith("/") ? [name, `${name}x`] : name)),
@@ -52,7 +52,7 @@ describe("a folder", () => {
     expect(shown).toEqual(names);
   });
 
-  test("reads large values a few at a time, and each one once", async () => {
+  test("loads large values a few at a time, and each only once", async () => {
     const { read, cost } = storeWith(
       numbered(8, (n) => n),
       400_000,
@@ -64,7 +64,7 @@ describe("a folder", () => {
     expect(cost.valueBytes).toBe(8 * 400_000);
   });
 
-  test("has a parent", () => {
+  test("has the prefix up to the previous slash as its parent", () => {
     expect(["", "a", "a/", "a/b", "a/b/", "a//", "/a"].map(parentOf)).toEqual([
       "",
       "",
@@ -77,7 +77,7 @@ describe("a folder", () => {
   });
 });
 
-test("with a named key, the page asks only for what the key may read, and gets all of that", async () => {
+test("with a named key, the web UI requests only readable keys and shows all of them", async () => {
   const visible = [...numbered(70, (n) => `a${n}`), "c/1", "c/2", "lock/a/1", "\xff\xff"];
   const { read } = storeWith([...visible, "b", "c", "lock/b/1", "z"]);
   const readable = rightsOf(prefixGrants({ read: ["c/", "\xff"], write: ["a"] })).read;

@@ -8,7 +8,10 @@ export const feedMessage = (node: number, at: number, { events = [], entries = [
   activity: { events, entries, status: "" },
 });
 
-/** The node has this role from `at` on. A leader has voted for itself, and a follower for `leader`. */
+/**
+ * Returns a message saying that the node has this role from time `at`. A leader has voted for
+ * itself, and a follower has voted for `leader`.
+ */
 export function stateMessage(node: number, at: number, { role, term, leader = node }) {
   const event = { kind: "state", at, role, term, leader, votedFor: leader, votes: [] };
   return feedMessage(node, at, { events: [event] });

@@ -1,8 +1,8 @@
-/** The path of a log entry through the cluster, as the web UI shows it. */
+/** Tests how the web UI shows a log entry's path through the cluster. */
 import { expect, test } from "bun:test";
 import { inCausalOrder, journeyOf } from "../../../src/page/model/journey.ts";
 
-test("a node that counted for a commit has the entry on its disk before it, whatever its clock says", () => {
+test("a node in a commit's quorum is shown as durable no later than the commit, despite clock skew", () => {
   const steps = (
     node: number,
     [received, durable, committed]: readonly [number, number, number],
@@ -15,7 +15,7 @@ test("a node that counted for a commit has the entry on its disk before it, what
   expect(nodes).toEqual([recorded[0]!, recorded[1]!, steps(3, [0, 6.7, 6.7])]);
 });
 
-test("the only node of a cluster is the leader in the way of an entry, although it has no followers", () => {
+test("a single node is shown as the leader in an entry's path, even though it has no followers", () => {
   const progress = [0, 1].map((n) => ({
     at: n,
     last: n,

@@ -1,10 +1,12 @@
-/** Leaders and elections in a cluster whose terms and node ids have reached two digits. */
+/** Tests leaders and elections in a cluster whose terms and node IDs have reached two digits. */
 import { expect, test } from "bun:test";
 import { clusterAt } from "../../../src/page/model/cluster-view.ts";
 import { explainElection, leaderships } from "../../../src/page/model/leaderships.ts";
 import { recordingOf, stateMessage } from "./hand-recording.ts";
 
-/** Node 9 still believes that it leads term 9, but nodes 2 and 11 have elected node 10. */
+/**
+ * Node 9 still believes that it is the leader of term 9, but nodes 2 and 11 have elected node 10.
+ */
 const recording = recordingOf(
   stateMessage(10, 200, { role: "leader", term: 10 }),
   stateMessage(9, 100, { role: "leader", term: 9 }),
@@ -12,15 +14,15 @@ const recording = recordingOf(
   stateMessage(2, 200, { role: "follower", term: 10, leader: 10 }),
 );
 
-test("leaderships are in the order of their terms", () => {
+test("leaderships are sorted numerically by term", () => {
   expect(leaderships(recording).map(({ term }) => term)).toEqual([9, 10]);
 });
 
-test("of two nodes that claim to lead, the one with the higher term is the leader", () => {
+test("if two nodes claim to be the leader, the one with the higher term wins", () => {
   expect(clusterAt(recording, 300).leader.id).toBe(10);
 });
 
-test("nodes and voters are in the order of their ids", () => {
+test("nodes and voters are sorted numerically by ID", () => {
   expect(clusterAt(recording, 300).nodes.map(({ id }) => id)).toEqual([2, 9, 10, 11]);
   const [previous, winner] = leaderships(recording);
   expect(explainElection(recording, winner, previous).voters).toEqual([2, 10, 11]);

@@ -1,4 +1,4 @@
-/** Whether a cluster keeps its quorum when nodes are stopped and links are cut. */
+/** Tests whether a cluster still has a quorum when nodes are stopped and links are cut. */
 import { expect, test } from "bun:test";
 import { hasQuorum } from "../../../src/page/model/link-state.ts";
 
@@ -8,6 +8,9 @@ test.each([
   [[1, 2], [], false],
   [[4], ["1>2", "1>3"], true],
   [[1], ["3>2"], false],
-])("three voters without %j and the links %j have a quorum: %j", (stopped, cuts, expected) => {
-  expect(hasQuorum({ voters: [1, 2, 3], stopped, cuts: new Set<string>(cuts) })).toBe(expected);
-});
+])(
+  "whether three voters have a quorum with the nodes %j stopped and the links %j cut: %j",
+  (stopped, cuts, expected) => {
+    expect(hasQuorum({ voters: [1, 2, 3], stopped, cuts: new Set<string>(cuts) })).toBe(expected);
+  },
+);

@@ -1,10 +1,10 @@
-/** How the web UI finds the holder of each lock. */
+/** Tests how the web UI finds the holder of each lock. */
 import { expect, test } from "bun:test";
 import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import { readLocks } from "../../../src/page/model/lock-list.ts";
 import { storeWith } from "./fake-reader.ts";
 
-test("the holder of a lock is its oldest entry, also if one list cannot have all entries", async () => {
+test("a lock's holder is its oldest entry, even if the entries do not fit in one list request", async () => {
   const long = Array.from({ length: 1200 }, (_, at) => waiterKey("lock/a/", 5000 - at));
   const { read } = storeWith([
     ...long,

@@ -1,9 +1,9 @@
-/** The web UI's search for key names. */
+/** Tests the web UI's key name search. */
 import { expect, test } from "bun:test";
 import { newSearch, searchNames } from "../../../src/page/model/name-search.ts";
 import { numbered, storeWith } from "./fake-reader.ts";
 
-test("a search reads the names of one step, and the next step continues behind them", async () => {
+test("a search reads a limited number of names per step, and the next step continues after them", async () => {
   const { read, cost } = storeWith(
     numbered(2500, (n) => `f/${n}${Number(n) % 30 === 0 ? "-Acme" : ""}`),
   );
@@ -20,7 +20,7 @@ test("a search reads the names of one step, and the next step continues behind t
   expect([rest.names, rest.matches.length, rest.after]).toEqual([2500, 84, null]);
 });
 
-test("a step over long names ends when it has read its share of bytes", async () => {
+test("with long names, a step stops when it reaches its byte limit", async () => {
   const { read } = storeWith(numbered(3000, (n) => n.padEnd(400, "x")));
   const query = { folder: "", text: "acme", listed: "acme" };
   const steps = await Array.fromAsync(

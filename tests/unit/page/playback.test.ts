@@ -1,4 +1,6 @@
-/** The time that the web UI shows: playing, pausing, stepping, and returning to the present. */
+/**
+ * Tests the web UI's playback controls: playing, pausing, stepping and returning to the present.
+ */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { isRunning, pause, startFrames, step } from "../../../src/page/playback.ts";
 import { chosenTime, perform, revision, selectedIndex, source } from "../../../src/page/state.ts";
@@ -20,7 +22,10 @@ afterEach(() => {
   [source.value, chosenTime.value, selectedIndex.value, isRunning.value] = [null, null, null, true];
 });
 
-/** Returns a function that shows the next frame after `ms`, and returns the chosen time. */
+/**
+ * Starts the frame loop. Returns a function that renders the next frame `ms` later and returns the
+ * playback time.
+ */
 function frames() {
   let now = 5000;
   stub(performance, "now", () => now);
@@ -33,25 +38,25 @@ function frames() {
   };
 }
 
-test("each frame plays the time since the last one, until the present is reached", () => {
+test("each frame advances playback by the elapsed time, until it reaches the present", () => {
   const frame = frames();
   chosenTime.value = 800;
   expect([50, 60, 70, 50].map(frame)).toEqual([850, 910, 980, null]);
 });
 
-test("a pause keeps the time at which it began", () => {
+test("pausing freezes the playback time", () => {
   const frame = frames();
   chosenTime.value = 800;
   pause();
   expect([50, 50].map(frame)).toEqual([800, 800]);
 });
 
-test("steps visit the events of all nodes in order, in both directions", () => {
+test("stepping visits the events of all nodes in order, in both directions", () => {
   const visited = [-1, -1, -1, 1].map((direction) => step(direction) ?? chosenTime.value);
   expect(visited).toEqual([300, 100, 100, 300]);
 });
 
-test("a write returns to the present and selects its entry, but not later entries of the key", async () => {
+test("a write jumps to the present and selects its log entry, but not later entries for the same key", async () => {
   const record = (index: number) => {
     source.value.recording.add(feedMessage(1, 900, { entries: [{ index, term: 1, key: "k" }] }));
     revision.value += 1;

@@ -1,4 +1,4 @@
-/** What the page computes from a recording, on a simulated cluster. */
+/** Tests what the web UI computes from a recording of a simulated cluster. */
 
 import { describe, expect, test } from "bun:test";
 import { clusterAt, nodeAt } from "../../../src/page/model/cluster-view.ts";
@@ -23,31 +23,31 @@ function run(ms: number, ...actions: readonly (readonly [number, Action])[]): Si
 
 const firstLeader = clusterAt(run(1000).recording, 1000).leader!.id;
 
-describe("an election after the leader was killed", () => {
+describe("an election after the leader is killed", () => {
   const { recording } = run(4000, [2000, { kind: "kill", node: firstLeader }]);
   const [first, second] = leaderships(recording);
   const election = explainElection(recording, second!, first!)!;
 
-  test("begins with the last message of the old leader", () => {
+  test("starts at the old leader's last message", () => {
     expect(first).toEqual({ node: firstLeader, term: 1, from: first!.from, to: 2000 });
     expect(election.startedAt).toBeLessThanOrEqual(2000);
     expect(election.parts[0]!.name).toBe("silence");
     expect(election.parts[0]!.ms).toBeGreaterThanOrEqual(600);
   });
 
-  test("has parts without gaps, until the first entry of the new leader is committed", () => {
+  test("is split into contiguous phases that end when the new leader commits its first entry", () => {
     const sum = election.parts.reduce((total, { ms }) => total + ms, 0);
     expect(sum).toBeCloseTo(election.totalMs);
     expect(election.parts.at(-1)!.name).toBe("commit");
   });
 
-  test("names the voters, which are a majority", () => {
+  test("lists the voters, which form a majority", () => {
     expect(election.voters).not.toContain(firstLeader);
     expect(election.voters.length).toBeGreaterThanOrEqual(3);
   });
 });
 
-test("a node is unknown before its restart if the recording began later", () => {
+test("a node is shown as unrecorded before its restart if its recording starts at the restart", () => {
   const { recording } = run(
     4000,
     [1000, { kind: "kill", node: firstLeader }],
@@ -63,7 +63,7 @@ test("a node is unknown before its restart if the recording began later", () => 
   expect([isRecordedAt(900), isRecordedAt(3500)]).toEqual([false, true]);
 });
 
-test("a leader that is stopped transfers its leadership before its process ends", () => {
+test("a leader that is stopped gracefully transfers leadership before its process exits", () => {
   const { recording } = run(4000, [2000, { kind: "stop", node: firstLeader }]);
   const [first, second] = leaderships(recording);
   expect(second!.from).toBeLessThanOrEqual(first!.to!);
@@ -73,7 +73,7 @@ test("a leader that is stopped transfers its leadership before its process ends"
   expect(election.totalMs).toBeLessThan(100);
 });
 
-test("a write is committed when a majority of the disks has it, and then answered", () => {
+test("a write is committed once it is on a majority of disks, and is answered only after that", () => {
   const { recording, writes, now } = run(
     2000,
     [1000, { kind: "load", perSecond: 0 }],
@@ -91,7 +91,7 @@ test("a write is committed when a majority of the disks has it, and then answere
   }
 });
 
-test("a replaced entry is shown with its old term until it was replaced", () => {
+test("an overwritten log entry is shown with its old term until the time it was overwritten", () => {
   const others = [1, 2, 3, 4, 5].filter((id) => id !== firstLeader);
   const { recording, now } = run(
     8000,
@@ -109,7 +109,7 @@ test("a replaced entry is shown with its old term until it was replaced", () => 
   expect(cellAt(now())).toEqual({ stage: "applied", term: 2, removedTerm: 1 });
 });
 
-test("the address of a moment repeats the run", () => {
+test("the link to a point in time reproduces the simulation run", () => {
   const original = run(1500);
   original.perform({ kind: "kill", node: firstLeader });
   original.perform({ kind: "put", key: "a key", value: "1 + 1" });
@@ -122,7 +122,7 @@ test("the address of a moment repeats the run", () => {
   expect(clusterAt(repeated.recording, 4000)).toEqual(clusterAt(original.recording, 4000));
 });
 
-test("the recording of a node whose availability keeps changing is bounded", () => {
+test("the recording stays bounded for a node whose availability keeps changing", () => {
   const track = new NodeTrack(1);
   for (let at = 0; at < 130_000; at++)
     track.add({ at, node: 1, address: "", activity: null, error: at % 2 ? "stopped" : "silent" });
@@ -130,7 +130,7 @@ test("the recording of a node whose availability keeps changing is bounded", () 
   expect(track.availability.at(-1)).toEqual({ at: 129_999, error: "stopped" });
 });
 
-test("the recording keeps a bounded number of log entries, and the newest ones", () => {
+test("the recording keeps only a bounded number of the newest log entries", () => {
   const track = new NodeTrack(1);
   const entries = Array.from({ length: 45_000 }, (_, at) => ({ index: at + 1, term: 1 }));
   track.add(feedMessage(1, 0, { entries }));

@@ -1,13 +1,13 @@
-/** Links to the views of the web UI. */
+/** Tests links to the web UI's views. */
 import { expect, test } from "bun:test";
 import { formatRoute, parseRoute, routeToKey } from "../../../src/page/console/route.ts";
 
-test("the link to a key opens that key, whatever bytes its name has", () => {
+test("a link to a key opens that key, whatever bytes its name contains", () => {
   const name = Array.from({ length: 256 }, (_, byte) => `${String.fromCharCode(byte)}a`).join("");
   expect(parseRoute(formatRoute(routeToKey(name)))).toEqual(routeToKey(name));
 });
 
-test("a link to a queue among the locks opens its failed jobs", () => {
+test("a link to a queue in the locks view opens that queue's failed jobs", () => {
   expect(parseRoute("#view=locks&queue=mail")).toMatchObject({
     view: "queues",
     queue: "mail",

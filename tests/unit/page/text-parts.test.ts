@@ -1,4 +1,4 @@
-/** How the web UI splits a long value into parts. */
+/** Tests how the web UI splits a long value into parts. */
 import { expect, test } from "bun:test";
 import { partAround, partFrom, partLimits } from "../../../src/page/model/text-parts.ts";
 
@@ -6,7 +6,7 @@ test.each([
   ["short lines", "a\n".repeat(30_000)],
   ["one line of surrogate pairs", `a${"😀".repeat(60_000)}`],
   ["lines of all lengths", `a\n${"b".repeat(120_000)}\n${"c".repeat(40_000)}\nd`],
-])("the parts of %s are small, well-formed, and the whole text", (_, text) => {
+])("text with %s is split into small, well-formed parts that cover all of it", (_, text) => {
   const parts = [];
   for (let from = 0; from < text.length; from += parts.at(-1).length)
     parts.push(text.slice(from, partFrom(text, from).to));

@@ -1,4 +1,4 @@
-/** How the web UI shows values and names as text. */
+/** Tests how the web UI displays values and key names as text. */
 
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -20,23 +20,23 @@ describe("a value", () => {
     ["a\r\nb\r\n", "crlf"],
     ["a\r\nb\n", "hex"],
     ["a\0b", "hex"],
-  ])("%j comes back from the editor as it was, as %s", (text, notation) => {
+  ])("%j survives a round trip through the editor in %s notation", (text, notation) => {
     const editable = toEditable(encodeUtf8(text));
     expect<string>(editable.notation).toBe(notation);
     expect(fromEditable(editable)).toEqual(encodeUtf8(text));
   });
 
-  test("that is not UTF-8 is edited as digits", () => {
+  test("that is not valid UTF-8 is edited as hex", () => {
     expect(toEditable(Uint8Array.of(0xff, 0x41))).toEqual({ text: "ff 41", notation: "hex" });
     for (const text of ["f", "fg"]) expect(fromEditable({ text, notation: "hex" })).toBeNull();
   });
 
-  test("is indented like JSON.stringify does it", () => {
+  test("is indented the same way as by JSON.stringify", () => {
     const value = { a: [1, {}, [], { b: null }], "c:": "d,\n" };
     expect(indentJson(JSON.stringify(value))).toBe(JSON.stringify(value, null, 2));
   });
 
-  test("differs from another one in lines, and no difference is hidden", () => {
+  test("is diffed line by line, and even whitespace differences are shown", () => {
     const lines = (before: string, after: string) =>
       differenceOf(encodeUtf8(before), encodeUtf8(after)).map((line) =>
         line.kind === "skipped"
@@ -58,14 +58,14 @@ describe("a value", () => {
   });
 });
 
-test("bytes and invisible characters in a name are marked", () => {
+test("invalid bytes and invisible characters in a key name are shown as escapes", () => {
   const pieces = keyPieces("\\xff\xff\xc3\xa4\xe2\x80\xae\n\xed\xa0");
   expect(pieces.map(({ text, isEscape }) => (isEscape ? `<${text}>` : text)).join("")).toBe(
     "\\xff<\\xff>ä<\\u{202e}><\\n><\\xed><\\xa0>",
   );
 });
 
-test("a key is cut before a character of up to four bytes, not inside it", () => {
+test("a key is truncated at a character boundary, even for four-byte characters", () => {
   const key = Buffer.from("a😀b").toString("latin1");
   expect([1, 2, 3, 4, 5].map((bytes) => startOfKey(key, bytes).length)).toEqual([1, 1, 1, 1, 5]);
 });
