@@ -248,7 +248,7 @@ describe("secrets", () => {
     }
   });
 
-  test("provide the keys of all roles if they are the cluster secret, but only one key if they are a role key", () => {
+  test("the cluster secret provides the keys of all roles, but a role key provides only its own", () => {
     const { bytes } = parseSecret(`peer:${digits}`)!;
     const countsOf = (kind: Role) => roles.map((role) => keysOf({ kind, bytes }).of(role).length);
     expect(countsOf("peer")).toEqual([1, 1, 1, 1]);
