@@ -16,7 +16,7 @@ const name = `@rusty-boat/${platform}`;
 const step =
   name in optionalDependencies
     ? "Install it with: npm install --include=optional"
-    : `Install it beside rusty-boat, from the files of the release: npm install ./rusty-boat-${platform}-${version}.tgz`;
+    : `Install it alongside rusty-boat from the release files: npm install ./rusty-boat-${platform}-${version}.tgz`;
 
 function findManifest(): string {
   try {

@@ -173,7 +173,7 @@ export class TestCluster {
   async setTimeOfDay(moment: Date | number): Promise<void> {
     const unixMs = moment instanceof Date ? moment.getTime() : moment;
     if (!(Number.isFinite(unixMs) && unixMs >= 0))
-      throw new RangeError(`"${moment}" is not a Date or a number like that of Date.now()`);
+      throw new RangeError(`"${moment}" is not a Date or a Unix timestamp in milliseconds`);
     const { clock, servers } = this.#cluster;
     clock.epochMs = unixMs - clock.now();
     for (const server of servers.values()) server.changeClock(() => {});
@@ -240,10 +240,13 @@ export class TestCluster {
       if (newest !== undefined) return newest.id;
       await this.#time.sleep(pollMs);
     }
-    throw new BoatError("the cluster elects no leader: a majority of its nodes must run", {
-      code: "no-leader",
-      applied: "no",
-    });
+    throw new BoatError(
+      "the cluster cannot elect a leader: a majority of its nodes must be running",
+      {
+        code: "no-leader",
+        applied: "no",
+      },
+    );
   }
 
   /** Kills the leader's process and returns its node ID. */

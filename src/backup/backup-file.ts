@@ -190,7 +190,7 @@ export class DamagedBackupError extends OperatorError {
       reason,
       suggestions: suggestions ?? [
         "restore another revision with --at; `cluster restore TARGET --verify` lists them",
-        "if a full copy is damaged, move it away: a restore then begins with the one before it",
+        "if a full copy is damaged, move it out of the target; the restore then starts from the previous one",
       ],
       exitCode: exitCodes.dataDamaged,
     });
@@ -226,15 +226,15 @@ export async function* decodeBackupFile(
         const block =
           offset === 0 ? decodeHeader(payload, file.path) : decodeContent(data[7], payload);
         if (block === null || data[7] !== blockKinds[block.kind])
-          throw damaged("the block is not one of a backup");
+          throw damaged("the block does not belong to a backup");
         if (block.kind === "header" && block.name !== (file.name ?? block.name))
-          throw damaged(`the header is that of ${block.name}`);
+          throw damaged(`the header belongs to ${block.name}`);
         yield block;
       }
       offset += length;
       data = data.subarray(length);
     }
-    if (isEnded && data.length > 0) throw damaged("bytes follow the last block");
+    if (isEnded && data.length > 0) throw damaged("there is extra data after the last block");
   }
   if (!isEnded) throw damaged("the file ends before its last block");
 }
@@ -265,6 +265,6 @@ const laterVersionError = (path: string, version: number): OperatorError =>
     code: "backup-too-new",
     message: `cannot read ${path}`,
     reason: `it has format version ${version}, and this release reads version ${formatVersion}`,
-    suggestions: ["use the release that has written the backup"],
+    suggestions: ["use the release that wrote the backup"],
     exitCode: exitCodes.environment,
   });

@@ -357,8 +357,8 @@ const releaseTooOldError = (): OperatorError =>
   new OperatorError({
     code: "release-too-old",
     message: "cannot follow the changes of the cluster",
-    reason: "no node of release 0.2.0 or later responds",
-    suggestions: ["upgrade the nodes", "for a single full copy, leave out --follow"],
+    reason: "no node running release 0.2.0 or later is responding",
+    suggestions: ["upgrade the nodes", "for a single full copy, omit --follow"],
     exitCode: exitCodes.negative,
     effect: "nothing was written",
   });

@@ -129,12 +129,12 @@ export class BatchWriter {
     return [
       ...(this.#isLevelTooLow
         ? [
-            "at feature level 1, revisions do not jump, so fencing tokens can be lower than before; run `cluster upgrade`, and repeat this command",
+            "revisions cannot jump at feature level 1, so fencing tokens may be lower than before; run `cluster upgrade`, then run this command again",
           ]
         : []),
       ...(this.#deniedAt !== null && this.#deniedAt < this.#knownRevision
         ? [
-            "with a named key, revisions do not jump, so fencing tokens can be lower than in the saved store; to raise them, repeat this command with a role key",
+            "revisions cannot jump when a named key is used, so fencing tokens may be lower than in the saved store; to raise them, run this command again with a role key",
           ]
         : []),
       ...(this.#live?.warnings ?? []),
@@ -142,7 +142,7 @@ export class BatchWriter {
       ...this.expiry.warnings,
       ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${name}`] : []),
       ...(this.keptKeys > 0
-        ? [`${name} has left ${pluralize(this.keptKeys, "key")} as clients wrote them meanwhile`]
+        ? [`${name} skipped ${pluralize(this.keptKeys, "key")} that clients wrote in the meantime`]
         : []),
     ];
   }

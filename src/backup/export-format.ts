@@ -181,7 +181,7 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
     const { keys, checksum, expiryChecksum } = value;
     return typeof keys === "number"
       ? { kind: "last", keys, checksum: textOf(checksum), expiryChecksum: textOf(expiryChecksum) }
-      : malformed("has no number of keys");
+      : malformed("has no key count");
   }
   const key = bytesFromJson(value["key"]);
   const bytes = isJsonValue(value["value"])
@@ -218,7 +218,11 @@ const textOf = (checksum: unknown): string | undefined =>
 function parseTtl(field: unknown): number | undefined | string {
   if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
   const text = typeof field === "string" ? field.replace(/^\d+$/, "$&ms") : "";
-  return parseDuration(text) ?? explainDuration(text) ?? 'write milliseconds, or "30s"';
+  return (
+    parseDuration(text) ??
+    explainDuration(text) ??
+    'use a number of milliseconds or a duration like "30s"'
+  );
 }
 
 /**
@@ -240,7 +244,7 @@ function parseForeignTtl(field: unknown): number | undefined | string {
  */
 function parseExpiresAt(field: unknown): number | undefined | string {
   if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
-  const advice = 'write milliseconds since 1970, or "2030-01-31T17:00:00Z"';
+  const advice = 'use a Unix timestamp in milliseconds or a time like "2030-01-31T17:00:00Z"';
   if (typeof field !== "string") return advice;
   const moment = parseMoment(field, null);
   return moment.kind === "time" ? moment.timeMs : (moment.problem ?? advice);

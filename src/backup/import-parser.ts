@@ -82,7 +82,7 @@ export class ImportParser {
     const fields = parseObject(text);
     if (fields === null) {
       if (text.length <= recordCharactersMax) return malformed("is not a JSON object");
-      return malformed(`does not end within the limit of ${recordCharactersMax} characters`);
+      return malformed(`exceeds the limit of ${recordCharactersMax} characters`);
     }
     if (isEtcdResponse(fields)) {
       const isCountOnly = fields["kvs"] === undefined && isSet(fields["count"]);
@@ -220,15 +220,16 @@ function classify(field: string): "base64" | "text" | "unknown" {
 function parseEtcdKey(fields: JsonFields): ExportLine {
   const key = decodeBase64(fields["key"]);
   const value = decodeBase64(fields["value"] ?? "");
-  if (key === null) return notBase64('is a record of etcd, but its "key" is not base64');
-  if (value === null) return notBase64('is a record of etcd, but its "value" is not base64');
+  if (key === null) return notBase64('is an etcd record, but its "key" is not base64');
+  if (value === null) return notBase64('is an etcd record, but its "value" is not base64');
   return { kind: "key", key: toBinaryString(key), value };
 }
 
 function parseConsulKey(fields: JsonFields): ExportLine {
   const key = bytesFromJson(fields["key"] ?? fields["Key"]);
   const value = decodeBase64(fields["value"] ?? fields["Value"] ?? "");
-  if (key === null) return malformed('is a record of Consul, but has no "key" that is a string');
-  if (value === null) return notBase64('is a record of Consul, but its "value" is not base64');
+  if (key === null)
+    return malformed('is a Consul record, but its "key" is missing or not a string');
+  if (value === null) return notBase64('is a Consul record, but its "value" is not base64');
   return { kind: "key", key: toBinaryString(key), value };
 }

@@ -96,7 +96,7 @@ export class JobKeys {
   get warnings(): readonly string[] {
     if (!this.#isLevelTooLow) return [];
     return [
-      "below feature level 4, the limits of queues do not apply, and no job of a group starts; run `cluster upgrade`",
+      "below feature level 4, queue limits are not enforced and jobs in a group never start; run `cluster upgrade`",
     ];
   }
 

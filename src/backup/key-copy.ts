@@ -55,7 +55,7 @@ export class UnknownTtls {
     const { count, text: keys } = this.#keys;
     if (count === 0) return [];
     return [
-      `the TTL of ${pluralize(count, "key")} is unknown, because the lease had ended before it was read; ${formatDuration(unknownTtlMs)} stands in for it: ${keys}`,
+      `the TTL of ${pluralize(count, "key")} is unknown because the lease expired before it was read; using ${formatDuration(unknownTtlMs)} instead: ${keys}`,
     ];
   }
 }

@@ -132,7 +132,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       const list = names.size > shownNamesMax ? `${shown} and others` : shown;
       const advice =
         kind === "queue" ? "; to replace a queue, first delete the prefix queue/NAME/:" : "";
-      return `${this.#destination.name} leaves out ${pluralize(keys, "key")} ${reasons[kind]}: ${list}${advice}`;
+      return `${this.#destination.name} skips ${pluralize(keys, "key")} ${reasons[kind]}: ${list}${advice}`;
     });
   }
 

@@ -103,7 +103,7 @@ async function listBackup(target: BackupTarget): Promise<Catalog> {
   throw new OperatorError({
     code: "no-backup",
     message: `there is no backup in ${target.location}`,
-    reason: catalog.files.length === 0 ? "it has no file of a backup" : "it has no full copy",
+    reason: catalog.files.length === 0 ? "it contains no backup files" : "it contains no full copy",
     suggestions: ["check the path", "for the output of `client export`, use `client import`"],
     exitCode: catalog.files.length === 0 ? exitCodes.negative : exitCodes.dataDamaged,
   });
@@ -126,8 +126,8 @@ async function findRevision(target: BackupTarget, catalog: Catalog, at: Moment):
   if (isLast || (revision < span.to && reached.isPrecise)) return { revision, warning: null };
   const warning =
     revision === span.to
-      ? `the backup lacks the changes that follow revision ${revision}`
-      : `the backup did not run at that time, so changes after revision ${revision} may have happened before it; choose one with --at REVISION`;
+      ? `the backup is missing the changes after revision ${revision}`
+      : `the backup was not running at that time, so changes after revision ${revision} may have happened before it; choose a revision with --at REVISION`;
   return { revision, warning };
 }
 
@@ -173,8 +173,8 @@ function missingFileError(
 ): OperatorError | null {
   if (previous <= (catalog.fulls[0]?.to ?? 0) || catalog.changesAt(previous)) return null;
   return new DamagedBackupError(
-    `a file is missing in ${target.location}`,
-    `${name} follows the changes of revision ${previous}, which no file has`,
+    `a file is missing from ${target.location}`,
+    `${name} continues from revision ${previous}, which is not in any file`,
   );
 }
 
@@ -239,7 +239,10 @@ async function loadRevision(
         const before = reached;
         await add(file, blocks);
         if (reached === before)
-          throw new DamagedBackupError(`${target.pathOf(file.name)} is damaged`, "it has no page");
+          throw new DamagedBackupError(
+            `${target.pathOf(file.name)} is damaged`,
+            "it contains no pages",
+          );
       }
     };
     await add(full, target.read(full));
@@ -336,8 +339,8 @@ function unixTimeHint(number: number): readonly string[] {
 const skippedError = (revision: Revision, near: Record<"before" | "after", number>) =>
   new OperatorError({
     code: "not-in-backup",
-    message: `the store has never had revision ${revision}`,
-    reason: `a restore or an import has made its revision jump from ${near.before} to ${near.after}`,
+    message: `revision ${revision} never existed in this store`,
+    reason: `a restore or an import made the revision jump from ${near.before} to ${near.after}`,
     suggestions: [...unixTimeHint(revision), `for the keys before that jump: --at ${near.before}`],
     exitCode: exitCodes.negative,
     effect: "nothing was written",
@@ -352,9 +355,9 @@ function notInBackupError(
   const earlier = spans.length > shownSpansMax ? ", and earlier ones" : "";
   return new OperatorError({
     code: "not-in-backup",
-    message: `the backup does not have the keys of ${moment}`,
-    reason: `it has ${spans.slice(-shownSpansMax).map(formatSpan).join(", ")}${earlier}`,
-    suggestions: [...hints, "choose one of these with --at", "for the latest one, leave out --at"],
+    message: `the backup does not cover ${moment}`,
+    reason: `it covers ${spans.slice(-shownSpansMax).map(formatSpan).join(", ")}${earlier}`,
+    suggestions: [...hints, "choose one of these with --at", "for the latest one, omit --at"],
     exitCode: exitCodes.negative,
   });
 }
@@ -366,11 +369,11 @@ function notInBackupError(
 const afterEndError = (timeMs: number, endMs: number, { newest }: Catalog): OperatorError =>
   new OperatorError({
     code: "not-in-backup",
-    message: `the backup does not have the keys of ${formatTime(timeMs)}`,
+    message: `the backup does not cover ${formatTime(timeMs)}`,
     reason: `it ends at ${formatTime(endMs)}, with revision ${newest?.to}`,
     suggestions: [
-      "to restore that end, leave out --at",
-      "if keys have changed since then, check that `cluster backup --follow` runs",
+      "to restore the latest state in the backup, omit --at",
+      "if keys have changed since then, check that `cluster backup --follow` is running",
     ],
     exitCode: exitCodes.negative,
     effect: "nothing was written",
@@ -379,5 +382,5 @@ const afterEndError = (timeMs: number, endMs: number, { newest }: Catalog): Oper
 const mixedClustersError = (target: BackupTarget, file: BackupFile): OperatorError =>
   new DamagedBackupError(
     `${target.pathOf(file.name)} does not belong to this backup`,
-    "it is of another cluster than the full copy",
+    "it comes from a different cluster than the full copy",
   );

@@ -65,13 +65,13 @@ export async function readAccessFile(target: BackupTarget, file: StoredFile): Pr
     if (saved !== null) return saved;
     throw new DamagedBackupError(
       `${target.pathOf(file.name)} is damaged`,
-      "it has no users and named keys",
+      "it contains no users or named keys",
     );
   } catch (error) {
     if (!(error instanceof DamagedBackupError)) throw error;
     const { message, reason } = error.details;
     throw new DamagedBackupError(message, reason, [
-      "to restore the keys without users and named keys, move away all files that end with .access",
+      "to restore the keys without users and named keys, move all *.access files out of the target",
     ]);
   }
 }

@@ -43,7 +43,7 @@ export class SavedExpiry {
     const { count, text } = this.#expired;
     if (count === 0) return [];
     const keys = pluralize(count, "key");
-    return [`${this.#destination.name} leaves out ${keys} whose TTL has passed: ${text}`];
+    return [`${this.#destination.name} skips ${keys} whose TTL has expired: ${text}`];
   }
 
   /**

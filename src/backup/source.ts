@@ -310,7 +310,7 @@ export class BackupSource {
   }
 
   async #copySnapshot(range: KeyRange, listed: Revision): Promise<KeyCopy> {
-    const compacted = `writes have compacted revision ${listed}`;
+    const compacted = `revision ${listed} was compacted by later writes`;
     const failed: Node["status"]["id"][] = [];
     while (failed.length < sourceLimits.attemptsMax) {
       // Prefer nodes that have failed less often, then followers, because they are less busy than
@@ -321,7 +321,9 @@ export class BackupSource {
         .filter(({ status }) => (status.revision ?? 0) >= listed)
         .sort((a, b) => cost(a) - cost(b));
       if (node === undefined)
-        throw new CompactedError(`${compacted}, and no node of release 0.2.0 or later responds`);
+        throw new CompactedError(
+          `${compacted}, and no node running release 0.2.0 or later is responding`,
+        );
       try {
         return await collect((copy) => this.#fetchSnapshot(node, range, copy));
       } catch (error) {
@@ -329,7 +331,7 @@ export class BackupSource {
         failed.push(node.status.id);
       }
     }
-    throw new CompactedError(`${compacted}, and ${failed.length} transfers of a snapshot failed`);
+    throw new CompactedError(`${compacted}, and ${failed.length} snapshot transfers failed`);
   }
 
   async #fetchSnapshot(node: Node, range: KeyRange, copy: KeyCopy): Promise<void> {
@@ -420,7 +422,7 @@ export class BackupSource {
     throw new OperatorError({
       code: "no-changes",
       message: `cannot read the changes from revision ${revisions.from}`,
-      reason: "no node that has them responds",
+      reason: "none of the nodes that have them is responding",
       suggestions: [{ command: "cluster status" }],
       exitCode: exitCodes.unreachable,
     });

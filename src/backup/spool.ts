@@ -114,7 +114,7 @@ function withFileErrors<T>(work: () => T): T {
       code: "temporary-file-failed",
       message: `cannot use a temporary file in ${temporaryFolder()}`,
       reason: errorMessage(error),
-      suggestions: ["set TMPDIR to a folder that has room for all keys and values"],
+      suggestions: ["set TMPDIR to a folder with enough space for all keys and values"],
       exitCode: exitCodes.environment,
     });
   }

@@ -149,7 +149,8 @@ export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog
 export function lastSuccessor(catalogs: readonly Catalog[], location: string): Catalog | null {
   const last = unreplacedStores(catalogs.filter(({ isBlank }) => !isBlank));
   if (last.length <= 1) return last[0] ?? null;
-  const advice = "move away the files of the stores that are not meant; their names have the id";
+  const advice =
+    "move the other stores' files out of the target; each file name contains its store id";
   throw severalStoresError(location, last, advice);
 }
 
@@ -186,7 +187,7 @@ const severalStoresError = (
 ): OperatorError =>
   new OperatorError({
     code: "several-stores",
-    message: `${location} has the backups of ${catalogs.length} stores`,
+    message: `${location} contains backups of ${catalogs.length} stores`,
     reason: formatCatalogs(catalogs),
     suggestions: [advice],
     exitCode: exitCodes.negative,
@@ -199,8 +200,8 @@ const unknownStoreError = (
 ): OperatorError =>
   new OperatorError({
     code: "not-in-backup",
-    message: `${location} has no backup of store ${storeWord(store)}`,
-    reason: `it has ${formatCatalogs(catalogs) || "no file of a backup"}`,
+    message: `${location} contains no backup of store ${storeWord(store)}`,
+    reason: `it contains ${formatCatalogs(catalogs) || "no backup files"}`,
     suggestions: ["check the path and --store"],
     exitCode: exitCodes.negative,
   });

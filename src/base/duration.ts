@@ -63,10 +63,10 @@ export function parseDuration(text: string): number | null {
 const durationProblems: readonly (readonly [pattern: RegExp, problem: string])[] = [
   [/^-/, "a duration cannot be negative"],
   [/^[\d.]+$/, "the number needs a unit: ms, s, m, h, d or w"],
-  [monthUnit, "M can be a minute or a month; write m, or the number of days"],
-  [/\d\s*(mo|y)|^P[^T]*[MY]/i, "months and years vary in length; write the number of days"],
-  [/\d,\d/, "a comma can separate thousands or decimals; leave it out, or write a point"],
-  [/^\d+:\d\d/, "a colon does not tell hours from minutes; write units, like 1h30m"],
+  [monthUnit, "M could mean minutes or months; use m, or give the number of days"],
+  [/\d\s*(mo|y)|^P[^T]*[MY]/i, "months and years vary in length; give the number of days"],
+  [/\d,\d/, "a comma could be a thousands separator or a decimal mark; omit it, or use a period"],
+  [/^\d+:\d\d/, "a colon is ambiguous; use units, like 1h30m"],
 ];
 
 /**

@@ -34,11 +34,12 @@ export function parseMoment(text: string, present: Present | null): Time | Refus
   if (/^@\d{13}$/.test(word)) return atTime(Number(word.slice(1)));
   const [, seconds, fraction] = /^@(\d{1,11})(?:\.(\d+))?$/.exec(word) ?? [];
   if (seconds !== undefined) return atTime(1000 * Number(seconds) + millisOf(fraction));
-  if (/^(\d{10}|\d{13})$/.test(word)) return invalid(`a Unix time begins with @: @${word}`);
+  if (/^(\d{10}|\d{13})$/.test(word))
+    return invalid(`a Unix timestamp must start with @: @${word}`);
   const ago = /^-(.+)$|^(.+?)[ .]?ago$/i.exec(word);
   const agoMs = ago === null ? null : parseDuration(ago[1] ?? ago[2]!);
   if (agoMs === null) return parseDateAndTime(word, present);
-  if (present === null) return invalid("it depends on when it is read");
+  if (present === null) return invalid("its meaning depends on when it is read");
   return atTime(Math.floor(present.unixMs) - agoMs);
 }
 
@@ -90,7 +91,7 @@ type ParsedDate = { readonly kind: "date"; readonly dayMs: number; readonly zone
  */
 function parseDate(words: readonly string[]): ParsedDate | Refusal {
   if (words.some((word) => /^\d\d?[./-]\d\d?[./-]\d{2,4}$/.test(word)))
-    return invalid("the order of day and month is not certain; write the year first");
+    return invalid("the order of day and month is ambiguous; put the year first");
   const found = { year: [], month: [], day: [], weekday: [] } as Record<string, number[]>;
   const add = (field: string, value: number): number => found[field]!.push(value);
   const zone: string[] = [];
@@ -116,7 +117,7 @@ function parseDate(words: readonly string[]): ParsedDate | Refusal {
   if (year < 100 || !(month in months) || !isInMonth) return invalid("there is no such day");
   // January 1, 1970 was a Thursday (weekday 4).
   if (weekday !== undefined && weekday !== (dayMs / (24 * hourMs) + 4) % 7)
-    return invalid("that date is another day of the week");
+    return invalid("that date falls on a different day of the week");
   return { kind: "date", dayMs, zone: zone.join(" ") };
 }
 
@@ -159,7 +160,7 @@ const offsetsOf = (abbreviation: string): readonly number[] =>
 const hourMs = 3_600_000;
 /** Matches a UTC offset, optionally followed by a zone abbreviation, as Go prints it. */
 const offsetPattern = /^(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?(?: ([A-Z]{3,5}))?$/;
-const offsetAdvice = "write the offset, like +01:00";
+const offsetAdvice = "specify the offset, like +01:00";
 
 /**
  * Converts a local time to Unix milliseconds. `wallMs` is the local date and time, interpreted as
@@ -181,7 +182,7 @@ function toUtc(
       : wallMs - (sign === "-" ? -offsetMs : offsetMs);
   const isContradicted =
     typeof timeMs === "number" && meaningsOf(wallMs, name)?.includes(timeMs) === false;
-  return isContradicted ? invalid(`its offset is not that of ${name}`) : timeMs;
+  return isContradicted ? invalid(`its offset does not match ${name}`) : timeMs;
 }
 
 /**
@@ -198,16 +199,17 @@ function inNamedZone(wallMs: number, zone: string, present: Present | null): num
   const localTimes = () => present && timesShownAs(wallMs, present.timeZone);
   const times = zone === "" ? localTimes() : meaningsOf(wallMs, zone);
   if (times === null) {
-    const problem = zone === "" ? "it has no time zone" : `"${zone}" is no time zone`;
+    const problem = zone === "" ? "it has no time zone" : `"${zone}" is not a time zone`;
     return invalid(`${problem}; ${offsetAdvice}`);
   }
   if (times.length === 1) return times[0]!;
-  if (times.length === 0) return invalid(`the clocks have skipped that time; ${offsetAdvice}`);
+  if (times.length === 0)
+    return invalid(`that time was skipped by a clock change; ${offsetAdvice}`);
   if (offsetsOf(zone.toUpperCase()).length > 0) {
     const local = localTimes()?.find((timeMs) => times.includes(timeMs));
     return local ?? invalid(`several zones are called ${zone}; ${offsetAdvice}`);
   }
-  return invalid(`the clocks have shown that time twice; ${offsetAdvice}`);
+  return invalid(`that time occurred twice because of a clock change; ${offsetAdvice}`);
 }
 
 /**

@@ -330,7 +330,7 @@ function parseValue(cursor: Cursor, depth: number): Sexp {
 function parseList(cursor: Cursor, depth: number): Sexp {
   const open = cursor.at;
   if (depth > sexpLimits.nestingMax) {
-    throw malformed(cursor, open, `at most ${sexpLimits.nestingMax} lists inside each other`);
+    throw malformed(cursor, open, `at most ${sexpLimits.nestingMax} nested lists`);
   }
   cursor.at++;
   const items: Sexp[] = [];

@@ -15,7 +15,9 @@ export class EncodingError extends Error {
 
   constructor(encoding: Encoding, line: number) {
     const isUtf8 = encoding === "UTF-8";
-    const cause = isUtf8 ? "in a code page such as Windows-1252, or binary" : "damaged or cut off";
+    const cause = isUtf8
+      ? "in a code page such as Windows-1252, or binary"
+      : "damaged or truncated";
     super(`line ${line} is not valid ${encoding}; it is probably ${cause}`);
     this.suggestion = isUtf8
       ? "save the file as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8 FILE"

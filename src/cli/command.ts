@@ -80,19 +80,19 @@ export const globalArgs = {
     valueHint: "folder",
     isPath: true,
     default: "data",
-    description: "Folder with cluster.json and the nodes' files",
+    description: "Folder containing cluster.json and the nodes' files",
   },
   color: {
     type: "boolean",
-    description: "Use colours even if the output is not a terminal",
-    negativeDescription: "Use no colours",
+    description: "Use colors even if the output is not a terminal",
+    negativeDescription: "Disable colors",
   },
   help: { type: "boolean", alias: "h", description: "Show this help" },
   version: { type: "boolean", alias: "v", description: "Show the version" },
   completion: {
     type: "enum",
     options: ["bash", "zsh", "fish"],
-    description: "Print the script that completes commands and flags in a shell",
+    description: "Print a shell completion script",
   },
 } as const satisfies Record<string, ArgDef & { readonly isPath?: true }>;
 

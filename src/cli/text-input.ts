@@ -20,7 +20,7 @@ export async function* readText(chunks: AsyncIterable<Uint8Array>): AsyncGenerat
       reason: error.message,
       suggestions: [error.suggestion],
       exitCode: exitCodes.usage,
-      effect: "nothing from this line on was done",
+      effect: "this line and the following lines were not processed",
     });
   }
 }

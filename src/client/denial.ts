@@ -18,30 +18,29 @@ export type OwnDenial = Denial & { readonly isOfChild?: true };
  * child has expired.
  */
 export function explainDenial(denial: OwnDenial): string {
-  const named =
-    denial.name === "" ? "the key of this client" : `the key ${JSON.stringify(denial.name)}`;
+  const named = denial.name === "" ? "this client's key" : `the key ${JSON.stringify(denial.name)}`;
   const key = denial.isOfChild === true ? `this child of ${named}` : named;
   switch (denial.kind) {
     case "unknown":
-      return `${named} was revoked, or this cluster has not created it`;
+      return `${named} was revoked, or was not created by this cluster`;
     case "expired":
       return `${key} has expired`;
     case "keys":
-      return `${key} has no right to ${denial.right} ${formatInterval(denial)}`;
+      return `${key} is not allowed to ${denial.right} ${formatInterval(denial)}`;
     case "child":
-      return `this child of ${named} is not valid: its parent has no right to ${denial.right} ${formatInterval(denial)}`;
+      return `this child of ${named} is not valid: its parent is not allowed to ${denial.right} ${formatInterval(denial)}`;
     case "lease":
-      return `${key} has no right to lease ${denial.lease}: it needs the right to all keys of that lease, and a lease without keys belongs to its creator`;
+      return `${key} is not allowed to use lease ${denial.lease}: that requires access to all of the lease's keys, and a lease without keys belongs to its creator`;
     case "session":
-      return `${key} has no right to this request id, which belongs to another key`;
+      return `${key} is not allowed to use this request id, which belongs to another key`;
     case "restore-ended":
-      return "another command has finished or abandoned the restore meanwhile";
+      return "another command finished or abandoned the restore in the meantime";
     case "role":
       // Nodes of earlier releases report a required role for this action, although any write right
       // is enough.
       if (denial.action === "create a lease")
-        return `${key} has no right to create a lease: that needs the right to write some keys`;
-      return `${key} has no right to ${denial.action}: that needs the role "${denial.needs}"`;
+        return `${key} is not allowed to create a lease: that requires write access to some keys`;
+      return `${key} is not allowed to ${denial.action}: that requires the role "${denial.needs}"`;
     default:
       return unreachable(denial);
   }
@@ -59,6 +58,6 @@ export function formatInterval(interval: KeyInterval): string {
   // truncated to the same string.
   if (to === `${from}\0` || (to === from && from !== "")) return quote(from);
   const prefix = prefixOfInterval(interval);
-  if (prefix !== null) return prefix === "" ? "all keys" : `the keys below ${quote(prefix)}`;
+  if (prefix !== null) return prefix === "" ? "all keys" : `the keys under ${quote(prefix)}`;
   return `the keys from ${quote(from)}${to === "" ? " on" : ` to ${quote(to)}`}`;
 }

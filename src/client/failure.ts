@@ -72,7 +72,7 @@ export const errorTable = {
     commandLine: "restore-incomplete",
     exitCode: notApplied,
     advice:
-      "wait for it, or repeat its command if it has stopped; `rusty-boat cluster status` names it",
+      "wait for it to finish, or run it again if it has stopped; `rusty-boat cluster status` shows the command",
   },
   refused: {
     library: "refused",
@@ -91,13 +91,13 @@ export const errorTable = {
     library: "level-too-low",
     commandLine: "level-too-low",
     exitCode: notApplied,
-    advice: "when all nodes run the new release, run `rusty-boat cluster upgrade`",
+    advice: "once all nodes run the new release, run `rusty-boat cluster upgrade`",
   },
   "store-replaced": {
     library: "replaced",
     commandLine: "store-replaced",
     exitCode: negative,
-    advice: "read the current values, and begin again",
+    advice: "read the current values and start over",
   },
   "outcome-unknown": {
     library: "outcome-unknown",
@@ -121,13 +121,14 @@ export const errorTable = {
     library: "store-full",
     commandLine: "store-full",
     exitCode: negative,
-    advice: "delete keys, or give that node more; `rusty-boat cluster doctor` names it",
+    advice:
+      "delete keys, or give the limiting node more capacity; `rusty-boat cluster doctor` shows which node that is",
   },
   "group-full": {
     library: "group-full",
     commandLine: "group-full",
     exitCode: negative,
-    advice: "add the job later, raise that limit, or cancel jobs of the group",
+    advice: "add the job later, raise that limit, or cancel jobs in the group",
   },
   done: { library: "done", commandLine: "cancelled", exitCode: negative },
 } as const satisfies Record<string, ErrorRow>;
@@ -169,24 +170,24 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
     case "level-too-low":
       return refusal(
         reason.kind,
-        `the request needs feature level ${reason.level}, and the cluster has a lower one`,
+        `the request requires feature level ${reason.level}, but the cluster is at a lower level`,
       );
     case "store-replaced":
       if (reason.wouldTokenFall === true) {
-        const text = "the nodes have another store now, in which fencing tokens would fall";
+        const text = "the nodes now have a different store, in which fencing tokens would decrease";
         return { ...refusal(reason.kind, text), advice: unrelatedStoreAdvice };
       }
-      return refusal(reason.kind, `${storeReplaced}; the request belongs to the earlier one`);
+      return refusal(reason.kind, `${storeReplaced}; the request belongs to the previous store`);
     case "denied":
       return refusal(reason.kind, explainDenial(reason.denial));
     case "refused":
       if (reason.refusal === "unreadable-status")
         return refusal(
           "refused",
-          "the status of a node cannot be read; client and node versions probably differ",
+          "cannot read a node's status; the client and node versions probably differ",
         );
       return reason.refusal === "not-permitted"
-        ? refusal(reason.refusal, "the key of this client permits only reads")
+        ? refusal(reason.refusal, "this client's key is read-only")
         : refusal(
             "refused",
             `a node rejected the request (${reason.refusal}); client and node versions probably differ`,
@@ -214,8 +215,11 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
     case "no-answer": {
       if (reason.blockedMs !== undefined)
         return timeout(reason.kind, explainBlocked(reason.blockedMs));
-      const who = reason.leader === null ? "the cluster responds" : `node ${reason.leader} leads`;
-      return timeout(reason.kind, `${who}, but the time ran out ${stages[reason.stage]}`);
+      const who =
+        reason.leader === null
+          ? "the cluster is responding"
+          : `node ${reason.leader} is the leader`;
+      return timeout(reason.kind, `${who}, but the request timed out ${stages[reason.stage]}`);
     }
     default:
       return unreachable(reason);
@@ -227,13 +231,13 @@ function reissueAdvice(nodes: readonly NodeReport[]): Pick<Failure, "advice"> {
   if (key === undefined) return {};
   const command = `\`rusty-boat cluster key reissue ${key.name}\``;
   const then = key.isChild
-    ? "the parent of this key again; make a new child from it"
+    ? "this key's parent again; create a new child key from it"
     : "this key again";
-  return { advice: `if the secret of the cluster was replaced, ${command} prints ${then}` };
+  return { advice: `if the cluster secret was rotated, ${command} prints ${then}` };
 }
 
 const storeReplaced =
-  "the nodes have another store now, after a new installation, a restore or a recovery";
+  "the nodes now have a different store, after a new installation, a restore or a recovery";
 
 type ListedKind = RequestFailure["kind"] & keyof typeof errorTable;
 
@@ -251,15 +255,15 @@ const timeout = (kind: ListedKind, reason: string): RequestFailure => ({
 });
 
 const stages: Readonly<Record<RequestStage, string>> = {
-  unsent: "before the request was sent",
-  session: "while the client waited for its session, which the nodes must write to their disks",
-  window: `while the request waited for earlier writes: a client has at most ${storeLimits.sessionWindow} in flight`,
-  transfer: "while a large request or response was in transfer",
+  unsent: "before it was sent",
+  session: "while the client was waiting for its session, which the nodes must write to disk",
+  window: `while it was waiting for earlier writes (a client can have at most ${storeLimits.sessionWindow} in flight)`,
+  transfer: "while a large request or response was being transferred",
   sent: "before the response arrived",
 };
 
 const explainBlocked = (ms: number): string =>
-  `the time ran out while the event loop of this process was blocked for ${formatRoundedDuration(ms)}, by synchronous work or because it was suspended`;
+  `the request timed out while this process's event loop was blocked for ${formatRoundedDuration(ms)}, either by synchronous work or because the process was suspended`;
 
 const hasAnswered = ({ reachability }: NodeReport): boolean => reachability.kind === "answered";
 
@@ -279,7 +283,7 @@ function explainSilence(nodes: readonly NodeReport[]): string {
     const addresses = nodes
       .map(({ address }) => (address.port === 0 ? "the embedded node" : formatAddress(address)))
       .join(", ");
-    return `the time was too short for a response (${addresses} may be running)`;
+    return `the timeout was too short to get a response (${addresses} may be running)`;
   }
   const reachability = { kind: "not-asked" } as const;
   return formatNodeReports(
@@ -294,7 +298,7 @@ function explainMissingLeader(nodes: readonly NodeReport[]): string {
   if (roles.includes("leads")) return "the request was not answered";
   if (roles.every((role) => role === "replaying")) return "the cluster is still starting";
   const isLeaderUnknown = roles.every((role) => role === "knows-no-leader");
-  return isLeaderUnknown ? "the nodes that answered know no leader" : "no leader answered";
+  return isLeaderUnknown ? "the nodes that answered do not know of a leader" : "no leader answered";
 }
 
 function classifyUnknown({
@@ -309,7 +313,7 @@ function classifyUnknown({
     return { ...refusal("outcome-expired", text), applied: "unknown" };
   }
   if (reason === "store-replaced") {
-    const text = `${storeReplaced}; the earlier one may have applied the request`;
+    const text = `${storeReplaced}; the previous store may have applied the request`;
     return { ...refusal("outcome-expired", text), applied: "unknown" };
   }
   const failure =
@@ -331,8 +335,8 @@ function explainLostReply(
 ): string {
   const id = requestId === null ? "?" : formatRequestId(requestId);
   return reason === "session-expired"
-    ? `the session of request ${id} does not exist or has expired, or is of another store; an earlier attempt may have been applied`
-    : `the cluster no longer has the reply to request ${id}: the client has received it, or newer replies needed the space`;
+    ? `the session of request ${id} does not exist, has expired, or belongs to a different store; an earlier attempt may have been applied`
+    : `the cluster no longer has the reply to request ${id}, because the client already received it or newer replies needed the space`;
 }
 
 /** Returns the failure for an invalid operation, which every node would reject. */
@@ -381,17 +385,17 @@ function explainFullGroup(reply: Reply, operation: Operation | undefined): strin
   if (step?.kind !== "schedule" || step.group === undefined) return null;
   const quote = (name: string): string =>
     JSON.stringify(decodeUtf8(fromBinaryString(name)) ?? name);
-  return `the group ${quote(parseGroup(step.group))} of the queue ${quote(queueNameOf(step.prefix) ?? "")} has reached the limit \`waitingPerGroup\``;
+  return `group ${quote(parseGroup(step.group))} in queue ${quote(queueNameOf(step.prefix) ?? "")} has reached its \`waitingPerGroup\` limit`;
 }
 
 /** Advice for a "store-full" reply, keyed by the resource whose limit was reached. */
 const quotaAdvice: Readonly<Record<string, string>> = {
   memory:
-    "delete keys, or give that node more (`memoryBytes`, if it is embedded); `rusty-boat cluster doctor` names it",
+    "delete keys, or give the limiting node more memory (`memoryBytes` if it is embedded); `rusty-boat cluster doctor` shows which node that is",
   "named-key":
-    "delete keys (`rusty-boat client du` shows the sizes), or have an operator raise it with `rusty-boat cluster key quota NAME SIZE`",
+    "delete keys (`rusty-boat client du` shows the sizes), or ask an operator to raise the quota with `rusty-boat cluster key quota NAME SIZE`",
   "rate-limits":
-    "names make room when their windows end: use shorter windows or fewer names, or give the nodes more memory",
+    "space is freed as rate limit windows expire; use shorter windows or fewer names, or give the nodes more memory",
 };
 
 function explainReply(reply: Reply, operation: Operation | undefined): string {
@@ -409,22 +413,22 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
     case "range-too-large":
       return explainRangeLimit(operation);
     case "revision-unavailable":
-      return `revision ${reply.revision} is compacted, or the node has not applied it yet`;
+      return `revision ${reply.revision} has been compacted, or the node has not applied it yet`;
     case "lease-exists":
-      return `lease ${reply.lease} exists already`;
+      return `lease ${reply.lease} already exists`;
     case "lease-unknown":
       return `lease ${reply.lease} does not exist; it may have expired or been revoked`;
     case "lease-limit":
       return reply.of === "leases"
-        ? `the cluster has the maximum of ${storeLimits.leasesMax} leases`
-        : `at feature level 1, a lease can have at most ${firstLevelLimits.leaseKeysMax} keys, with ${firstLevelLimits.leaseKeyBytesMax >> 10} KiB`;
+        ? `the cluster has reached the limit of ${storeLimits.leasesMax} leases`
+        : `at feature level 1, a lease can have at most ${firstLevelLimits.leaseKeysMax} keys totaling ${firstLevelLimits.leaseKeyBytesMax >> 10} KiB`;
     case "store-full": {
       if (reply.resource === "named-key")
-        return `the prefixes of this named key would exceed its quota of ${formatBytes(reply.quotaBytes)}`;
+        return `the data under this named key's prefixes would exceed its quota of ${formatBytes(reply.quotaBytes)}`;
       if (reply.resource === "rate-limits")
         return `the rate limits would exceed their share of the store's quota, ${formatBytes(reply.quotaBytes)}`;
       const limit = reply.resource === "memory" ? "memory limit" : "free disk space";
-      return `the store would exceed its quota of ${formatBytes(reply.quotaBytes)}, which the ${limit} of a node sets`;
+      return `the store would exceed its quota of ${formatBytes(reply.quotaBytes)}, which is set by a node's ${limit}`;
     }
     case "done":
       return "the request was cancelled before it was applied";
@@ -435,7 +439,7 @@ function explainReply(reply: Reply, operation: Operation | undefined): string {
 
 function explainRangeLimit(operation: Operation | undefined): string {
   const { rangeKeysMax, deletedKeyBytesMax, txnRangeKeysMax } = storeLimits;
-  const deletion = `delete at most ${rangeKeysMax} keys with ${deletedKeyBytesMax >> 10} KiB (without values)`;
+  const deletion = `delete at most ${rangeKeysMax} keys totaling ${deletedKeyBytesMax >> 10} KiB (excluding values)`;
   const ranges = `the ranges of one transaction can contain at most ${txnRangeKeysMax} keys`;
   if (operation === undefined) return `one request can ${deletion}, and ${ranges}`;
   return operation.kind === "txn"

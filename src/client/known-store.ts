@@ -185,7 +185,7 @@ const comparesNumbers = (compare: Compare): boolean =>
     : operandsOf(compare).some(comparesNumbers);
 
 export const unrelatedStoreAdvice =
-  "if the cluster was lost, restore it with `rusty-boat cluster restore TARGET --overwrite`; if the new store is intended, as after `cluster up --fresh`, restart this program";
+  "if the cluster was lost, restore it with `rusty-boat cluster restore TARGET --overwrite`; if the new store is intended (for example after `cluster up --fresh`), restart this application";
 
 /**
  * Returns the warning shown to an application whose store was replaced. `by` is the new store, or
@@ -193,6 +193,6 @@ export const unrelatedStoreAdvice =
  */
 export function explainNewStore(by: KnownStore | null): string {
   if (by?.isRestored === true)
-    return "the nodes have another store now, after a restore or a recovery; this program continues with it, and recent writes can be missing";
-  return `the nodes have another store now, as after a new installation. Until it is restored, locks and elections are refused, reads do not find the earlier keys, and what is written is deleted by the restore; ${unrelatedStoreAdvice}`;
+    return "the nodes now have a different store, after a restore or a recovery; this application will continue with it, and recent writes may be missing";
+  return `the nodes now have a different store, probably after a new installation. Until it is restored, locks and elections are rejected, reads will not find the earlier keys, and the restore will delete anything written in the meantime; ${unrelatedStoreAdvice}`;
 }

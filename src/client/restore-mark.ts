@@ -111,7 +111,7 @@ function suggestFinishing(text: string): readonly SuggestedCommand[] {
     { ...command, purpose: "if it has stopped, finish it" },
     {
       ...command,
-      purpose: "if the backup is lost, use the keys that are there",
+      purpose: "if the backup is lost, keep the keys restored so far",
       flags: ["--abandon"],
     },
   ];

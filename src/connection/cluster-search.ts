@@ -78,7 +78,7 @@ export type FoundCluster = NodeList & {
 };
 
 export const addressForms =
-  "host:port or ID=host:port, or only URLs that begin with ws:// or wss://";
+  "host:port or ID=host:port, or only URLs that start with ws:// or wss://";
 
 /** Returns the value of an environment variable, treating a blank value as unset. */
 export function readVariable(
@@ -161,7 +161,7 @@ export class NoClusterInFolderError extends OperatorError {
     super({
       code: errorTable.unreachable.commandLine,
       message: `there is no cluster in ${dataFolder}`,
-      reason: `${dataSource} names this folder, and it has no cluster.json and no readable journal; if the path is correct, name the nodes in RUSTY_BOAT_URL`,
+      reason: `${dataSource} points to this folder, but it contains no cluster.json and no readable journal; if the path is correct, list the nodes in RUSTY_BOAT_URL`,
       suggestions: [
         `correct the path in ${dataSource}`,
         { purpose: "to start a new cluster there", command: "cluster up" },
@@ -244,8 +244,8 @@ export async function askGateways(
   const failure = { exitCode: exitCodes.unreachable, effect: "nothing was sent" };
   const message = `cannot connect to ${gateways.join(", ")}`;
   if (typeof WebSocket === "undefined") {
-    const reason = "this runtime has no WebSocket: use Node.js 22 or later, Bun or Deno";
-    const suggestions = ["pass the addresses of the nodes"];
+    const reason = "this runtime has no WebSocket support; use Node.js 22 or later, Bun or Deno";
+    const suggestions = ["pass the nodes' addresses"];
     throw new OperatorError({ ...failure, code: "no-websocket", message, reason, suggestions });
   }
   const { gateway, greeting } = await readGreeting(gateways, { timeoutMs }).catch(

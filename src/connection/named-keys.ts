@@ -88,8 +88,8 @@ export async function readUsers(send: SendAccess): Promise<readonly ListedUser[]
  * contain any bytes.
  */
 export function findPrefixMistake(prefix: string): string | null {
-  const literal = `the prefix ${JSON.stringify(prefix)} covers only keys that begin with exactly these characters`;
-  if (/[*?{[]|^\^|%$/.test(prefix)) return `${literal}: a prefix is no pattern`;
+  const literal = `the prefix ${JSON.stringify(prefix)} covers only keys that start with exactly these characters`;
+  if (/[*?{[]|^\^|%$/.test(prefix)) return `${literal}: a prefix is not a pattern`;
   if (/[,;|\s]/.test(prefix)) return `${literal}: it is not a list`;
   return /^["']/.test(prefix) ? `${literal}: the quotes are part of it` : null;
 }

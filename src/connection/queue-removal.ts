@@ -20,7 +20,7 @@ export type RemovalRequests = {
 const stepsPerCheck = 100;
 
 export const outpacedText =
-  "jobs are added faster than they are removed; stop the producers, and repeat the call";
+  "jobs are being added faster than they can be removed; stop the producers and call again";
 
 /**
  * Wraps a sweep step in a transaction, so that a rejection produces the usual transaction errors in

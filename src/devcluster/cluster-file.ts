@@ -113,7 +113,7 @@ function unreadableError(path: string, reason: string, exitCode: ExitCode): Oper
     reason,
     suggestions: [
       "use another folder: --data FOLDER",
-      "correct the file; it does not contain the data of the nodes",
+      "fix the file; it does not contain any of the nodes' data",
     ],
     exitCode,
   });

@@ -132,7 +132,7 @@ export const addressAt = (basePort: number, id: NodeId): Address => ({
 function portsFixedError({ basePort }: ClusterFile): OperatorError {
   return new OperatorError({
     code: "ports-fixed",
-    message: "the ports of this cluster cannot be changed",
+    message: "this cluster's ports cannot be changed",
     reason: "its members have changed, so their addresses are stored in the log",
     suggestions: [
       { command: `cluster up --base-port ${basePort}` },
@@ -180,8 +180,8 @@ function portRangeError(basePort: number, count: number): OperatorError {
 function missingClusterFileError(dataFolder: string, highestId: number): OperatorError {
   return new OperatorError({
     code: "no-cluster-file",
-    message: `${clusterFilePath(dataFolder)} is missing, but the folder contains data of nodes`,
-    reason: "the file contains the cluster id, and the nodes do not start with another id",
+    message: `${clusterFilePath(dataFolder)} is missing, but the folder contains node data`,
+    reason: "the file contains the cluster id, and the nodes will not start with a different id",
     suggestions: [
       {
         purpose: "print the cluster id",

@@ -379,7 +379,7 @@ export class LocalCluster {
     }
     throw new OperatorError({
       code: "node-not-responding",
-      message: `node${node} was started, but does not respond`,
+      message: `node${node} was started, but is not responding`,
       reason: lastErrorText(this.#logPath(node)),
       suggestions: [{ command: `cluster logs ${node}` }],
       exitCode: exitCodes.environment,

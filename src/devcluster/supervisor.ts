@@ -284,7 +284,7 @@ export function unknownNodeError(node: NodeId, nodes: readonly NodeId[]): Operat
   return new OperatorError({
     code: "unknown-node",
     message: `node${node} does not exist`,
-    reason: `this cluster has the nodes ${nodes.join(", ")}`,
+    reason: `this cluster has nodes ${nodes.join(", ")}`,
     suggestions: [{ command: "cluster status" }],
     exitCode: exitCodes.usage,
   });

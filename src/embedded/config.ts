@@ -64,7 +64,7 @@ const rules: Readonly<Record<Exclude<keyof Settings, "data" | "secretFile">, Rul
   heartbeatMs: duration,
   electionMs: duration,
   peers: text(
-    `"1=host:port,2=host:port,…" with different ids, for at most ${nodeLimits.nodesMax} nodes`,
+    `"1=host:port,2=host:port,…" with distinct ids, for at most ${nodeLimits.nodesMax} nodes`,
     (value) => parsePeers(value) !== null,
   ),
   join: ['"host:port", or several of them', (value) => parseAddresses(value) !== null],
@@ -120,7 +120,7 @@ function checkCombination(options: Settings, refuse: Refuse): void {
     ["insecure", "secretFile"],
   ] as const;
   for (const [one, other] of exclusive)
-    if (has(one) && has(other)) refuse(`\`${one}\` and \`${other}\` exclude each other`);
+    if (has(one) && has(other)) refuse(`\`${one}\` and \`${other}\` are mutually exclusive`);
   const needed = [
     ["peers", "id"],
     ["join", "id"],
@@ -130,7 +130,7 @@ function checkCombination(options: Settings, refuse: Refuse): void {
   for (const [one, other] of needed)
     if (has(one) && !has(other)) refuse(`\`${one}\` needs \`${other}\``);
   if (has("join") && !has("listen") && !has("advertise"))
-    refuse("`join` needs the address of this node: `listen` or `advertise`");
+    refuse("`join` needs this node's address: pass `listen` or `advertise`");
   if (has("replaces") && options.replaces === options.id)
     refuse("`replaces` must differ from `id`: a new node needs a new id");
 }
@@ -180,7 +180,7 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
 function idInFolder(folder: string, refuse: Refuse): NodeId {
   const [first = nodeId(1), ...others] = nodesInFolder(listFolder(folder));
   if (others.length > 0)
-    refuse(`\`id\` is needed: ${folder} has the nodes ${[first, ...others].join(", ")}`);
+    refuse(`\`id\` is required, because ${folder} contains nodes ${[first, ...others].join(", ")}`);
   return first;
 }
 
@@ -214,7 +214,8 @@ function checkSecret(
   if (secretFile !== null && insecure) refuse(`\`insecure\` cannot be used with ${secretFile}`);
   if (secretFile !== null) readPeerSecrets(secretFile);
   else if (listen.port !== 0 && !insecure) {
-    const rule = "a node with a port needs `secretFile`, or `insecure: true` on loopback";
+    const rule =
+      "a node that listens on a port needs `secretFile`, or `insecure: true` on loopback";
     refuse(rule, "secret-required", createSecretAdvice);
   }
 }

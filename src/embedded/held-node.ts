@@ -91,12 +91,14 @@ export class HeldNode {
     const mayAddNetwork = this.#task.isShared === true && !hasNetworkSettings(former);
     const settings = this.#withTuning({ ...former, ...(mayAddNetwork && network) });
     if (isDeepStrictEqual(settings, former)) return false;
-    this.#log.info("the node restarts with the options of another opener of its folder");
+    this.#log.info("restarting the node with the options of another `open` call on its folder");
     this.#state = "restarting";
     try {
       await this.#node?.stop();
       await this.#start(settings).catch((error: unknown) => {
-        this.#log.warn(`the options of another opener do not work here: ${errorMessage(error)}`);
+        this.#log.warn(
+          `the options of another \`open\` call cannot be used here: ${errorMessage(error)}`,
+        );
         this.#tuning = formerTuning;
         return this.#start(former);
       });
@@ -117,7 +119,7 @@ export class HeldNode {
     const quotaBytes = budgetsFor({ ...config, memoryBytes, diskBytes: Infinity }).storeBytes;
     if (admission.storeBytes() < quotaWarningShare * quotaBytes) return tuning;
     this.#log.warn(
-      `another opener passes a \`memoryBytes\` of ${formatBytes(memoryBytes)}, which is too small for this store, so the node keeps its memory`,
+      `another \`open\` call passed a \`memoryBytes\` of ${formatBytes(memoryBytes)}, which is too small for this store, so the node keeps its current limit`,
     );
     return others;
   }

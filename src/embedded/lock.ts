@@ -83,14 +83,16 @@ export async function explainHeld(error: FolderHeldError, place: Place): Promise
   const signal = AbortSignal.timeout(helloMs);
   const serving = await findServingProcess(place, signal);
   if (serving.kind === "unshared") return error;
-  const share = "pass `shared: true` to `open`: then all callers use the one node of the folder";
+  const share = "pass `shared: true` to `open`, so that all callers share the folder's node";
   if (serving.kind !== "serving")
     return new OperatorError({ ...error.details, suggestions: [share] });
   serving.frames.close();
   const reason = isThisProcess(serving)
-    ? "this process has opened it before, as happens when a module is reloaded or is in two bundles"
-    : `process ${serving.hello.pid} has it open, and that is not this one`;
-  const end = isThisProcess(serving) ? "dispose of the first client before" : "stop that process";
+    ? "this process has already opened it, which happens when a module is reloaded or is included in two bundles"
+    : `another process (${serving.hello.pid}) has it open`;
+  const end = isThisProcess(serving)
+    ? "dispose of the first client before opening it again"
+    : "stop that process";
   return new OperatorError({ ...error.details, reason, suggestions: [share, end] });
 }
 
@@ -107,8 +109,8 @@ function sealOrRefuse(folder: string, node: NodeId): void {
   throw new OperatorError({
     code: "folder-locked",
     message: `an earlier release may be starting node ${node} on ${folder}`,
-    reason: "the folder has the lock file of the executable, but no journal yet",
-    suggestions: [`if no node runs there, remove the file: rm ${databasePath(folder, node)}`],
+    reason: "the folder contains the executable's lock file, but no journal yet",
+    suggestions: [`if no node is running there, remove the file: rm ${databasePath(folder, node)}`],
     exitCode: exitCodes.environment,
   });
 }
@@ -117,10 +119,10 @@ const levelTooLowError = (folder: string, node: NodeId): OperatorError =>
   new OperatorError({
     code: "level-too-low",
     message: `an embedded node cannot open the files of node ${node} in ${folder}`,
-    reason: "they are not of feature level 2 or higher, so an earlier release may be using them",
+    reason: "they are below feature level 2, so an earlier release may be using them",
     suggestions: [
-      `if the folder is from \`cluster up\`, run \`rusty-boat cluster up ${dataFlag(folder)}\` of this release once: it raises the level`,
-      "otherwise start `rusty-boat node` of this release with the flags that the node had, run `rusty-boat cluster upgrade --nodes HOST:PORT`, and stop the node",
+      `if the folder was created by \`cluster up\`, run \`rusty-boat cluster up ${dataFlag(folder)}\` once with this release to raise the level`,
+      "otherwise start `rusty-boat node` from this release with the node's previous flags, run `rusty-boat cluster upgrade --nodes HOST:PORT`, and stop the node",
     ],
     exitCode: exitCodes.environment,
   });

@@ -180,7 +180,7 @@ export class NodeThread implements RunningNode {
    * it can reopen the folder immediately.
    */
   #onExit(): void {
-    const unexplained = describeFailure(new Error("the thread of the node has ended"));
+    const unexplained = describeFailure(new Error("the node's thread has exited"));
     if (this.#failure === undefined) this.#failure = unexplained;
     if (stoppingThreads.get(this.#folder) === this.#exited.promise)
       stoppingThreads.delete(this.#folder);

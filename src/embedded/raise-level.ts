@@ -58,7 +58,7 @@ export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise
       if (elapsedMs >= timing.silentMs) break;
     }
     log.warn(
-      `${stays}: a process of an earlier release uses it. The level rises when that process has ended`,
+      `${stays}: a process running an earlier release is using it. The level will be raised after that process exits`,
     );
     decided.resolve();
     do await pause(timing.heldBackPollMs);
@@ -71,7 +71,7 @@ export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise
     log.warn(
       (await node.raiseLevel())
         ? `raised the feature level of ${folder} from ${level} to ${latestLevel}: earlier releases can no longer open it`
-        : `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application runs`,
+        : `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`,
     );
   }
 

@@ -19,7 +19,7 @@ function builtProgram(): string {
     return require("../../dist/library/embedded-worker.cjs") as string;
   } catch {
     throw new Error(
-      "the bundle lacks the program of the node, because rusty-boat was not built: run `bunx rusty-boat --version` once, and bundle again",
+      "the bundle does not contain the node's code, because rusty-boat was not built; run `bunx rusty-boat --version` once, then bundle again",
     );
   }
 }

@@ -89,7 +89,9 @@ async function runNode(
   const { cluster, members, level } = node.run.admission;
   const isAlone = members.join() === `${config.id}`;
   if (isAlone && config.join !== null)
-    log.warn(`n${config.id} is a cluster of its own and does not join; only an empty folder can`);
+    log.warn(
+      `n${config.id} is already a cluster of its own and will not join; only a node with an empty folder can join`,
+    );
   if (!hasPort && !isAlone) {
     await node.stop({ transfersLeadership: false });
     throw portNeededError(config.id, members);
@@ -142,7 +144,7 @@ const portNeededError = (id: NodeId, members: readonly NodeId[]): OperatorError 
   new OperatorError({
     code: "listen-required",
     message: `node ${id} cannot run without a port`,
-    reason: `it is not alone: its cluster has the members ${members.join(", ")}`,
+    reason: `it is not the only member: its cluster has members ${members.join(", ")}`,
     suggestions: ["pass its address as --listen, and the secret as --secret-file"],
     exitCode: exitCodes.usage,
   });

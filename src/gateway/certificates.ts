@@ -50,7 +50,7 @@ function readPem(name: string, path: string | undefined): string {
   } catch (error) {
     throw new OperatorError({
       code: "certificate-unreadable",
-      message: `cannot read the file of ${name}`,
+      message: `cannot read the file given in ${name}`,
       reason: errorMessage(error),
       suggestions: [`pass a file in PEM format: ${name} FILE`],
       exitCode: exitCodes.environment,
@@ -67,11 +67,11 @@ function check({ certificate, key, clientCa }: Certificates, files: CertificateF
     return checkUsable({ certificate, key }, files);
   throw new OperatorError({
     code: "certificate-invalid",
-    message: `the key of --${flag}-key does not belong to the certificate of --${flag}-cert`,
-    reason: `the first certificate in ${files.certificate} is for another key than ${files.key}`,
+    message: `the key in --${flag}-key does not match the certificate in --${flag}-cert`,
+    reason: `the first certificate in ${files.certificate} was issued for a different key than ${files.key}`,
     suggestions: [
-      `pass the key with which the certificate was requested: --${flag}-key FILE`,
-      "in a file with a chain, put the certificate of the server first",
+      `pass the key that the certificate was requested with: --${flag}-key FILE`,
+      "if the file contains a chain, put the server's certificate first",
     ],
     exitCode: exitCodes.usage,
   });
@@ -92,7 +92,7 @@ function checkUsable(
     throw invalidFileError(
       file,
       `cannot be used for TLS: ${errorMessage(error)}`,
-      "use a key of RSA, P-256 or Ed25519",
+      "use an RSA, P-256 or Ed25519 key",
     );
   }
 }
@@ -102,7 +102,7 @@ type NamedFile = { readonly name: string; readonly path: string | undefined };
 const invalidFileError = ({ name, path }: NamedFile, problem: string, suggestion: string) =>
   new OperatorError({
     code: "certificate-invalid",
-    message: `cannot use the file of ${name}`,
+    message: `cannot use the file given in ${name}`,
     reason: `${path} ${problem}`,
     suggestions: [suggestion],
     exitCode: exitCodes.usage,
@@ -112,7 +112,8 @@ const invalidFileError = ({ name, path }: NamedFile, problem: string, suggestion
 function parseCertificates(pem: string, file: NamedFile): readonly X509Certificate[] {
   const advice = `pass a file with "-----BEGIN CERTIFICATE-----": ${file.name} FILE`;
   const blocks = pem.match(/-----BEGIN [\w ]*CERTIFICATE-----[^-]*(-----END [\w ]+-----)?/g);
-  if (blocks === null) throw invalidFileError(file, "has no certificate in PEM format", advice);
+  if (blocks === null)
+    throw invalidFileError(file, "contains no certificate in PEM format", advice);
   return blocks.map((block, at) => {
     try {
       return new X509Certificate(block);
@@ -131,7 +132,7 @@ function parseKey(pem: string, file: NamedFile): KeyObject {
     return createPrivateKey(pem);
   } catch {
     const advice = `pass a file with "-----BEGIN PRIVATE KEY-----": ${file.name} FILE`;
-    throw invalidFileError(file, "has no intact private key in PEM format", advice);
+    throw invalidFileError(file, "contains no valid private key in PEM format", advice);
   }
 }
 
@@ -143,8 +144,8 @@ function validityOf({ certificate }: Certificates): Validity {
 }
 
 function describeValidity({ from, to }: Validity, flag: string): string | null {
-  const subject = `the certificate of --${flag}-cert`;
-  if (Date.now() > to.getTime()) return `${subject} has expired at ${to.toISOString()}`;
+  const subject = `the certificate in --${flag}-cert`;
+  if (Date.now() > to.getTime()) return `${subject} expired at ${to.toISOString()}`;
   return Date.now() < from.getTime()
     ? `${subject} is not valid before ${from.toISOString()}`
     : null;
@@ -160,7 +161,7 @@ export function checkValidity(certificates: Certificates, { flag }: CertificateF
   throw new OperatorError({
     code: "certificate-expired",
     message,
-    reason: "clients refuse it",
+    reason: "clients will reject it",
     suggestions: ["renew the certificate", "check the clock of this machine"],
     exitCode: exitCodes.usage,
   });
@@ -227,6 +228,6 @@ export class CertificateFollower {
     this.#current = next;
     this.#validity = validityOf(next);
     const until = this.#validity.to.toISOString();
-    this.#events.log(`--${this.#files.flag} uses new certificate files, valid until ${until}`);
+    this.#events.log(`--${this.#files.flag} is using new certificate files, valid until ${until}`);
   }
 }

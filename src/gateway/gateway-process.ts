@@ -19,7 +19,7 @@ const timing = {
 /** Maximum length of a problem description, which is included in the node's status. */
 const problemCharactersMax = 300;
 
-export const gatewayNames = { gateway: "HTTP", etcd: "etcd's API" } as const;
+export const gatewayNames = { gateway: "HTTP", etcd: "the etcd API" } as const;
 
 type GatewayProcessOptions = {
   readonly command: keyof typeof gatewayNames;
@@ -65,11 +65,11 @@ export class GatewayProcess {
   /** A message that explains why clients cannot use the server, or null if it is working. */
   get problem(): string | null {
     const isSilent = this.#heardAt !== null && performance.now() - this.#heardAt > timing.silentMs;
-    const own = isSilent ? "its process does not respond" : this.#problem;
+    const own = isSilent ? "its process is not responding" : this.#problem;
     const reason = this.isStarting ? "its process is starting" : own;
     if (reason === null) return null;
     const name = gatewayNames[this.#options.command];
-    return `${name} is not served: ${reason}`.slice(0, problemCharactersMax).toWellFormed();
+    return `${name} is not being served: ${reason}`.slice(0, problemCharactersMax).toWellFormed();
   }
 
   #start(): void {
@@ -97,7 +97,7 @@ export class GatewayProcess {
     void child.exited.then(() => {
       this.#child = null;
       if (performance.now() - startedAt > timing.stableMs) this.#pauseMs = timing.restartMsMin;
-      this.#restartLater(failure ?? `its process has ended with ${describeExit(exitOf(child))}`);
+      this.#restartLater(failure ?? `its process has stopped (${describeExit(exitOf(child))})`);
     });
   }
 

@@ -288,7 +288,7 @@ export class Gateway {
     if (host !== null && !isOwnHost(host, this.#isLocal, this.#hostNames))
       return errorResponse(
         421,
-        "this server has another name; list the site of a reverse proxy in --http-origin",
+        "the host name does not match this server; if you use a reverse proxy, list its origin in --http-origin",
       );
     const { pathname: whole, searchParams } = new URL(request.url, "http://localhost");
     const pathname = `${whole}/`.startsWith(`${path}/`) ? whole.slice(path.length) || "/" : whole;
@@ -303,7 +303,7 @@ export class Gateway {
     if (!isOwnOrigin(request.headers, origins) && !isPermittedSite)
       return errorResponse(
         403,
-        "the request is from another site, which --http-origin does not list",
+        "the request comes from an origin that is not listed in --http-origin",
       );
     const needed = neededRoles.get(route);
     if (needed === undefined) return errorResponse(404, `${route} does not exist`);
@@ -363,7 +363,8 @@ export class Gateway {
    * events that the nodes still have.
    */
   #feed(closed: AbortSignal, nodes: readonly NodeAddress[]): Response {
-    if (this.#feeds.size >= limits.feedsMax) return errorResponse(503, "too many pages are open");
+    if (this.#feeds.size >= limits.feedsMax)
+      return errorResponse(503, "too many web UI tabs are open");
     let end = (): void => undefined;
     let timer: ReturnType<typeof setInterval> | undefined;
     let observer: ClusterObserver | undefined;
@@ -516,6 +517,6 @@ function readPage(): string {
   try {
     return readFileSync(pageFile, "utf8");
   } catch {
-    return "<!doctype html><title>rusty-boat</title>The page is not built: run <code>bun run build</code>.";
+    return "<!doctype html><title>rusty-boat</title>The web UI has not been built: run <code>bun run build</code>.";
   }
 }

@@ -9,10 +9,10 @@ export const hasUdp = false;
  * Appended to connection errors, because browsers do not tell scripts why a WebSocket was rejected.
  */
 export const noConnectionHint =
-  ". If the server runs, check that its --http-origin names this site";
+  ". If the server is running, check that its --http-origin includes this site";
 
 export const noSecretHint = `. Nodes with a secret do not answer a client without one.
-Pass the text that \`rusty-boat cluster client-secret\` prints as the option secret`;
+Pass the text that \`rusty-boat cluster client-secret\` prints as the secret option`;
 
 export const readVariables = (): Record<string, string> => ({});
 
@@ -23,8 +23,11 @@ export const readJournalCluster = (): null => null;
 export const findSecretFile = (): null => null;
 
 export function followSecretFile(): never {
-  throw new BoatError("a browser cannot read secretFile: pass its content as the option secret", {
-    code: "secret-unreadable",
-    applied: "no",
-  });
+  throw new BoatError(
+    "a browser cannot read secretFile; pass the file's contents as the secret option",
+    {
+      code: "secret-unreadable",
+      applied: "no",
+    },
+  );
 }

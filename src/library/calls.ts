@@ -282,7 +282,7 @@ export class Calls {
     const failure = this.#withFolder(reported);
     if (this.#start?.isPending === true && failure.library === "no-leader") {
       const advice =
-        "to wait until the other instances have started, pass a longer `timeoutMs` to this call or to `open`";
+        "to wait for the other instances to start, pass a longer `timeoutMs` to this call or to `open`";
       return requestError({ ...failure, advice }, { hint });
     }
     if (failure.applied === "no")

@@ -242,8 +242,8 @@ export class AddManyError extends BoatError {
   /** @internal */
   constructor(cause: BoatError, { ids, doneCount, sentCount }: AddedSoFar) {
     const unknownCount = cause.applied === "unknown" ? sentCount : 0;
-    const unknown = unknownCount === 0 ? "" : `, and perhaps the next ${unknownCount}`;
-    const account = `the first ${doneCount} of ${ids.length} jobs are added${unknown}`;
+    const unknown = unknownCount === 0 ? "" : `, and possibly the next ${unknownCount}`;
+    const account = `the first ${doneCount} of ${ids.length} jobs were added${unknown}`;
     const settle = async (): Promise<SettledOutcome> => {
       if (this.unknownCount > 0 && (await cause.settle()).applied)
         this.doneCount = doneCount + sentCount;

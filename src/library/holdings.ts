@@ -233,7 +233,7 @@ export class Holdings {
  */
 const slowGrantError = (ttlMs: number, waitedMs: number): BoatError =>
   new BoatError(
-    `lease: the cluster needed ${Math.round(waitedMs)} ms to answer, too long for a lease of ${ttlMs} ms: try again, or use a longer \`ttlMs\``,
+    `lease: the cluster took ${Math.round(waitedMs)} ms to answer, which is too long for a lease of ${ttlMs} ms; try again, or use a longer \`ttlMs\``,
     { code: "lease-lost", applied: "no" },
   );
 

@@ -14,9 +14,9 @@ export type JsonLimit = { readonly lengthMax: number; readonly rule: string };
 /** A description of a value that JSON cannot represent, and advice on what to pass instead. */
 type Loss = readonly [what: string, advice: string];
 
-const convert = "convert it to a plain object, or give it a method toJSON";
+const convert = "convert it to a plain object, or give it a toJSON method";
 const bytesAdvice = "store bytes as the whole value, or encode them as base64";
-const circularLoss: Loss = ["a circular reference", "leave it out"];
+const circularLoss: Loss = ["a circular reference", "omit it"];
 /**
  * Replaces the null that `toJSON` returns for an invalid Date, so that the Date can be reported.
  */

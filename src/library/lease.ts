@@ -86,7 +86,10 @@ export class Lease {
     this.#stop();
     this.#onEnd(this);
     this.#lost.abort(
-      new BoatError(`lease ${this.id} may have ended`, { code: "lease-lost", applied: "unknown" }),
+      new BoatError(`lease ${this.id} may have expired`, {
+        code: "lease-lost",
+        applied: "unknown",
+      }),
     );
   };
 

@@ -188,7 +188,7 @@ export class Lock implements Held {
   abort(): void {
     if (this.#held === null) return this.#cancel(closedError());
     if (this.#isReleasing) return;
-    const text = `the ${formatLockName(this.#request.name)} is given up, because its client is disposed of`;
+    const text = `the ${formatLockName(this.#request.name)} was released because its client was disposed of`;
     this.#lost.abort(new LockLostError(text, { code: "lock-lost", applied: "unknown" }));
   }
 
@@ -246,7 +246,7 @@ export class Lock implements Held {
 
 /** @internal */
 export const lockLostError = (name: LockName): LockLostError =>
-  new LockLostError(`the ${formatLockName(name)} is lost`, {
+  new LockLostError(`the ${formatLockName(name)} was lost`, {
     code: "lock-lost",
     applied: "unknown",
   });

@@ -96,12 +96,16 @@ function checkKeyOptions({ calls, prefix }: Scope, options: KeyOptions, call: st
       .map((one) => encodeBound(prefix, { call, name }) + encodeBound(one, { call, name }));
   };
   const grants = prefixGrants({ read: prefixesOf("read"), write: prefixesOf("write") });
-  checkArgument(grants.length > 0, '`read` or `write` must name a prefix; "" is all keys', call);
+  checkArgument(
+    grants.length > 0,
+    '`read` or `write` must specify a prefix; "" means all keys',
+    call,
+  );
   if (!areKeyGrants(grants)) throw invalidOperationError("invalid-access");
   for (const one of [options.read ?? [], options.write ?? []].flat()) {
     const mistake = typeof one === "string" ? keys.findPrefixMistake(one) : null;
     const advice =
-      'pass "billing/" for all keys below it, "" for all keys, or an array of prefixes';
+      'pass "billing/" for all keys under that prefix, "" for all keys, or an array of prefixes';
     if (mistake !== null) warnOnce("literal-prefix", `${call}: ${mistake}; ${advice}`);
   }
   const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" }) ?? null;
@@ -139,8 +143,8 @@ export async function createKey(
   const result = await keys.createNamedKey(sender(scope.calls, options), { ...key, quotaBytes });
   if (result.kind === "created") return result.text;
   if (result.kind === "exists")
-    throw argumentError(`the key "${name}" exists; revoke it first`, call, "key-exists");
-  const limit = `the cluster has the maximum of ${accessLimits.principalsMax} named keys`;
+    throw argumentError(`the key "${name}" already exists; revoke it first`, call, "key-exists");
+  const limit = `the cluster has reached the limit of ${accessLimits.principalsMax} named keys`;
   throw argumentError(limit, call, "too-many-named-keys");
 }
 
@@ -202,7 +206,8 @@ export async function childKey(scope: Scope, options: KeyOptions): Promise<strin
   checkArgument(ttlMs !== null, "`ttlMs` is required", call);
   const parents = scope.calls.currentTarget().keys.of("named");
   if (parents[0]?.keyInfo?.child !== null) {
-    const rule = "only a named key has children: connect with one from `cluster key create`";
+    const rule =
+      "only a named key can have child keys; connect with a key from `cluster key create`";
     throw argumentError(rule, call, "not-permitted");
   }
   const { name, grants } = await keys.readSelf(sender(scope.calls, options));
@@ -210,6 +215,10 @@ export async function childKey(scope: Scope, options: KeyOptions): Promise<strin
   if (excess !== null)
     throw argumentError(explainDenial(keysDenial(name ?? "", excess)), call, "not-permitted");
   const text = keys.makeChildKey(parents, { ...child, ttlMs });
-  checkArgument(text !== null, "the prefixes are too long: use about 350 bytes in all", call);
+  checkArgument(
+    text !== null,
+    "the prefixes are too long; their total length is limited to about 350 bytes",
+    call,
+  );
   return text;
 }

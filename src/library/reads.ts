@@ -182,7 +182,7 @@ export async function remainingTtl(
   for (let attempt = 1; item !== null && item.lease !== noLease; attempt++) {
     if (attempt > racesMax)
       throw racesLostError("ttl", racesMax, {
-        cause: "the key gets new TTLs too fast",
+        cause: "the key's TTL is changing too fast to be read",
         advice: "try again",
       });
     // Every put with a TTL attaches a new lease with a higher ID. To keep up with a writer, a retry

@@ -74,7 +74,7 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
     const found = await awaitFolder(() => search(options, dataFolder), options.timeoutMs);
     if (!hasUdp && found.gateways.length === 0) {
       throw invalidAddress(
-        'a browser cannot use UDP: pass the HTTP server of a node, as in connect("wss://boat.example")',
+        'a browser cannot use UDP; pass a node\'s HTTP server, as in connect("wss://boat.example")',
       );
     }
     const keys = findKeys(options, found);
@@ -133,7 +133,7 @@ function search(options: ConnectOptions, dataFolder: string): FoundCluster {
   const given = nodes ?? undefined;
   return findCluster({
     lists: [
-      { source: "the option nodes", list: given },
+      { source: "the nodes option", list: given },
       ...["RUSTY_BOAT_URL", "RUSTY_BOAT_NODES"].map((source) => ({
         source,
         list: variable(source),
@@ -184,7 +184,7 @@ export function keysOfSecret(secret: string): RoleKeys {
   const secrets = typeof secret === "string" ? parseSecrets(secret) : null;
   if (secrets !== null) return keysOf(...secrets);
   throw new BoatError(
-    "the option secret is not a key: pass the text that `rusty-boat cluster key create` or `cluster client-secret` prints",
+    "the secret option is not a valid key; pass the output of `rusty-boat cluster key create` or `cluster client-secret`",
     { code: "bad-secret", applied: "no" },
   );
 }

@@ -168,7 +168,7 @@ export class Watches {
 function filterOf({ prefix, key }: WatchOptions, namespace: string): KeyFilter {
   checkArgument(
     prefix === undefined || key === undefined,
-    "`prefix` and `key` exclude each other",
+    "`prefix` and `key` are mutually exclusive",
     "watch",
   );
   const text = key ?? (prefix === undefined ? "" : prefix);
@@ -283,7 +283,7 @@ class WatchReader {
 
   async *batches(): AsyncGenerator<ChangeBatch, void> {
     if (this.#isStopped) return;
-    checkArgument(!this.#isRead, "one watch can be read by one loop only", "watch");
+    checkArgument(!this.#isRead, "a watch can be iterated only once", "watch");
     this.#isRead = true;
     const { machine, timeoutMs } = this.#calls;
     try {
@@ -415,7 +415,7 @@ const toEntry = (key: string, stored: StoredValue | null): Entry | null =>
   stored === null ? null : entryOf({ ...stored, key, value: stored.value.slice() });
 
 const compactedError = (last: Revision): BoatError =>
-  new BoatError(`the changes after revision ${last} are not available any more`, {
+  new BoatError(`the changes after revision ${last} are no longer available`, {
     code: "compacted",
     applied: "no",
   });
@@ -427,12 +427,12 @@ export function endError(ended: WatchEnded): BoatError {
   if (kind === "compacted") return compactedError(previousRevision(next));
   if (kind === "replaced")
     return new BoatError(
-      `the nodes have another store than that of revision ${previousRevision(next)}: list the keys, and watch again`,
+      `the nodes now have a different store than the one that revision ${previousRevision(next)} came from; list the keys and watch again`,
       { code: kind, applied: "no" },
     );
   const { watchersMax, filtersMax } = watcherLimits;
   return new BoatError(
-    `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, of the memory for their names, or of ${watchersMax} subscriptions`,
+    `every responding node has reached its limit of ${filtersMax} watched keys and prefixes, its memory limit for their names, or its limit of ${watchersMax} subscriptions`,
     { code: "too-many-watches", applied: "no" },
   );
 }

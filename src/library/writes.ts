@@ -119,7 +119,11 @@ export async function put(
 function encodeCondition({ ifAbsent, ifRevision }: PutOptions): PutCondition {
   const call = "put";
   if (checkFlag(ifAbsent, { call, name: "ifAbsent" }) === true) {
-    checkArgument(ifRevision === undefined, "`ifAbsent` and `ifRevision` exclude each other", call);
+    checkArgument(
+      ifRevision === undefined,
+      "`ifAbsent` and `ifRevision` are mutually exclusive",
+      call,
+    );
     return { kind: "absent" };
   }
   if (ifRevision === undefined) return { kind: "always" };
@@ -134,7 +138,7 @@ export function checkOwnExpiry(
   path = "",
 ): { readonly ttlMs?: number | undefined; readonly expiresAt?: number | undefined } {
   if (expiresAt === undefined) return { ttlMs: checkTtl(ttlMs, { call, name: `${path}ttlMs` }) };
-  const conflict = `\`${path}ttlMs\` and \`${path}expiresAt\` exclude each other`;
+  const conflict = `\`${path}ttlMs\` and \`${path}expiresAt\` are mutually exclusive`;
   checkArgument(ttlMs === undefined, conflict, call);
   return { expiresAt: checkMoment(expiresAt, { call, name: `${path}expiresAt` }) };
 }
@@ -156,7 +160,7 @@ export function encodeExpiry(
   }
   checkArgument(
     (ttlMs ?? expiresAt) === undefined,
-    `\`${path}${ttlMs === undefined ? "expiresAt" : "ttlMs"}\` and \`${path}lease\` exclude each other`,
+    `\`${path}${ttlMs === undefined ? "expiresAt" : "ttlMs"}\` and \`${path}lease\` are mutually exclusive`,
     call,
   );
   checkValue(
@@ -189,7 +193,7 @@ export async function deleteKeys(
     return reply.kind === "deleted" ? 1 : 0;
   }
   const range = encodeExplicitRange(keys, call);
-  checkArgument(ifRevision === undefined, "`ifRevision` needs one key, not a range", call);
+  checkArgument(ifRevision === undefined, "`ifRevision` needs a single key, not a range", call);
   if (inParts) return await deleteLargeRange(calls, range, options);
   const operation = { kind: "delete-range", ...range } as const;
   const { reply } = await calls.send(operation, options);
@@ -256,7 +260,7 @@ async function deleteLargeRange(
     // Wrap the error, because on its own it would claim that the whole call had no effect.
     const ErrorClass = error.constructor as typeof BoatError;
     const settle = async () => ({ ...(await error.settle()), applied: true });
-    const text = `delete: ${deleted} keys were deleted, and a new call deletes the rest: ${error.message}`;
+    const text = `delete: ${deleted} keys were deleted; call again to delete the rest: ${error.message}`;
     throw new ErrorClass(text, {
       code: error.code,
       applied: "unknown",

@@ -107,7 +107,7 @@ export class LimitMonitor {
     const { me, warn } = this.#options;
     if (last === undefined)
       warn(
-        `n${me} warns: ${formatLimitUse({ limit, used, max, top }, me)}. \`cluster doctor\` says what to do`,
+        `n${me} warns: ${formatLimitUse({ limit, used, max, top }, me)}. Run \`cluster doctor\` for advice`,
       );
     return top;
   }

@@ -33,63 +33,65 @@ type LimitKind = {
 
 export const sharedLimits = {
   bytes: {
-    title: "the quota of the store",
-    label: "Quota of the store",
+    title: "the store's quota",
+    label: "Store quota",
     advice: "`rusty-boat client du` shows the sizes by prefix.",
   },
   "rate-limits": {
-    title: "the share of rate limits",
-    label: "Share of rate limits",
+    title: "the space for rate limits",
+    label: "Space for rate limits",
     advice:
-      "At the limit, `rateLimit` refuses new names: use shorter windows or fewer names, or give the nodes more memory.",
+      "At the limit, `rateLimit` rejects new names. Use shorter windows or fewer names, or give the nodes more memory.",
   },
   "named-key": {
     title: "the quota of a named key",
-    label: "Quota of a named key",
+    label: "Named key quota",
     isOfUser: true,
     advice:
-      "At its quota, its writes are refused: delete keys, or raise it with `rusty-boat cluster key quota NAME SIZE`.",
+      "At the quota, the key's writes are rejected. Delete keys, or raise the quota with `rusty-boat cluster key quota NAME SIZE`.",
   },
   disk: {
-    title: "the room on the disk",
-    label: "Room on the disk",
+    title: "the disk space",
+    label: "Disk space",
     isOfNode: true,
     advice:
-      "Free disk space on that node. With a full disk, it falls behind while the others go on.",
+      "Free up disk space on that node. While its disk is full, it falls behind and the other nodes continue without it.",
   },
   leases: {
-    title: "the limit of leases",
+    title: "the lease limit",
     label: "Leases",
     unit: "leases",
-    advice: "At the limit, only locks get new leases: revoke leases, or let keys share one.",
+    advice:
+      "At the limit, new leases are granted only for locks. Revoke leases, or attach several keys to one lease.",
   },
   sessions: {
-    title: "the limit of sessions",
+    title: "the session limit",
     label: "Sessions",
     unit: "clients that have written in the last hour",
     advice:
-      "At the limit, a write that is retried can end with an unknown outcome: let each program keep one client.",
+      "At the limit, a retried write can have an unknown outcome. Use a single client per application.",
   },
   watches: {
-    title: "the limit of watches",
+    title: "the watch limit",
     label: "Watches",
     isOfNode: true,
     unit: "watched keys and prefixes",
-    advice: "If all nodes are at the limit, new watches fail: watch a prefix instead of its keys.",
+    advice:
+      "If all nodes are at the limit, new watches fail. Watch a prefix instead of individual keys.",
   },
   subscriptions: {
-    title: "the limit of subscriptions",
+    title: "the subscription limit",
     label: "Subscriptions",
     isOfNode: true,
-    unit: "subscriptions of watches",
-    advice: "If all nodes are at the limit, new watches fail: let each program keep one client.",
+    unit: "watch subscriptions",
+    advice: "If all nodes are at the limit, new watches fail. Use a single client per application.",
   },
   channels: {
-    title: "the limit of channels",
+    title: "the channel limit",
     label: "Channels",
     isOfNode: true,
-    unit: "clients of the last 10 s",
-    advice: "At the limit, the node rejects new clients: let each program keep one client.",
+    unit: "clients in the last 10 s",
+    advice: "At the limit, the node rejects new clients. Use a single client per application.",
   },
 } as const satisfies Record<string, LimitKind>;
 
@@ -180,7 +182,7 @@ export const formatTopUser = ({ limit, top }: LimitUse): string | null =>
 export function formatLimitUse(use: LimitUse, node: number): string {
   const { limit, used, max } = use;
   if (limit === "disk")
-    return `the disk of node ${node} is nearly full (the store has ${formatBytes(used)}, and the node has room for ${formatBytes(max)})`;
+    return `the disk of node ${node} is nearly full (the store uses ${formatBytes(used)}, and the node has space for ${formatBytes(max)})`;
   const { title, unit, isOfNode, isOfUser } = limitKind(limit);
   const share = used >= max ? "used up" : `${Math.floor((100 * used) / max)} % used`;
   const amounts = `${formatAmount(limit, used)} of ${formatAmount(limit, max)}${unit ? ` ${unit}` : ""}`;

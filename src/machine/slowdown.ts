@@ -22,8 +22,8 @@ export type Slowdown = {
 
 export function formatSlowdown({ cause, node }: Slowdown): string {
   const until = cause === "lag" ? "has caught up" : "has written its snapshot";
-  return `writes are slowed until node ${node} ${until}, because the memory for them is nearly used up`;
+  return `writes are throttled until node ${node} ${until}, because the memory that holds them is nearly used up`;
 }
 
 export const slowdownAdvice =
-  "this ends by itself; more memory, a smaller store, or a faster disk and network for that node make it rarer";
+  "this resolves itself; more memory, a smaller store, or a faster disk and network on that node make it less frequent";

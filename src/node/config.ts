@@ -251,7 +251,7 @@ function checkAdvertised({ id, advertise, advertiseClient, join }: NodeConfig): 
     throw new OperatorError({
       code: "local-address",
       message: `clients cannot reach node ${id} at ${formatAddress(advertiseClient)}`,
-      reason: "this address stands for all addresses of a machine",
+      reason: "this is a wildcard address",
       suggestions: [
         "pass the address that clients use for this node: --advertise-client HOST:PORT",
       ],

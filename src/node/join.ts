@@ -62,7 +62,7 @@ export async function updateMembership(options: MembershipOptions): Promise<void
   if (join === null) return;
   if (start.isLogEmpty) {
     log.info(
-      `n${config.id} asks to join the cluster: ${join.addresses.map(formatAddress).join(", ")}`,
+      `n${config.id} is asking to join the cluster: ${join.addresses.map(formatAddress).join(", ")}`,
     );
     const { replaces } = join;
     const result = await retryUntilAnswered(options, [
@@ -133,7 +133,8 @@ async function retryUntilAnswered(
     if (changes[0]?.kind === "promote" && isPromoted(config, replica.state))
       return { kind: "done" };
     const reason = result.reason ?? "no leader found";
-    if (reason !== reported) log.info(`n${config.id} waits for the membership change: ${reason}`);
+    if (reason !== reported)
+      log.info(`n${config.id} is waiting for the membership change: ${reason}`);
     reported = reason;
   }
   return null;
@@ -174,17 +175,17 @@ const ownMemberInfo = ({ config, identity }: MembershipOptions): MemberInfo => (
 
 export const refusalMessages: Readonly<Record<AdminRefusalReason, string>> = {
   "unknown-member": "the node is not a member of the cluster",
-  "other-incarnation": "the cluster has or had a member with this id and another data folder",
+  "other-incarnation": "the cluster has or had a member with this id and a different data folder",
   "address-taken": "another member has this address",
   "local-address":
-    "its address is only valid on its own machine (pass the one that the others use: --advertise HOST:PORT)",
-  "last-voter": "the cluster would have no voter left",
+    "its address is only valid on its own machine (pass the address that the other nodes use: --advertise HOST:PORT)",
+  "last-voter": "the cluster would have no voters left",
   "too-many-members": "the cluster has reached the maximum number of members",
   "not-a-voter": "the node is not a voter",
-  "no-successor": "the node does not respond, or does not win its election; the leader stays",
-  "not-permitted": "only the secret of the nodes or an operator's key permits it",
-  "release-too-old": "the release of a node does not support the feature level",
-  "unknown-request": "the release of the leader does not know this request",
+  "no-successor": "the node is not responding or did not win its election; the leader is unchanged",
+  "not-permitted": "this requires the cluster secret or an operator key",
+  "release-too-old": "a node's release does not support the feature level",
+  "unknown-request": "the leader's release does not support this request",
 };
 
 function joinRefusedError(
@@ -198,10 +199,10 @@ function joinRefusedError(
     message: `node ${id} cannot join the cluster`,
     reason: refusalMessages[reason],
     suggestions: [
-      "use an id that no member has or had: --id N",
+      "use an id that has never belonged to a member: --id N",
       reason === "address-taken"
         ? "if the new node replaces the member that had this address: --replaces ID"
-        : `if node ${id} lost its data, replace it by a new node: --id N --replaces ${id}`,
+        : `if node ${id} lost its data, replace it with a new node: --id N --replaces ${id}`,
       `this attempt created an empty journal in ${dataFolder}: delete the folder if it contains nothing else`,
     ],
     exitCode: exitCodes.environment,
@@ -232,7 +233,7 @@ export async function discoverClusterId(
   }
   throw new OperatorError({
     code: "no-cluster",
-    message: "no node of the cluster responds",
+    message: "no node in the cluster is responding",
     reason: `tried ${addresses.map(formatAddress).join(", ")} for ${membershipTiming.discoverMs / 1000} s`,
     suggestions: [
       "check that the nodes in --join are running",

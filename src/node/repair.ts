@@ -121,6 +121,6 @@ function logDamage(salvage: SalvagedJournal, log: Logger): void {
       : `cannot read ${formatMissingEntries(salvage.log)}`;
   log.warn(
     `n${node} has a damaged journal (${formatDamage(salvage)}): ${loss}; ` +
-      "it asks the other nodes, and does not vote until the journal is repaired",
+      "it is fetching the data from the other nodes and will not vote until the journal is repaired",
   );
 }

@@ -170,7 +170,7 @@ async function serveLocked(config: NodeConfig, log: Logger, control: NodeControl
   const output = findBuildOutput(config.dataFolder);
   if (output !== null)
     log.warn(
-      `the data folder ${config.dataFolder} lies in ${output}, which the next build or installation deletes: pass a path outside of it as --data`,
+      `the data folder ${config.dataFolder} is inside ${output}, which the next build or installation will delete; pass a path outside it as --data`,
     );
   const closers: (() => void)[] = [];
   try {
@@ -419,7 +419,7 @@ async function openNodeJournal(
   };
   if (isJournalDeleted(disk, node))
     options.log.warn(
-      `n${node} had a journal in ${disk.folder}, but its log files were deleted: it starts without the data that they contained`,
+      `n${node} had a journal in ${disk.folder}, but its log files were deleted, so it is starting without their data`,
     );
   checkNotCopied(disk, node);
   const transport = { ...addresses, datagramBytesMax, release };
@@ -518,7 +518,7 @@ function addressSettings(config: NodeConfig, log: Logger): AddressSettings {
     onFirstAddresses: (host, addresses) => {
       if (addresses.some((address) => canSendTo(config.listen.host, address))) return;
       log.warn(
-        `cannot reach ${host} (${addresses.join(", ")}), because this node listens on ${config.listen.host}, of the other IP version; listen on [::]`,
+        `cannot reach ${host} (${addresses.join(", ")}), because this node listens on ${config.listen.host}, which uses the other IP version; listen on [::]`,
       );
     },
   });
@@ -535,7 +535,7 @@ const keysOf = ({ id, secretFile }: NodeConfig, log: Logger): RoleKeys =>
   secretFile === null
     ? wellKnownKeys
     : followSecretFile(secretFile, ({ details }) =>
-        log.warn(`n${id} keeps its keys: ${details.message}: ${details.reason}`),
+        log.warn(`n${id} keeps its current keys: ${details.message}: ${details.reason}`),
       );
 
 const replicaSettings = (
@@ -588,9 +588,7 @@ function checkMembers(config: NodeConfig, recovered: RecoveredJournal): void {
     code: "peers-mismatch",
     message: `--peers does not match the members of the cluster`,
     reason: `--peers contains nodes ${configured.join(", ")}; the journal of node ${config.id} contains ${known.join(", ")}`,
-    suggestions: [
-      "pass the initial members of the cluster as --peers; only their addresses may be different",
-    ],
+    suggestions: ["pass the cluster's initial members as --peers; only their addresses may change"],
     exitCode: exitCodes.usage,
   });
 }

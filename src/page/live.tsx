@@ -87,11 +87,11 @@ function KeyForm() {
   };
   return (
     <form class="key-form" onSubmit={submit}>
-      <h1>This page needs a key.</h1>
+      <h1>You need a key to use the web UI.</h1>
       <p>
-        Open the address that <code>cluster up</code> has printed, or print a key with{" "}
-        <code>rusty-boat cluster client-secret --role reader</code>. The page shows and permits what
-        the key may see and do.
+        Open the address that <code>cluster up</code> printed, or print a key with{" "}
+        <code>rusty-boat cluster client-secret --role reader</code>. The key determines what you can
+        see and do here.
       </p>
       <label>
         Key

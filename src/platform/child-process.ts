@@ -165,7 +165,7 @@ export function cannotStartError(name: string, error: unknown): OperatorError {
       : errorMessage(error),
     suggestions: [
       isMissing ? "check the name of the command" : "check the execute permission of the file",
-      `a line for the shell is: -- ${process.platform === "win32" ? 'cmd /c "LINE"' : "sh -c 'LINE'"}`,
+      `to run a shell command line, use: -- ${process.platform === "win32" ? 'cmd /c "LINE"' : "sh -c 'LINE'"}`,
     ],
     exitCode: isMissing ? exitCodes.commandNotFound : exitCodes.notExecutable,
     effect: "nothing was run",

@@ -65,7 +65,7 @@ function openCall(
 function toError(errno: number): Error | null {
   const code = errno === 0 ? null : getSystemErrorName(-errno);
   if (code === null || unsupportedCodes.includes(code)) return null;
-  return Object.assign(new Error(`${code}: cannot flush the cache of the drive`), { code });
+  return Object.assign(new Error(`${code}: cannot flush the drive's cache`), { code });
 }
 
 export class FcntlFlush implements DriveFlush {

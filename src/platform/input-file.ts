@@ -137,7 +137,7 @@ export function readPipe(source: number | string): Uint8Array {
       chunks.push(chunk);
       size += chunk.length;
     }
-    throw new Error(`it has more than ${pipeBytesMax >> 20} MiB`);
+    throw new Error(`it is larger than ${pipeBytesMax >> 20} MiB`);
   } finally {
     if (descriptor !== source) closeSync(descriptor);
   }

@@ -8,9 +8,12 @@ export function listenError(listen: Address, error: unknown): OperatorError {
     return new OperatorError({
       code: "port-taken",
       message: `cannot listen on ${text}`,
-      reason: "another program uses that port, perhaps a node that is still running",
+      reason: "another program is using that port, perhaps a node that is still running",
       suggestions: [
-        { purpose: "if a cluster of yours uses it, stop that one", command: "cluster down" },
+        {
+          purpose: "if one of your clusters is using it, stop that cluster",
+          command: "cluster down",
+        },
         {
           commandLine: "choose another port: --listen, or --base-port for a whole cluster",
           embedded: "choose another port: `listen`",

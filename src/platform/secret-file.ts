@@ -72,7 +72,7 @@ export function writeSecrets(path: string, secrets: readonly Secret[]): void {
       code: "secret-unwritable",
       message: `cannot write the secret file ${path}`,
       reason: errorMessage(error),
-      suggestions: ["check the permissions of the folder, or use another one: --data FOLDER"],
+      suggestions: ["check the folder's permissions, or use another one: --data FOLDER"],
       exitCode: exitCodes.environment,
     });
   }
@@ -91,8 +91,8 @@ function readSecretsOf(expected: Secret["kind"], path: string): readonly Secret[
   if (expected !== "peer") throw otherKindError(path, expected, other.kind);
   throw new OperatorError({
     code: "wrong-secret",
-    message: `${path} does not hold the secret of the cluster`,
-    reason: `it holds ${describeKind(other.kind)}, which is derived from the secret and cannot replace it`,
+    message: `${path} does not contain the cluster secret`,
+    reason: `it contains ${describeKind(other.kind)}, which is derived from the secret and cannot replace it`,
     suggestions: ["pass the file whose line begins with peer: to --secret-file"],
     exitCode: exitCodes.usage,
   });
@@ -109,8 +109,8 @@ const otherKindError = (
   new OperatorError({
     code: "wrong-secret",
     message: `${path} now holds ${describeKind(found)}`,
-    reason: `this process has started with ${describeKind(expected)}`,
-    suggestions: ["restart the program to use the new key"],
+    reason: `this process was started with ${describeKind(expected)}`,
+    suggestions: ["restart the application to use the new key"],
     exitCode: exitCodes.usage,
   });
 
@@ -215,7 +215,7 @@ function readSmallFile(path: string): string {
       code: "secret-unreadable",
       message: `the secret file ${path} cannot be read`,
       reason: errorMessage(error),
-      suggestions: ["check the path passed to --secret-file and the read permission of the file"],
+      suggestions: ["check the path passed to --secret-file and the file's read permission"],
       exitCode: exitCodes.environment,
     });
   }
@@ -224,7 +224,7 @@ function readSmallFile(path: string): string {
 const foreignPipeError = (): OperatorError =>
   new OperatorError({
     code: "secret-unreadable",
-    message: "the secret of the cluster is not in a file",
+    message: "the cluster secret is not in a file",
     reason: "it was passed through a pipe when the cluster was started",
     suggestions: ["pass it, or a key that is derived from it: --secret-file FILE"],
     exitCode: exitCodes.environment,
@@ -234,10 +234,10 @@ const keyAsPathError = (): OperatorError =>
   new OperatorError({
     code: "secret-unreadable",
     message: "the secret file cannot be read",
-    reason: "a key was passed in place of the name of its file",
+    reason: "a key was passed instead of a file name",
     suggestions: [
       "write the key into a file that only you can read, and pass the path of that file",
-      "in a program: connect({ secret }) takes the key itself",
+      "in an application: connect({ secret }) takes the key itself",
     ],
     exitCode: exitCodes.environment,
   });
@@ -259,14 +259,14 @@ const exposedError = (path: string): OperatorError =>
   new OperatorError({
     code: "secret-exposed",
     message: `every user of this machine can read or write the secret file ${path}`,
-    reason: "each of them could use the cluster with the rights of this secret",
+    reason: "any of them could use the cluster with this secret's permissions",
     suggestions: [
       ...(canChangeMode(path)
         ? [`chmod 600 ${path}`]
         : [
-            "as its owner, or where it is mounted from: chmod 600, and chown to the user of this process",
+            "run chmod 600 on it, as its owner or at the source of the mount, and chown it to this process's user",
           ]),
-      "for a secret volume of Kubernetes: defaultMode: 0440, and fsGroup in the securityContext of the pod",
+      "for a Kubernetes secret volume, set defaultMode: 0440, and set fsGroup in the pod's securityContext",
     ],
     exitCode: exitCodes.usage,
   });

@@ -177,7 +177,7 @@ export async function readGreeting(
           const onFailed = (reason: string): void => reject(new Error(reason));
           const onMessage = (data: unknown): void => {
             const greeting = parseGreeting(String(data));
-            if (greeting === null) onFailed("the server is not a gateway of a cluster");
+            if (greeting === null) onFailed("the server is not a cluster gateway");
             else resolve({ gateway, greeting });
           };
           links.push(new Link(url, runtime, { onMessage, onFailed }));

@@ -57,9 +57,9 @@ export const combineLostCommits = (
 
 /** Describes the loss in one sentence, without an initial capital or a final period. */
 export const explainLostCommits = ({ node, leader, commit }: LostCommits): string =>
-  `acknowledged writes are lost: node ${node} has committed entries up to ${commit} that the log of node ${leader} lacks, and may have their only copy`;
+  `acknowledged writes are lost: node ${node} has committed entries up to ${commit} that the log of node ${leader} lacks, and may hold the only copy of them`;
 
 export const formatLostCommitsAdvice = ({ node }: LostCommits): string =>
   `To save them, stop node ${node}, copy its files node${node}.* into a new folder "saved", and run ` +
   `\`rusty-boat cluster recover --data saved --from ${node} --out recovered\`. ` +
-  `Do not restart or replace node ${node} before that.`;
+  `Do not restart or replace node ${node} until you have done so.`;

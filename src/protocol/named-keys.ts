@@ -29,7 +29,7 @@ export const namedKeyLimits = {
 export const seedBytes = 32;
 export const ticketBytes = 2 * macBytes;
 
-export const keyNameRule = `a name has 1 to ${namedKeyLimits.nameBytesMax} letters, digits, ".", "_" or "-", and begins with a letter or digit`;
+export const keyNameRule = `a name must have 1 to ${namedKeyLimits.nameBytesMax} letters, digits, ".", "_" or "-", and start with a letter or digit`;
 
 export const isKeyName = (name: string): boolean =>
   name.length <= namedKeyLimits.nameBytesMax && /^[a-z0-9][\w.-]*$/i.test(name);

@@ -19,10 +19,10 @@ export const diskFailedError = (error: DiskError): OperatorError =>
   new OperatorError({
     code: error.code === "disk-full" ? "disk-full" : "disk-failed",
     message: `cannot write ${error.file === "" ? "the data folder" : error.file}`,
-    reason: `${error.message}; the state of the last write is unknown, so the node stops`,
+    reason: `${error.message}; the state of the last write is unknown, so the node is stopping`,
     suggestions: [
       diskSuggestions[error.code],
-      "then start the node again: it reads its journal and catches up",
+      "then start the node again: it will read its journal and catch up",
     ],
     exitCode: 7,
     effect: "no acknowledged write is lost",
@@ -38,7 +38,7 @@ export const receivedSnapshotError = (
 ): OperatorError =>
   new OperatorError({
     code: "disk-failed",
-    message: `cannot load ${file}, which the leader has sent`,
+    message: `cannot load ${file}, which the leader sent`,
     reason: `the file is invalid at byte ${offset} (${reason})`,
     suggestions: ["check the disk", "then start the node with --repair"],
     exitCode: 7,
@@ -70,7 +70,7 @@ export const storeDivergedError = (
       { purpose: "rebuild the store from the log", command: `cluster restart ${me}` },
     ],
     exitCode: 6,
-    effect: "the node has stopped, so clients get no replies from this store",
+    effect: "the node has stopped, so this store will not serve clients",
   });
 
 /**
@@ -87,9 +87,9 @@ export const releaseTooOldError = (
   new OperatorError({
     code: "release-too-old",
     message: `the release of node ${me} is too old for its cluster`,
-    reason: `the cluster has ${level === null ? "a higher feature level" : `feature level ${level}`}, and this release supports levels up to ${supportedLevel}`,
+    reason: `the cluster is at ${level === null ? "a higher feature level" : `feature level ${level}`}, and this release supports levels up to ${supportedLevel}`,
     suggestions: [
-      `start node ${me} with the release of the other nodes, or a newer one`,
+      `start node ${me} with the same release as the other nodes, or a newer one`,
       { purpose: "show their releases", command: "cluster status" },
     ],
     exitCode: 6,
@@ -104,7 +104,7 @@ export const unknownCommandError = (
   new OperatorError({
     code: "unknown-command",
     message: `node ${me} cannot apply entry ${index}`,
-    reason: `its command is not one of feature level ${level}, as this release knows it`,
+    reason: `its command is not valid at feature level ${level} according to this release`,
     suggestions: [
       `start node ${me} with the release that wrote the entry, or a newer one`,
       { command: "inspect --verify", dataFiles: [activeSegmentName(me)] },

@@ -112,7 +112,7 @@ export class IdentityHandshake {
     this.#report({
       code: "identity-rejected",
       text:
-        `n${this.#me} cannot vote or acknowledge: n${by} knows a different data folder of n${this.#me}. Use the original ` +
+        `n${this.#me} cannot vote or acknowledge: n${by} knows a different data folder for n${this.#me}. Use the original ` +
         `data folder (not a backup), or replace the node (start a new one with --join and --replaces ${this.#me}, or run cluster replace ${this.#me} under cluster up; if a majority is lost: cluster recover)`,
     });
   }

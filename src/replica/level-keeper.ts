@@ -164,7 +164,7 @@ export class LevelKeeper {
     if (level !== null) return level >= required ? null : releaseTooOld;
     if (!wasWarned && this.#peer(id).unanswered >= questionsBeforeWarning) {
       const text =
-        `n${state.settings.me} does not add n${id}: n${id} does not confirm feature level ${required}. ` +
+        `n${state.settings.me} cannot add n${id}: n${id} has not confirmed feature level ${required}. ` +
         "It cannot be reached at its address, or it runs an older release";
       reportEvent(state, "peer-rejected", text);
     }
@@ -210,7 +210,7 @@ export class LevelKeeper {
     reportEvent(
       state,
       "level-raised",
-      `n${state.settings.me} raises the feature level to ${level}`,
+      `n${state.settings.me} is raising the feature level to ${level}`,
     );
   }
 

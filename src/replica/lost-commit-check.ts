@@ -120,7 +120,7 @@ export class LostCommitCheck {
   #onAhead(leader: NodeId): void {
     const { settings, commitIndex } = this.#state;
     this.#own = { node: settings.me, leader, commit: commitIndex };
-    this.#warn(`n${settings.me} stops voting and following, because`, this.#own);
+    this.#warn(`n${settings.me} has stopped voting and following because`, this.#own);
   }
 
   #checkFollower({ from, term, matchIndex }: HeartbeatResponse): void {
@@ -129,7 +129,7 @@ export class LostCommitCheck {
     if (matchIndex <= log.lastIndex || this.#followers.has(from)) return;
     const lost = { node: from, leader: settings.me, commit: matchIndex };
     this.#followers.set(from, lost);
-    this.#warn(`n${settings.me} leads, but`, lost);
+    this.#warn(`n${settings.me} is the leader, but`, lost);
   }
 
   #warn(beginning: string, lost: LostCommits): void {

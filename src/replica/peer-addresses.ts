@@ -179,7 +179,7 @@ export class PeerAddresses {
 
   #reportSearch(peer: NodeId, addresses: readonly Address[]): void {
     const list = addresses.map(formatAddress).join(", ");
-    const text = `n${this.#settings.me} tries several addresses of n${peer}: ${list}`;
+    const text = `n${this.#settings.me} is trying several addresses for n${peer}: ${list}`;
     if (this.#reported.get(peer) === text) return;
     this.#reported.set(peer, text);
     this.#report({ code: "addresses-tried", text });

@@ -49,7 +49,7 @@ export class PlausibilityCheck {
     if (problem === null) return true;
     const { from, kind } = message;
     if (!this.#refused.has(from))
-      this.#onFirstRefusal(`n${settings.me} refuses a message of n${from}, ${kind}: ${problem}`);
+      this.#onFirstRefusal(`n${settings.me} rejected a message from n${from}, ${kind}: ${problem}`);
     this.#refused.add(from);
     return false;
   }

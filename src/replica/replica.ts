@@ -780,7 +780,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#isDiskFull = isFull;
     const { me } = this.#settings;
     if (!isFull) return reportEvent(this.state, "disk-has-room", `n${me} can write again`);
-    const text = `n${me} cannot write, because the disk of its data folder is full. It does not vote, and falls behind; free some space, and it catches up`;
+    const text = `n${me} cannot write, because the disk of its data folder is full. It cannot vote and is falling behind; it will catch up once you free some space`;
     reportEvent(this.state, "disk-full", text);
   }
 

@@ -86,9 +86,9 @@ function ownerOfSegment(path: string): Parameters<typeof recoverSuggestion>[1] {
  */
 function explainHotCopy(problem: JournalProblem): string | null {
   if (problem.kind === "damaged" && problem.isHole)
-    return "zeros are followed by later records, as in a copy that tar, rsync or cp made while the node was running";
+    return "zeros are followed by later records, which is typical of a copy made by tar, rsync or cp while the node was running";
   if (problem.kind === "segment-order" && problem.reason === "segment-missing")
-    return "a copy that was made while the node was running can lack a file";
+    return "a copy made while the node was running may be missing a file";
   return null;
 }
 
@@ -210,7 +210,7 @@ const snapshotProblems: Readonly<Record<SnapshotProblem, string>> = {
   malformed: "a block has a valid checksum, but is malformed",
   "unknown-version": "the format version of the file is unknown",
   "unknown-section": "the kind of a block is unknown",
-  "id-mismatch": "it is not the snapshot to which the log refers",
+  "id-mismatch": "it is not the snapshot that the log refers to",
 };
 
 /** Creates the error for an active segment that is missing in a way that a crash cannot explain. */
@@ -228,7 +228,7 @@ export const activeSegmentMissingError = (
       withoutFileSuggestion(location),
       hasClosedSegments
         ? rescueCopySuggestion(location)
-        : `to give up its data, move the files node${location.node}.* out of the folder`,
+        : `to discard its data, move the files node${location.node}.* out of the folder`,
     ],
     exitCode: 6,
     effect: "nothing was changed",
@@ -254,9 +254,7 @@ export function identityMismatchError(
       // The default cluster ID is derived from the initial members' addresses, so it changes when
       // they do.
       ...(isSameNode
-        ? [
-            `if the addresses of the members have changed, pass the cluster id: --cluster-id ${cluster}`,
-          ]
+        ? [`if the members' addresses have changed, pass the cluster id: --cluster-id ${cluster}`]
         : []),
       "pass the data folder of this node and cluster: --data FOLDER",
       "for a new node, pass an empty folder",
@@ -304,7 +302,7 @@ function lostEndSuggestions(location: JournalLocation): readonly Suggestion[] {
   const recover = (condition: string): Suggestion =>
     recoverSuggestion(`${condition} create a new cluster from what is left`, location);
   return location.isAlone === true
-    ? [restoreFiles, recover("the log names no other node, so"), replaceSuggestion(location)]
+    ? [restoreFiles, recover("the log lists no other node, so"), replaceSuggestion(location)]
     : [replaceSuggestion(location), restoreFiles, recover("if no other node has the data,")];
 }
 
@@ -315,7 +313,7 @@ export const rolledBackJournalError = (
 ): OperatorError =>
   new OperatorError({
     code: "journal-rolled-back",
-    message: `${joinPath(folder, activeSegmentName(node))} has lost its end, or was replaced by an older version`,
+    message: `${joinPath(folder, activeSegmentName(node))} was truncated or replaced by an older version`,
     reason:
       `it ends at byte ${end.bytes} of segment ${end.segment}, but had already reached byte ${known.bytes} ` +
       `of segment ${known.segment}; the missing part may contain acknowledged writes and votes`,
@@ -331,7 +329,7 @@ export const snapshotAfterEndError = (
 ): OperatorError =>
   new OperatorError({
     code: "journal-rolled-back",
-    message: `${joinPath(folder, activeSegmentName(node))} has lost its end, or was replaced by an older version`,
+    message: `${joinPath(folder, activeSegmentName(node))} was truncated or replaced by an older version`,
     reason: `it ends with entry ${lastIndex}, but the snapshot ${name} contains later writes`,
     suggestions: [
       recoverSuggestion("create a new cluster from the snapshot", { folder, node }),
@@ -385,9 +383,9 @@ const openFailedError = (folder: string, error: DiskError): OperatorError =>
 export const diskSuggestions: Readonly<Record<DiskError["code"], string>> = {
   "disk-full": "free some space on the disk of the data folder",
   permission: "run the command as the user that owns the data folder",
-  "too-many-files": "raise the limit of open files: ulimit -n",
-  missing: "check whether another program changes the data folder",
-  exists: "check whether another program changes the data folder",
+  "too-many-files": "raise the open file limit: ulimit -n",
+  missing: "check whether another program is modifying the data folder",
+  exists: "check whether another program is modifying the data folder",
   io: "check the system log for disk errors",
 };
 
@@ -446,7 +444,7 @@ const badRecordReasons: Readonly<Record<BadRecordReason, string>> = {
 
 const segmentOrderProblems: Readonly<Record<SegmentOrderProblem, string>> = {
   "segment-missing": "the previous file is missing",
-  "other-identity": "the file belongs to another node than the previous file",
+  "other-identity": "the file belongs to a different node than the previous file",
   "chain-broken": "the file does not continue the previous file, which was truncated or replaced",
   "header-mismatch": "the header of the file does not match the previous files",
 };
@@ -454,7 +452,7 @@ const segmentOrderProblems: Readonly<Record<SegmentOrderProblem, string>> = {
 const inconsistencies: Readonly<Record<Inconsistency, string>> = {
   "entry-gap": "an entry follows a missing entry",
   "committed-entry-replaced": "an entry replaces a committed entry",
-  "entry-term-decreases": "the term of an entry is lower than that of the previous entry",
+  "entry-term-decreases": "an entry's term is lower than the previous entry's term",
   "entry-of-unknown-term": "the term of an entry is higher than the recorded term",
   "term-decreases": "the term decreases",
   "vote-changed": "the node votes twice in one term",
@@ -463,5 +461,5 @@ const inconsistencies: Readonly<Record<Inconsistency, string>> = {
   "snapshot-of-unknown-entry": "a snapshot ends after the log that contains its entries",
   "batch-header-mismatch": "a batch header does not match the records before it",
   "commit-of-unknown-entry": "the commit index is after the last entry",
-  "gap-too-long": `more than ${gapEntriesMax} entries are missing before it, which is the limit of a repair`,
+  "gap-too-long": `more than ${gapEntriesMax} entries are missing before it, which is the most that can be repaired`,
 };

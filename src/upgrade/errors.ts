@@ -30,13 +30,13 @@ export const cannotConvertAloneError = (
 ): OperatorError =>
   conversionError({
     code: "conversion-required",
-    message: `${journalPath(folder, node)} has format 1 and must be converted`,
+    message: `${journalPath(folder, node)} is in format 1 and must be converted`,
     reason: `node ${node} cannot do that alone: other nodes may have acknowledged writes that its log lacks`,
     suggestions: [
       {
         purpose: isShared
           ? "stop all nodes, then run"
-          : "stop all nodes, copy the files node* of the other nodes into this folder, then run",
+          : "stop all nodes, copy the other nodes' node* files into this folder, then run",
         command: "cluster convert",
       },
       ...(isShared
@@ -65,8 +65,7 @@ export const noMajorityError = (
         : `, and the voters are ${formatNodes(votersOf(configuration))}`),
     suggestions: [
       {
-        purpose:
-          "stop all nodes, copy the files node* of the other nodes into this folder, then run",
+        purpose: "stop all nodes, copy the other nodes' node* files into this folder, then run",
         command: "cluster convert",
       },
       { purpose: "if a majority is lost", command: "cluster recover --dry-run" },
@@ -106,7 +105,7 @@ export const damagedStateError = (
     code: "snapshot-damaged",
     message: `${joinPath(folder, convertedStateName)} is not valid from byte ${offset}`,
     reason: describeSnapshotProblem(reason),
-    suggestions: ["copy the file again from the machine on which `cluster convert` has written it"],
+    suggestions: ["copy the file again from the machine where `cluster convert` wrote it"],
   });
 
 export const unconvertibleJournalError = (
@@ -126,7 +125,7 @@ export const undecodableCommandError = (path: string, index: number): OperatorEr
   conversionError({
     code: "log-incompatible",
     message: `cannot convert ${path} from format 1`,
-    reason: `the command of entry ${index} does not have format 1`,
+    reason: `the command of entry ${index} is not in format 1`,
     suggestions: [
       { command: `inspect --from ${index} --to ${index}`, args: [path] },
       "move the files of this node out of the folder, and convert the others",
@@ -169,7 +168,7 @@ export const leaseTooLargeError = (
   conversionError({
     code: "lease-too-large",
     message: `cannot convert ${folder} from format 1`,
-    reason: `the end of lease ${lease} would be a change of ${bytes} bytes, and the limit for one revision is ${bytesMax}`,
+    reason: `the expiry of lease ${lease} would be a change of ${bytes} bytes, and the limit for one revision is ${bytesMax}`,
     suggestions: [
       `with the previous executable, move some keys of lease ${lease} to another lease, or revoke it`,
     ],

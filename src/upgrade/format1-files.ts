@@ -35,7 +35,7 @@ export const convertedJournalName = (node: NodeId, state: "incomplete" | "comple
 
 /** Returns the advice to print when `detectFormat` cannot determine a journal's format. */
 export const unknownFormatAdvice = (folder: string, node: NodeId): string =>
-  `the files of node${node} do not show their format, and are used as format 2; if the first release wrote them, ` +
+  `the files of node${node} do not record their format and are treated as format 2; if the first release wrote them, ` +
   `keep their revisions: touch ${folder}/${locationFileName(node, 1, format1Location.word)}, then accept them again`;
 
 /**

@@ -108,10 +108,10 @@ test("each key permits only what its role may do, and the errors say so", async 
   expect((await withKey("client", "client", "put", "k", "v")).exit).toBe(0);
   expect((await withKey("reader", "client", "get", "k")).stdout).toBe("v");
   expect((await withKey("reader", "client", "put", "k", "v")).stderr).toContain(
-    "permits only reads",
+    "client's key is read-only",
   );
   const { stderr } = await withKey("client", "cluster", "remove", "3");
-  expect(stderr).toContain("an operator's key permits it");
+  expect(stderr).toContain("an operator key");
   const withOtherSecret = await runExecutable(["client", "get", "k", ...nodes]);
   expect(withOtherSecret.stderr).toContain("has another secret");
   expect(withOtherSecret.stderr).toContain("--secret-file FILE");

@@ -49,7 +49,9 @@ test("doctor follows a cluster from its start until all nodes have stopped", asy
       const result = await doctor();
       return result.exit === 0 ? result : null;
     });
-    expect(stdout).toBe(`Node ${leader} leads, and nodes ${others.join(" and ")} follow.\n`);
+    expect(stdout).toBe(
+      `Node ${leader} is the leader, and nodes ${others.join(" and ")} follow.\n`,
+    );
   });
 
   await step("a killed node, then one with a damaged journal", async () => {
@@ -59,9 +61,11 @@ test("doctor follows a cluster from its start until all nodes have stopped", asy
     const killed = await doctor();
     expect(killed.exit).toBe(1);
     const [sentence, files] = killed.stdout.split("\n");
-    expect(sentence).toBe(`Node ${leader} leads, but node ${victim} does not respond (stopped).`);
+    expect(sentence).toBe(
+      `Node ${leader} is the leader, but node ${victim} does not respond (stopped).`,
+    );
     expect(files).toMatch(
-      new RegExp(`^  node ${victim} can start with its files: they are intact up to entry \\d+`),
+      new RegExp(`^  node ${victim} can start from its files: they are intact up to entry \\d+`),
     );
 
     const bytes = readFileSync(cluster.file(victim));
@@ -79,6 +83,6 @@ test("doctor follows a cluster from its start until all nodes have stopped", asy
     const { exit, stdout } = await doctor();
     expect(exit).toBe(3);
     expect(stdout).toStartWith("No node responds: stopped.\n");
-    expect(stdout.match(/can start with its files/g)).toHaveLength(2);
+    expect(stdout.match(/can start from its files/g)).toHaveLength(2);
   });
 });

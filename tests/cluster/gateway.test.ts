@@ -160,7 +160,7 @@ test("if a port is in use, `cluster up` prints another address, and a node says 
     `--http=127.0.0.1:${basePort + 4}`,
   ];
   const node = Bun.spawn([executable, ...words, `--data=${folder}/alone`], { stderr: "pipe" });
-  await findLine(node.stderr, /n1 does not serve HTTP: .*; trying again in /);
+  await findLine(node.stderr, /n1 is not serving HTTP: .*; retrying in /);
   other.stop();
   await eventually("it is served", () =>
     fetch(`http://127.0.0.1:${basePort + 4}/livez`).catch(() => null),

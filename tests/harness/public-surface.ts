@@ -21,7 +21,7 @@ export async function listHelp(program: string, words: readonly string[] = []): 
   ];
   for (const row of [
     ...rowsOf("Flags(?: that select the cluster)?"),
-    ...(words.length === 0 ? rowsOf("Flags of every command") : []),
+    ...(words.length === 0 ? rowsOf("(?:Global flags|Flags of every command)") : []),
   ]) {
     const [usage = ""] = row.split("  ");
     for (const flag of usage.match(/(?<=^| )--?[a-z][\w-]*/g) ?? [])

@@ -223,7 +223,7 @@ test("no backup takes a store during a restore, and its revisions cannot be rest
   await running.save("b", "1");
   expect([await load(), running.backup.status().gaps]).toEqual(["a=whole b=1 customer=Ann", 0]);
   expect(world.names("full")).toHaveLength(2);
-  await expect(load(atRevision(half))).rejects.toThrow("does not have the keys of revision");
+  await expect(load(atRevision(half))).rejects.toThrow("does not cover revision");
 });
 
 test.each(["runs", "is stopped"])(

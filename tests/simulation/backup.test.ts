@@ -52,7 +52,7 @@ test("a backup that has fallen behind takes a new full copy, and the gap is no d
   await until("there is a new full copy", () => names("full").length === 2);
   await second.save("b", "1");
   expect([await load(atRevision(before)), await load()]).toEqual(["a=2", "a=4 b=1"]);
-  await expect(load(atRevision(lost))).rejects.toThrow("does not have the keys of revision");
+  await expect(load(atRevision(lost))).rejects.toThrow("does not cover revision");
   expect((await verifyBackup(target, {})).problems).toEqual([]);
   expect(events).toContain("gap");
 });
@@ -105,7 +105,7 @@ test("a time gives the last revision before it, and --keep removes only what is 
     await at(hour(3)),
     await at(hour(6) + 1000),
   ]).toEqual(["a=4", "a=4+", "a=2+ (warning)", "a=6+"]);
-  await expect(at(hour(1))).rejects.toThrow("does not have the keys of 2030-01-01T01:00");
+  await expect(at(hour(1))).rejects.toThrow("does not cover 2030-01-01T01:00");
   await expect(at(hour(9))).rejects.toThrow("it ends at 2030-01-01T06:00:01");
 });
 

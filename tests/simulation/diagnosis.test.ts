@@ -44,9 +44,9 @@ const cut = (cluster: SimCluster, from: number, to: number): void => {
 
 test("all nodes follow the leader", () => {
   expect(diagnose(startCluster(3))).toEqual({
-    ...{ state: "well", text: "Node 1 leads, and nodes 2 and 3 follow." },
+    ...{ state: "well", text: "Node 1 is the leader, and nodes 2 and 3 follow." },
   });
-  expect(diagnose(startCluster(1)).text).toBe("Node 1 leads.");
+  expect(diagnose(startCluster(1)).text).toBe("Node 1 is the leader.");
 });
 
 test("a node does not respond", () => {
@@ -56,7 +56,7 @@ test("a node does not respond", () => {
   expect(diagnose(cluster)).toEqual({
     ...{
       state: "degraded",
-      text: "Node 1 leads, but node 2 does not respond (connection refused).",
+      text: "Node 1 is the leader, but node 2 does not respond (connection refused).",
     },
   });
 });
@@ -69,13 +69,13 @@ test("the disk of a follower hangs", () => {
   cluster.clock.advance(4000);
   expect(diagnose(cluster)).toEqual({
     state: "degraded",
-    text: "Node 1 leads, but node 3 is not ready (disk: a write to the journal does not complete).",
+    text: "Node 1 is the leader, but node 3 is not ready (disk: a write to the journal does not complete).",
   });
 });
 
 test.each([
-  [1250, "Node 1 leads, but the store uses 1000 bytes of its quota of 1.2 KiB (80 %)."],
-  [1251, "Node 1 leads."],
+  [1250, "Node 1 is the leader, but the store uses 1000 bytes of its quota of 1.2 KiB (80 %)."],
+  [1251, "Node 1 is the leader."],
 ])("a store of 1,000 bytes with a quota of %d", (bytes, text) => {
   const cluster = startCluster(1);
   cluster.server(1).capacity = { memoryBytes: bytes, diskBytes: bytes, historyBytes: 5000 };
@@ -105,7 +105,7 @@ test("an election is in progress", () => {
   expect(cluster.runUntil(() => leaderKnownTo(cluster, 2) === null, 3000)).toBe(true);
   expect(diagnose(cluster)).toMatchObject({
     state: "broken",
-    text: "No leader at the moment: node 1 does not respond, and the others elect one, which usually takes a second or two.",
+    text: "No leader at the moment: node 1 does not respond, and the others are electing one, which usually takes a second or two.",
   });
 });
 
@@ -119,25 +119,32 @@ test("followers cannot reach each other, in one direction or both", () => {
   cut(cluster, 2, 3);
   cluster.clock.advance(4000);
   expect(diagnose(cluster)).toEqual({
-    ...{ state: "degraded", text: "Node 1 leads, but node 3 receives nothing from node 2." },
+    ...{
+      state: "degraded",
+      text: "Node 1 is the leader, but node 3 receives nothing from node 2.",
+    },
   });
   cut(cluster, 3, 2);
   cluster.clock.advance(4000);
-  expect(diagnose(cluster).text).toBe("Node 1 leads, but nodes 2 and 3 cannot reach each other.");
+  expect(diagnose(cluster).text).toBe(
+    "Node 1 is the leader, but nodes 2 and 3 cannot reach each other.",
+  );
 });
 
 test("a node is cut off", () => {
   const cluster = startCluster(5);
   cluster.partition([3], [1, 2, 4, 5]);
   cluster.clock.advance(5000);
-  expect(diagnose(cluster).text).toBe("Node 1 leads, but node 3 cannot reach any other node.");
+  expect(diagnose(cluster).text).toBe(
+    "Node 1 is the leader, but node 3 cannot reach any other node.",
+  );
 });
 
 test("several nodes are cut off from the leader", () => {
   const cluster = startCluster(5);
   cluster.partition([3, 4], [1, 2, 5]);
   cluster.clock.advance(5000);
-  expect(diagnose(cluster).text).toBe("Node 1 leads, but nodes 3 and 4 cannot reach it.");
+  expect(diagnose(cluster).text).toBe("Node 1 is the leader, but nodes 3 and 4 cannot reach it.");
 });
 
 test("a node that has just started again is not cut off", () => {
@@ -146,7 +153,7 @@ test("a node that has just started again is not cut off", () => {
   cluster.clock.advance(5000);
   cluster.server(3).start();
   cluster.clock.advance(300);
-  expect(diagnose(cluster).text).toBe("Node 1 leads, and nodes 2 and 3 follow.");
+  expect(diagnose(cluster).text).toBe("Node 1 is the leader, and nodes 2 and 3 follow.");
 });
 
 test("no node reaches a majority", () => {
@@ -155,7 +162,7 @@ test("no node reaches a majority", () => {
   cluster.partition([2], [3]);
   cluster.clock.advance(5000);
   expect(diagnose(cluster).text).toStartWith(
-    "No leader: no node reaches a majority; nodes 1 and 2 cannot reach each other",
+    "No leader: no node can reach a majority; nodes 1 and 2 cannot reach each other",
   );
 });
 
@@ -165,7 +172,7 @@ test("a new cluster waits for a node that was never started", () => {
   cluster.server(2).start();
   cluster.clock.advance(5000);
   expect(diagnose(cluster).text).toBe(
-    "No leader yet: a new cluster needs all its nodes once, and node 1 waits for node 3.",
+    "No leader yet: all nodes must be running the first time a cluster starts, and node 1 is waiting for node 3.",
   );
 });
 
@@ -185,7 +192,7 @@ test("a slow disk and a lossy link are named", () => {
     durations: { ...durations, sync: { counts: [10], sumMs: 1200 } },
   }));
   expect(diagnoseCluster(slow).text).toBe(
-    "Node 1 leads, but the disk of node 3 is slow: a sync takes 120 ms.",
+    "Node 1 is the leader, but the disk of node 3 is slow: a sync takes 120 ms.",
   );
   // It was slow, but no longer.
   const recovered = changed(3, ({ durations }) => ({
@@ -196,7 +203,7 @@ test("a slow disk and a lossy link are named", () => {
     links: links.map((link) => (link.from === 3 ? { ...link, probes: 20, lostProbes: 8 } : link)),
   }));
   expect(diagnoseCluster(lossy).text).toBe(
-    "Node 1 leads, but 40 % of the messages from node 3 to node 2 are lost.",
+    "Node 1 is the leader, but 40 % of the messages from node 3 to node 2 are lost.",
   );
 });
 
@@ -223,6 +230,6 @@ test("a node has lost its files", () => {
   server.start();
   cluster.clock.advance(4000);
   expect(diagnose(cluster).text).toBe(
-    "Node 1 leads, but node 3 may not vote, because nodes 1 and 2 know another data folder of it.",
+    "Node 1 is the leader, but node 3 cannot vote, because nodes 1 and 2 know it by a different data folder.",
   );
 });

@@ -73,7 +73,7 @@ test.each(Array.from({ length: 24 }, (_, writes) => [writes]))(
       lockAndWrite();
       cluster.clock.advance(200);
     }
-    expect(diagnose()).toMatch(/leads, but the disks? of nodes? [\d and]+ (is|are) full/);
+    expect(diagnose()).toMatch(/is the leader, but the disks? of nodes? [\d and]+ (is|are) full/);
     for (const server of full) {
       expect(server.events.filter(({ code }) => code === "disk-full")).toHaveLength(1);
       expect(server.replica!.applied).toBeLessThan(cluster.leaders()[0]!.replica!.applied);
@@ -99,7 +99,7 @@ test("with full disks on a majority, the diagnosis says so, and the cluster resu
   for (const server of full) fill(server, 0);
   expect(send(putOperation("k", emptyBytes))).toBeNull();
   expect(diagnose()).toBe(
-    "No leader: the disks of nodes 1 and 2 are full; they catch up when they have room.",
+    "No leader: the disks of nodes 1 and 2 are full; they will catch up once they have free space.",
   );
   full.forEach(free);
   cluster.clock.advance(5000);

@@ -97,9 +97,9 @@ test("an import and a restore of a prefix change no lock, queue or rate limit of
   ];
   const before = await versions();
   expect(await load(saved)).toEqual([
-    'the import leaves out 3 keys of locks, which belong to running processes: lock "etcd", lock "a", semaphore "b"',
-    'the import leaves out 2 keys of queues that exist in this store: "q"; to replace a queue, first delete the prefix queue/NAME/:',
-    'the import leaves out 1 key of rate limits that are in use: "r"',
+    'the import skips 3 keys of locks, which belong to running processes: lock "etcd", lock "a", semaphore "b"',
+    'the import skips 2 keys of queues that exist in this store: "q"; to replace a queue, first delete the prefix queue/NAME/:',
+    'the import skips 1 key of rate limits that are in use: "r"',
   ]);
   for (const prefix of ["lock/", "semaphore/", "queue/", "rate-limit/"]) {
     for (const dryRun of [() => expect.unreachable(), undefined]) {
@@ -314,6 +314,6 @@ test("an import says that limits and groups need feature level 4", async () => {
   await old.boat.queue("q").add(1, { group: "a" });
   const { load } = await start(3);
   expect(await load(await old.save(), { isOwn: false })).toEqual([
-    expect.stringContaining("no job of a group starts"),
+    expect.stringContaining("jobs in a group never start"),
   ]);
 });

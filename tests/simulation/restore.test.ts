@@ -378,7 +378,7 @@ test("a repetition finishes the revision that was begun, although the backup has
   const { warnings } = await site.restore(target);
   expect([site.content(), warnings]).toEqual([
     begun,
-    [expect.stringContaining("the backup has grown")],
+    [expect.stringContaining("the backup has since reached")],
   ]);
   expect(site.store().identity.id).toBe(id);
   expect((await failureOf(site.restore(target)))?.code).toBe("cluster-not-empty");
@@ -611,10 +611,10 @@ test("a cluster keeps the named keys that it has, and one in use keeps all its a
     expect(warnings).toEqual(
       (isInUse
         ? [
-            "3 users, 2 roles and 1 named key of the backup are not restored",
-            "was on, and is now off",
+            "3 users, 2 roles and 1 named key in the backup were not restored",
+            "was enabled and is now disabled, so",
           ]
-        : ['another user or key: "worker"', 'and stay: "extra"']
+        : ['another user or key: "worker"', 'and were kept: "extra"']
       ).map((text) => expect.stringContaining(text)),
     );
     expect(site.store().access.byName.get("worker")).toBe(own!);
@@ -631,7 +631,7 @@ test("a restore says that a backup has no users, and refuses a cluster that cann
   expect(first.content()).toEqual([]);
   for (const name of files.keys()) if (name.endsWith(".access")) files.delete(name);
   const { warnings } = await first.restore(target, { batchKeysMax: undefined });
-  expect(warnings[0]).toStartWith("the backup has no users of etcd and no named keys");
+  expect(warnings[0]).toStartWith("the backup contains no etcd users or named keys");
   // Level 1 knows no moments, so the remaining time becomes the TTL.
   const rounded = (line: string) =>
     line.replace(/ \d+ /, (ms) => ` ${Math.round(Number(ms) / 60_000)} `);
@@ -672,12 +672,12 @@ test("without an operator's key, a backup has no users, and a restore cannot pro
   for (const one of [old, site]) asClient(one);
   expect(await failureOf(site.restore(target))).toMatchObject({
     code: "access-not-restored",
-    reason: "that needs an operator's key",
+    reason: "this requires an operator key",
   });
   expect(site.content()).toEqual([]);
   await old.backUp(target);
   expect((await site.restore(target)).warnings).toEqual(
-    ["it ran without an operator's key", "was on, and is now off"].map((text) =>
+    ["it ran without an operator key", "was enabled and is now disabled, so"].map((text) =>
       expect.stringContaining(text),
     ),
   );

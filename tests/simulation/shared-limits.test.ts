@@ -52,7 +52,7 @@ test("leases warn from 80 % on, in the diagnosis, the status, the metrics and on
   send(...[1, 2, 3, 4, 5, 6].flatMap((lease) => take(lease, "web/")), ...take(7, "billing/"));
   expect(problem()).toBeNull();
   send(...take(8, "billing/"));
-  const text = 'he limit of leases is 80 % used (8 of 10 leases; prefix "web/" has 6).';
+  const text = 'he lease limit is 80 % used (8 of 10 leases; prefix "web/" has 6).';
   expect(problem()).toBe(`t${text}`);
   expect(limitLines(clusterLimits(statuses()))[0]).toBe(`T${text}`);
   expect(formatMetrics(messages(), { hasNodeLabel: false }).split("\n")).toEqual(
@@ -72,7 +72,7 @@ test("sessions warn while their clients are recent", () => {
   const clients = Array.from({ length: 8 }, () => cluster.client());
   for (const client of clients) client.submit({ kind: "noop" });
   cluster.clock.advance(2000);
-  expect(problem()).toMatch(/^the limit of sessions is 80 % used .* without a named key has 8/);
+  expect(problem()).toMatch(/^the session limit is 80 % used .* without a named key has 8/);
   for (const client of clients) client.close();
   cluster.server(1).changeClock((time) => time.setRate(3600));
   cluster.clock.advance(1100);
@@ -96,7 +96,9 @@ test("rate limits warn before they are refused", () => {
   const { send, problem } = startCluster({ memoryBytes: 10_000 });
   const key = (at: number) => `rate-limit/ip/${at}`;
   send(batch(8, (at) => ({ kind: "admit", key: key(at), limit: 1, windowMs: 1e6, cost: 1 })));
-  expect(problem()).toMatch(/^the share of rate limits is 8\d % used .* prefix "rate-limit\/ip\/"/);
+  expect(problem()).toMatch(
+    /^the space for rate limits is 8\d % used .* prefix "rate-limit\/ip\/"/,
+  );
 });
 
 test("the named key that is nearest to its quota is named, with its present size", () => {
@@ -125,7 +127,7 @@ test("a small disk warns, although it does not set the quota", () => {
   cluster.server(2).capacity = { ...capacity, diskBytes: 1000 };
   send(put("k", 738));
   expect(problem()).toBe(
-    "the disk of node 2 is nearly full (the store has 900 bytes, and the node has room for 1000 bytes).",
+    "the disk of node 2 is nearly full (the store uses 900 bytes, and the node has space for 1000 bytes).",
   );
 });
 

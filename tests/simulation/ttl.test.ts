@@ -247,7 +247,7 @@ async function writeSessions() {
   return { old, remaining };
 }
 
-const leftOut = (name: string) => [`${name} leaves out 1 key whose TTL has passed: "s/short"`];
+const leftOut = (name: string) => [`${name} skips 1 key whose TTL has expired: "s/short"`];
 
 test("a restore keeps the moments, and names the keys that have expired meanwhile", async () => {
   const { old, remaining } = await writeSessions();

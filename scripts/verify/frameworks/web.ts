@@ -113,7 +113,7 @@ export const webRows: readonly Row[] = [
           HOSTNAME: "127.0.0.1",
           ...variables,
         });
-      const misplaced = await start({}).printed(/lies in .*\.next, which the next build/);
+      const misplaced = await start({}).printed(/is inside .*\.next, which the next build/);
       await misplaced.exit("SIGKILL");
       const server = await start({ STATE: join(project.folder, "state") }).printed(/Ready/);
       await server.printed(/mail to bob/);

@@ -31,7 +31,7 @@ export type AccessSummary = Readonly<Record<"users" | "roles" | "namedKeys", num
 };
 
 const open =
-  "authentication of etcd's API was on, and is now off: every client of that API can read all keys";
+  "etcd authentication was enabled and is now disabled, so every client of the etcd API can read all keys";
 
 const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
   roles.length + users.length + keys.length === 0;
@@ -56,7 +56,7 @@ export async function planAccess(
     return relation === "own"
       ? nothing()
       : nothing(
-          "the backup has no users of etcd and no named keys, because its release did not save them; if the cluster had any, add them again, and enable etcd's authentication before that port is in use",
+          "the backup contains no etcd users or named keys because the release that wrote it did not save them; if the cluster had any, add them again, and enable etcd authentication before that port is used",
         );
   if (saved.isComplete && isEmpty(saved) && relation !== "blank") return nothing();
   const current = await new AccessReader((operation) => destination.send(operation)).read();
@@ -67,13 +67,13 @@ export async function planAccess(
   if (relation === "own") return nothing(...ifOpened);
   if (!saved.isComplete)
     return nothing(
-      "the backup has no users of etcd and no named keys, because it ran without an operator's key; if the cluster had any, add them again",
+      "the backup contains no etcd users or named keys because it ran without an operator key; if the cluster had any, add them again",
       ...ifOpened,
     );
-  const lost = `${formatAccess(summaryOf(saved))} of the backup are not restored`;
+  const lost = `${formatAccess(summaryOf(saved))} in the backup were not restored`;
   if (current?.isComplete !== true || !canAddPrincipals(destination)) {
     const isPermitted = current === null || current.isComplete;
-    const reason = isPermitted ? "that needs feature level 2" : "that needs an operator's key";
+    const reason = isPermitted ? "this requires feature level 2" : "this requires an operator key";
     if (isOpened) throw unprotectedError(reason, isPermitted);
     return nothing(`${lost}: ${reason}`);
   }
@@ -192,19 +192,19 @@ function planChanges(
   );
   const withoutPassword = saved.users.filter(({ isPasswordLost }) => isPasswordLost);
   const remarks = [
-    [displaced, "not restored, because the cluster has given the name to another user or key"],
+    [displaced, "not restored, because the name now belongs to another user or key"],
     [
       newKeys.filter(({ quotaBytes }) => quotaBytes !== undefined && !hasQuotas),
-      "named keys that are restored without their quota, which needs feature level 3",
+      "named keys restored without their quota, which requires feature level 3",
     ],
-    [extra, "users and named keys that are not in the backup, and stay"],
+    [extra, "users and named keys that are not in the backup and were kept"],
     [
       ofOtherSecret,
-      "named keys of another secret, which work only if the nodes get the secret of the saved cluster, or if you revoke and create them again",
+      "named keys derived from a different secret, which work only if you give the nodes the saved cluster's secret, or revoke and re-create the keys",
     ],
     [
       withoutPassword,
-      "users whose passwords must be set again, because nodes of release 0.2.0 do not tell them while authentication is off",
+      "users whose passwords must be set again, because release 0.2.0 does not export them while authentication is disabled",
     ],
   ] as const;
   const enabling: UserChange[] = saved.isAuthEnabled ? [{ kind: "enable-auth" }] : [];
@@ -245,10 +245,8 @@ export async function writeAccess(destination: Destination, { groups }: AccessPl
       throw new OperatorError({
         code: "access-not-restored",
         message: "cannot restore the users and named keys",
-        reason: `the cluster has refused "${change.kind === "users" ? change.change.kind : change.kind}": ${result.kind === "refused" ? result.refusal : result.kind}`,
-        suggestions: [
-          { purpose: "look for a named key that is in the way", command: "cluster key list" },
-        ],
+        reason: `the cluster rejected "${change.kind === "users" ? change.change.kind : change.kind}": ${result.kind === "refused" ? result.refusal : result.kind}`,
+        suggestions: [{ purpose: "look for a conflicting named key", command: "cluster key list" }],
         exitCode: exitCodes.negative,
       });
     });
@@ -259,12 +257,10 @@ const unprotectedError = (reason: string, isPermitted: boolean): OperatorError =
   new OperatorError({
     code: "access-not-restored",
     message:
-      "cannot restore the authentication of etcd's API, without which every client of it could read all keys",
+      "cannot restore etcd authentication, and without it every client of the etcd API could read all keys",
     reason,
     suggestions: [
-      isPermitted
-        ? { command: "cluster upgrade" }
-        : "pass the secret of the cluster: --secret-file FILE",
+      isPermitted ? { command: "cluster upgrade" } : "pass the cluster secret: --secret-file FILE",
     ],
     exitCode: exitCodes.negative,
     effect: "nothing was written",

@@ -154,7 +154,7 @@ class Restore {
       throw otherRestoreError(restoreMark);
     if (isResumed && copy.revision < loaded.lastRevision && resumed.at === null)
       await this.#warn(
-        `this finishes the restore of revision ${copy.revision}; the backup has grown to revision ${loaded.lastRevision} since then, which --overwrite restores afterwards`,
+        `this finishes the restore of revision ${copy.revision}; the backup has since reached revision ${loaded.lastRevision}, which you can restore afterwards with --overwrite`,
       );
     const relation = resumed?.relation ?? (await this.#relationOf(store, loaded));
     const isWhole = this.#prefix === "";
@@ -334,7 +334,7 @@ class Restore {
     const neededBytes = Math.max(0, space.usedBytes - replaced.bytes) + saved.bytes;
     // A store that is over its quota still accepts writes that do not increase its size.
     if (neededBytes <= space.quotaBytes || saved.bytes <= replaced.bytes) return;
-    const reason = `the store would have ${formatBytes(neededBytes)}, and the ${space.resource} of the nodes allows ${formatBytes(space.quotaBytes)}`;
+    const reason = `the store would take ${formatBytes(neededBytes)}, but the nodes' ${space.resource} allows only ${formatBytes(space.quotaBytes)}`;
     if (this.#options.dryRun !== undefined || !enforcesQuota(statuses))
       return this.#warn(`the restore does not fit: ${reason}`);
     throw new OperatorError({
@@ -344,8 +344,8 @@ class Restore {
       suggestions: [
         { purpose: "see which node sets the quota", command: "cluster doctor" },
         {
-          commandLine: `give the nodes more ${space.resource}, or restore a part with --prefix`,
-          embedded: `${space.resource === "memory" ? "raise `memoryBytes`" : "give the nodes more disk space"}, or restore a part with \`rusty-boat cluster restore --prefix\``,
+          commandLine: `give the nodes more ${space.resource}, or restore some keys with --prefix`,
+          embedded: `${space.resource === "memory" ? "raise `memoryBytes`" : "give the nodes more disk space"}, or restore some keys with \`rusty-boat cluster restore --prefix\``,
         },
       ],
       exitCode: exitCodes.negative,
@@ -404,11 +404,11 @@ class Restore {
       if (isMarked) await this.#end(mark, access.relation === "own" ? null : loaded.store);
     } catch (error) {
       await writer.settle();
-      const written = `${pluralize(writer.done.keys, "key")} written, possibly some more`;
-      const blocked = "until then, the store serves no other client and no backup";
+      const written = `${pluralize(writer.done.keys, "key")} written, possibly more`;
+      const blocked = "until then, the store is unavailable to other clients and to backups";
       const repeat = isMarked
         ? `run the restore again to finish it; ${blocked}`
-        : `repeat the command with --at ${loaded.copy.revision}${access === null ? "" : " --overwrite"}; it writes only what differs, and deletes keys that the backup lacks`;
+        : `run the command again with --at ${loaded.copy.revision}${access === null ? "" : " --overwrite"}; it writes only the differences, and deletes keys that are not in the backup`;
       if (!(error instanceof OperatorError)) {
         await this.#warn(`the restore is incomplete: ${written}; ${repeat}`);
         throw error;
@@ -465,7 +465,7 @@ class Restore {
       const end = () => this.#step({ kind: "restore-end", mark, parent });
       if (await tryBecomeSuccessor(this.#destination, end)) return;
       await this.#warn(
-        "the cluster had keys, so its backup cannot continue on this target below feature level 4; use an empty target, or run `cluster upgrade` and restore again",
+        "the cluster was not empty, so below feature level 4 its backup cannot continue on this target; use an empty target, or run `cluster upgrade` and restore again",
       );
     }
     await this.#step({ kind: "restore-end", mark });
@@ -610,16 +610,16 @@ const notEmptyCode = "cluster-not-empty";
 const notEmptyError = ({ target, choiceFlags = [] }: RestoreOptions): OperatorError =>
   new OperatorError({
     code: notEmptyCode,
-    message: "cannot restore all keys into a cluster that has keys",
-    reason: "the restore would delete every key that the backup lacks",
+    message: "cannot restore all keys into a cluster that is not empty",
+    reason: "the restore would delete every key that is not in the backup",
     suggestions: [
       {
-        purpose: "see the difference",
+        purpose: "preview the changes",
         command: "cluster restore",
         args: [target.location],
         flags: [...choiceFlags, "--dry-run"],
       },
-      "restore a part with --prefix, or all keys with --overwrite",
+      "restore some keys with --prefix, or all keys with --overwrite",
     ],
     exitCode: exitCodes.negative,
     effect: "nothing was written",
@@ -628,11 +628,11 @@ const notEmptyError = ({ target, choiceFlags = [] }: RestoreOptions): OperatorEr
 function otherRestoreError(mark: string): OperatorError {
   const store = parseRestoreMark(mark)?.store;
   return restoreIncompleteError(
-    "cannot begin another restore",
+    "cannot start another restore",
     mark,
     ...(store === undefined
       ? []
       : [`if the target has several stores, finish it with --store ${storeWord(store)}`]),
-    "to restore all keys of another moment or backup instead: --overwrite",
+    "to restore all keys from a different point in time or backup instead: --overwrite",
   );
 }

@@ -168,7 +168,7 @@ function parseListing({ body }: S3Response): { files: StoredFile[]; next: string
   const isTruncated = elementIn(xml, "IsTruncated") === "true";
   const next = isTruncated ? elementIn(xml, "NextContinuationToken") : null;
   if (!xml.includes("</ListBucketResult>") || (isTruncated && !next))
-    throw new Error("the response is not a complete listing of S3");
+    throw new Error("the response is not a complete S3 listing");
   const files = [...xml.matchAll(/<Contents>.*?<\/Contents>/gs)].map(([item]) => ({
     name: (elementIn(item, "Key") ?? "").split("/").at(-1)!,
     bytes: Number(elementIn(item, "Size")),

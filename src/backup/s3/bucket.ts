@@ -35,7 +35,7 @@ export function findBucket(location: string, variables: Variables): Bucket {
   // URL normalization would remove these segments from object paths, but not from the prefix of a
   // listing.
   if (parts.includes(".") || parts.includes(".."))
-    throw new RefusedError("a part of the prefix is . or ..");
+    throw new RefusedError("the prefix contains a . or .. segment");
   const [name = "", ...path] = parts;
   const prefix = path.map((part) => `${part}/`).join("");
   const endpoint = findEndpoint(variables);

@@ -76,7 +76,7 @@ function fixedKeys(variables: Variables): Keys {
   const sessionToken = credentialOf(variables, "SESSION_TOKEN");
   if (accessKeyId === undefined || secretAccessKey === undefined) {
     throw new RefusedError(
-      `there are no credentials: set both ${source}ACCESS_KEY_ID and ${source}SECRET_ACCESS_KEY, or ${source}CREDENTIAL_PROCESS`,
+      `no credentials found: set both ${source}ACCESS_KEY_ID and ${source}SECRET_ACCESS_KEY, or ${source}CREDENTIAL_PROCESS`,
     );
   }
   return { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) };
@@ -93,7 +93,7 @@ function run(command: string, env: Variables, signal: AbortSignal | undefined): 
     exec(command, options, (error, stdout, stderr) => {
       if (error === null) return resolve(stdout);
       const end = error.killed
-        ? `has not ended within ${timeout / 1000} s`
+        ? `did not finish within ${timeout / 1000} s`
         : `has failed (${error.signal ?? `exit ${error.code}`})`;
       const lastLine = stderr.trim().split("\n").at(-1)!.slice(0, 300);
       const message = `the command in S3_CREDENTIAL_PROCESS ${end}${lastLine && `: ${lastLine}`}`;

@@ -39,12 +39,12 @@ export type BackupEvent =
 
 const recoveries: Record<Work, string> = {
   start: "the backup has started",
-  changes: "the cluster responds again",
-  store: "changes are stored again",
-  list: "the target responds again",
-  full: "full copies work again",
-  remove: "removals work again",
-  access: "users and named keys are saved again",
+  changes: "the cluster is responding again",
+  store: "changes are being stored again",
+  list: "the target is responding again",
+  full: "full copies are working again",
+  remove: "old files are being removed again",
+  access: "users and named keys are being saved again",
 };
 
 export const isWarning = ({ kind }: BackupEvent): boolean =>
@@ -62,11 +62,11 @@ export function formatEvent(event: BackupEvent): string {
     case "gap":
       return `the changes from revision ${event.from} were compacted before they were read; taking a new full copy`;
     case "lost":
-      return `files of the backup have gone or are damaged, so nothing ${event.restorable > 0 ? `after revision ${event.restorable} ` : ""}can be restored; taking a new full copy`;
+      return `backup files are missing or damaged, so nothing ${event.restorable > 0 ? `after revision ${event.restorable} ` : ""}can be restored; taking a new full copy`;
     case "beside":
-      return `this is store ${event.store}; the target also has the files of store ${event.others.join(", ")}`;
+      return `this is store ${event.store}; the target also contains files from store ${event.others.join(", ")}`;
     case "access-unreadable":
-      return "users of etcd and named keys are not saved, because that needs an operator's key; a restore loses them, if the cluster has any";
+      return "etcd users and named keys are not being saved, because that requires an operator key; if the cluster has any, a restore will lose them";
     case "removed":
       return `removed ${counted(event.files, "file")} that --keep no longer needs`;
     case "failed":

@@ -21,7 +21,7 @@ import { type BackupTarget, TargetError } from "../target.ts";
 const useOtherTarget = "use an empty folder or prefix for this cluster";
 
 const restoreSuggestion = (location: string): Suggestion => ({
-  purpose: "if the cluster has lost its keys, replace all that it has now",
+  purpose: "if the cluster has lost its keys, replace its current contents",
   command: "cluster restore",
   args: [location],
   flags: ["--overwrite"],
@@ -35,11 +35,11 @@ export class NewStoreError extends OperatorError {
   constructor({ location }: BackupTarget) {
     super({
       code: "backup-of-other-store",
-      message: `${location} has the backup of another store`,
-      reason: "the cluster now has a new store, which can be restored from there",
+      message: `${location} contains the backup of a different store`,
+      reason: "the cluster now has a new store, which can be restored from that backup",
       suggestions: [restoreSuggestion(location), useOtherTarget],
       exitCode: exitCodes.negative,
-      effect: "nothing of this store was added to the backup",
+      effect: "nothing from this store was added to the backup",
     });
   }
 }
@@ -52,11 +52,11 @@ export class OtherStoreError extends OperatorError {
   constructor({ location }: BackupTarget, reason: string) {
     super({
       code: "backup-of-other-store",
-      message: `${location} has the backup of another store`,
+      message: `${location} contains the backup of a different store`,
       reason,
       suggestions: [useOtherTarget, restoreSuggestion(location)],
       exitCode: exitCodes.negative,
-      effect: "nothing of this store was added to the backup",
+      effect: "nothing from this store was added to the backup",
     });
   }
 }
@@ -163,14 +163,14 @@ async function compareKeys(
     const differs = (sample: KeyVersion, at: number): boolean =>
       !isSame(sample, found[at]) && (found[at] !== null || sample.lease === noLease);
     if (page !== null && saved.isComplete && samples.some(differs))
-      throw new OtherStoreError(target, `${subject} has other keys at revision ${newest.to}`);
+      throw new OtherStoreError(target, `${subject} has different keys at revision ${newest.to}`);
     const hasWitness = samples.some((sample, at) => isWitness(sample, found[at]));
     if (hasWitness && (wasUnnamed || page !== null)) return;
   }
   if (catalog.isBlank) return;
   const endsEmpty = saved.isComplete && !saved.hasKeys;
   if (page === null ? endsEmpty && wasUnnamed : page.items.length === 0 && !saved.hasKeys) return;
-  const reason = `the files of the backup name no store, and the keys of ${subject} do not show that they are its backup`;
+  const reason = `the backup files have no store id, and the keys in ${subject} do not prove that the backup belongs to it`;
   throw new OtherStoreError(target, reason);
 }
 
@@ -208,7 +208,10 @@ async function* sampleKeys(
       for await (const block of target.read(file)) {
         if (block.kind === "header" && block.cluster !== cluster) {
           const [theirs, ours] = [block.cluster, cluster].map(formatClusterId);
-          throw new OtherStoreError(target, `the backup is of cluster ${theirs}, not of ${ours}`);
+          throw new OtherStoreError(
+            target,
+            `the backup belongs to cluster ${theirs}, not to ${ours}`,
+          );
         }
         if (block.kind !== "page") continue;
         if (file === full) yield* sample(block.items);

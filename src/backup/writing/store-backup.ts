@@ -114,8 +114,8 @@ export class StoreChangedError extends OperatorError {
     super({
       code: "store-replaced",
       message: "cannot finish the backup",
-      reason: "the store of the cluster was replaced or upgraded meanwhile",
-      suggestions: ["repeat the command"],
+      reason: "the cluster's store was replaced or upgraded in the meantime",
+      suggestions: ["run the command again"],
       exitCode: exitCodes.negative,
     });
   }
@@ -127,9 +127,9 @@ export class RestoreMarkError extends OperatorError {
       code: "restore-incomplete",
       message: "cannot back up the store",
       reason: "a restore into it has not finished",
-      suggestions: ["wait for the restore, or repeat its command if it has stopped"],
+      suggestions: ["wait for the restore to finish, or run it again if it has stopped"],
       exitCode: exitCodes.notApplied,
-      effect: "nothing of the incomplete store was added to the backup",
+      effect: "nothing from the incomplete store was added to the backup",
     });
   }
 }
@@ -573,7 +573,7 @@ function takeFile(queue: readonly QueuedPage[], bytesMin: number): readonly Queu
 const noStatusError = (): OperatorError =>
   new OperatorError({
     code: "no-status",
-    message: "cannot read the id of the cluster",
+    message: "cannot read the cluster id",
     reason: "no node has sent its status",
     suggestions: [{ command: "cluster status" }],
     exitCode: exitCodes.unreachable,

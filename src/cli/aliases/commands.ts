@@ -21,11 +21,11 @@ import { formatResult } from "../output/output.ts";
 import { pollUntilSignal } from "../signals.ts";
 
 export const partialImportCommand = command({
-  description: "Check an export, or import a part of it.",
+  description: "Validate an export, or import part of it.",
   args: {
     ...importArgs,
-    skip: option("Continue after this line", countIn({ min: 0, max: 2 ** 40 })),
-    check: flag("Read the whole file, and write nothing"),
+    skip: option("Resume after this line", countIn({ min: 0, max: 2 ** 40 })),
+    check: flag("Read the whole file without writing anything"),
   },
   examples: {},
   async run(call) {
@@ -45,7 +45,7 @@ export const watchStatusCommand = command({
   args: {
     ...targetArgs,
     timeout: timeoutArg,
-    every: option("Pause between two queries", duration, { default: "1s" }),
+    every: option("Delay between queries", duration, { default: "1s" }),
   },
   examples: {},
   async run({ args, context: { output } }) {
@@ -105,9 +105,9 @@ async function checkIsLocalCluster(
   throw new OperatorError({
     code: "no-cluster",
     message: `no node of the cluster in ${flags.data} responds with these flags`,
-    reason: "a node can be started only for the cluster of the data folder",
+    reason: "a node can only be started for the cluster in the data folder",
     suggestions: [
-      "leave out --nodes, --cluster-id and --secret-file",
+      "omit --nodes, --cluster-id and --secret-file",
       "for another cluster, run on the new machine: rusty-boat node --join HOST:PORT",
     ],
     exitCode: exitCodes.unreachable,

@@ -117,7 +117,7 @@ function writeParts(parts: readonly CopiedPart[], folder: string): void {
     throw usageError({
       code: "not-empty",
       message: `${folder} is not empty`,
-      reason: "the copy never replaces a file",
+      reason: "the copy never overwrites an existing file",
       suggestions: ["--repair-copy repaired"],
     });
   }
@@ -138,7 +138,7 @@ function writeParts(parts: readonly CopiedPart[], folder: string): void {
 const nothingReadableError = ({ log, unreadable }: LogScan): OperatorError =>
   new OperatorError({
     code: "nothing-readable",
-    message: `no record of ${log.path} is readable`,
+    message: `${log.path} contains no readable records`,
     reason: unreadable?.description ?? "the file is empty",
     suggestions: ["use the log of another node"],
     exitCode: exitCodes.dataDamaged,

@@ -130,11 +130,11 @@ export const moment: ValueType<number> = {
     return parsed.kind === "time" && isValidExpiry(parsed.timeMs) ? parsed.timeMs : null;
   },
   explain(text) {
-    if (parseDuration(text) !== null) return "it is a duration, not a date with a time of day";
+    if (parseDuration(text) !== null) return "it is a duration, not a date and time";
     const parsed = parseMoment(text, { unixMs: Date.now() });
     return parsed.kind === "invalid" ? parsed.problem : null;
   },
-  expected: `a date with a time of day ${expiryRule}, like "2030-01-31 18:00" (local), 2030-01-31T17:00Z or @1896109200`,
+  expected: `a date and time ${expiryRule}, like "2030-01-31 18:00" (local), 2030-01-31T17:00Z or @1896109200`,
   example: "2030-01-31T17:00Z",
 };
 
@@ -175,7 +175,7 @@ export const revisionType: ValueType<Revision> = {
     const number = parseCount(text);
     return isUint48(number) ? number : null;
   },
-  expected: "a revision, as `client get --revision` prints it",
+  expected: "a revision, as printed by `client get --revision`",
   example: "42",
 };
 
@@ -195,7 +195,7 @@ export const nodeOrLeader: ValueType<NodeId | "leader"> = {
 export const nodeList: ValueType<readonly NodeId[]> = {
   valueHint: "node,…",
   parse: parseNodeList,
-  expected: "a list of different node ids, like 1,2",
+  expected: "a list of distinct node ids, like 1,2",
   example: "1,2",
 };
 
@@ -209,7 +209,7 @@ export const address: ValueType<Address> = {
 export const clusterId: ValueType<number> = {
   valueHint: "id",
   parse: parseClusterId,
-  expected: "12 hex digits that are not all 0",
+  expected: "12 hex digits, not all zero",
   example: "0123456789ab",
 };
 
@@ -310,7 +310,7 @@ export const keyType: ValueType<string> = { ...text("key"), parse: parseKeyArgum
 export const rangeEndType: ValueType<string> = {
   ...keyType,
   parse: (word) => parseKeyArgument(word) || null,
-  expected: "a key that is not empty",
+  expected: "a non-empty key",
   example: "log/2026",
 };
 

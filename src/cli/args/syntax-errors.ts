@@ -65,7 +65,7 @@ export function missingValue(
   return usageError({
     code: "missing-value",
     message: `--${name} needs a value`,
-    reason: "no value follows it; a value that begins with a dash must be joined with =",
+    reason: "no value follows it; if the value starts with a dash, attach it with =",
     suggestions: [`--${name}=${placeholder(name, definition)}`, helpCommand(command)],
   });
 }

@@ -30,22 +30,22 @@ import { invalidValue } from "./usage-errors.ts";
  */
 export const targetArgs = {
   nodes: option(
-    "Nodes to connect to, or ws:// URLs of their HTTP servers (default: those of the data folder, or 127.0.0.1:7101)",
+    "Nodes to connect to, or ws:// URLs of their HTTP servers (default: the nodes in the data folder, or 127.0.0.1:7101)",
     text("host:port,…"),
   ),
   "cluster-id": option(
-    "Accept only nodes of this cluster: 12 hex digits (default: from cluster.json)",
+    "Connect only to nodes with this cluster id: 12 hex digits (default: from cluster.json)",
     text("id"),
   ),
   "secret-file": option(
-    "File with a secret or a key (default: the one of `cluster up`)",
+    "File containing a secret or a key (default: the file created by `cluster up`)",
     filePath(),
   ),
 } as const;
 
 /** The `--secret-file` flag for commands that need the cluster secret itself rather than a key. */
 export const clusterSecretArg = option(
-  "File with the secret of the cluster; default: `secret` in the data folder",
+  "File containing the cluster secret (default: `secret` in the data folder)",
   filePath(),
 );
 
@@ -161,8 +161,8 @@ export const embeddedAdvice = ({
     ? null
     : [
         isReplaying?.() === true
-          ? "wait until the node has started: repeat the command, or pass a longer --timeout"
-          : "start the application: the node runs inside it",
+          ? "wait for the node to start: run the command again, or pass a longer --timeout"
+          : "start the application, because the node runs inside it",
         { purpose: "read the files without it", command: "inspect", args: [embeddedLog] },
       ];
 

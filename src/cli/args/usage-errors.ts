@@ -36,7 +36,7 @@ export function invalidValue(details: {
 
 export const conflictingFlags = (
   names: readonly string[],
-  reason = "they exclude each other",
+  reason = "they are mutually exclusive",
 ): OperatorError =>
   usageError({
     code: "conflicting-flags",

@@ -66,32 +66,32 @@ import {
  */
 export const tuningArgs = {
   heartbeat: option(
-    "Interval between heartbeats of the leader",
+    "Interval between leader heartbeats",
     durationIn({ min: nodeLimits.heartbeatMsMin, max: nodeLimits.electionMsMax }),
     { default: formatDuration(nodeDefaults.heartbeatMs) },
   ),
   election: option(
-    "Election timeout: a random time between this and twice this",
+    "Election timeout; each node waits a random time between this value and twice this value",
     durationIn({ min: nodeLimits.heartbeatMsMin, max: nodeLimits.electionMsMax }),
     { default: formatDuration(nodeDefaults.electionMsMin) },
   ),
   "segment-size": option(
-    "Size at which the log continues in a new file",
+    "Size at which the log rolls over to a new file",
     sizeIn({ min: nodeLimits.segmentBytesMin, max: nodeLimits.segmentBytesMax }),
     { default: formatSize(nodeDefaults.segmentBytesMax) },
   ),
   "snapshot-every": option(
-    "Number of log entries after which a node takes a snapshot; with the default, it also takes one earlier if that shortens its start",
+    "Number of log entries between snapshots; with the default, a node also takes a snapshot earlier if that shortens its startup",
     countIn({ min: 1, max: nodeLimits.snapshotEntriesMax }),
     { valueHint: "entries", default: `${nodeDefaults.snapshotEntries}` },
   ),
   "memory-max": option(
-    "Memory of a node, from which the quota of the store follows (default: its share of the cgroup's limit, or of the machine)",
+    "Memory available to a node, which determines the store's quota (default: its share of the cgroup limit or of the machine's memory)",
     sizeIn({ min: nodeLimits.memoryBytesMin, max: nodeLimits.memoryBytesMax, example: 2 ** 30 }),
   ),
   mtu: option(
-    `Largest datagram (default: ${datagramBytesDefault.loopback} between nodes on this machine, ` +
-      `${datagramBytesDefault.network} on a network, and more where the path carries it)`,
+    `Maximum datagram size (default: ${datagramBytesDefault.loopback} between nodes on this machine, ` +
+      `${datagramBytesDefault.network} on a network, and more if the network path supports it)`,
     sizeIn({ min: nodeLimits.datagramBytesMin, max: nodeLimits.datagramBytesMax }),
   ),
   "log-level": {
@@ -132,7 +132,7 @@ export const acceptCopyFlag = flag(
 const peersType: ValueType<ReadonlyMap<NodeId, Address>> = {
   valueHint: "1=host:port,2=…",
   parse: parsePeers,
-  expected: `id=host:port for each node, separated by commas: different ids, at most ${nodeLimits.nodesMax} nodes`,
+  expected: `id=host:port for each node, separated by commas, with distinct ids and at most ${nodeLimits.nodesMax} nodes`,
   example: "1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103",
 };
 
@@ -147,7 +147,7 @@ const addressList: ValueType<readonly Address[]> = {
 };
 
 const nodeArgs = {
-  id: option("Id of this node", nodeName, { required: true }),
+  id: option("This node's id", nodeName, { required: true }),
   listen: option("Address on which the node receives datagrams", address, {
     default: formatAddress({ host: loopbackHost(), port: 7101 }),
   }),
@@ -156,7 +156,7 @@ const nodeArgs = {
     address,
   ),
   "advertise-client": option(
-    "Address at which clients reach the node, if they are in another network than the peers",
+    "Address at which clients reach the node, if they are on a different network than the peers",
     address,
   ),
   peers: option(
@@ -168,8 +168,8 @@ const nodeArgs = {
     addressList,
   ),
   learner: flag("With --join: receive the log, but do not become a voter"),
-  replaces: option("With --join: remove this member when the new node becomes a voter", nodeName),
-  "cluster-id": option("Id of the cluster, 12 hex digits. Default: a hash of --peers", clusterId),
+  replaces: option("With --join: remove this member once the new node becomes a voter", nodeName),
+  "cluster-id": option("Cluster id, 12 hex digits. Default: a hash of --peers", clusterId),
   "secret-file": clusterSecretArg,
   insecure: flag(
     "Run without a secret, on loopback only: every local process can control the node",
@@ -179,7 +179,7 @@ const nodeArgs = {
     negativeDescription: "If the journal is damaged, do not start (default)",
   }),
   "accept-copied-data": acceptCopyFlag,
-  http: option("Serve health checks, metrics and a live page on this address (TCP)", address),
+  http: option("Serve health checks, metrics and the web UI on this address (TCP)", address),
   ...tlsArgs,
   ...etcdArgs,
   check: flag("Validate the configuration, print it, then exit"),
@@ -190,9 +190,9 @@ export const nodeCommand = command({
   description: "Run one node of a cluster in this process.",
   args: nodeArgs,
   examples: {
-    "rusty-boat node --id 1 --insecure": "a cluster of one node, for experiments",
+    "rusty-boat node --id 1 --insecure": "a single-node cluster, for experiments",
     "rusty-boat node --id 2 --listen 10.0.0.2:7101 --secret-file s --peers 1=…,2=…,3=…":
-      "a node of a new cluster of three",
+      "one node of a new three-node cluster",
     "rusty-boat node --id 4 --listen 10.0.0.4:7101 --secret-file s --join 10.0.0.1:7101":
       "join a cluster; the node becomes a voter once it has caught up",
     "rusty-boat node --id 1 --secret-file s --check --json": "print the effective configuration",
@@ -307,9 +307,9 @@ function checkInsecureFlag(
   throw usageError({
     code: "secret-required",
     message: `node ${id} needs a secret`,
-    reason: `--secret-file is not given, and ${secretPath(dataFolder)} does not exist`,
+    reason: `--secret-file was not given, and ${secretPath(dataFolder)} does not exist`,
     suggestions: [
-      "pass the secret of the cluster: --secret-file FILE",
+      "pass the cluster secret: --secret-file FILE",
       createSecretAdvice,
       "let every process on this machine control the node: --insecure",
     ],
@@ -362,7 +362,7 @@ function parseJoinFlags(args: NodeFlags): JoinOptions | null {
     });
   }
   if (peers !== undefined) {
-    const reason = "a node is either an initial member, or joins an existing cluster";
+    const reason = "a node either is an initial member or joins an existing cluster";
     throw conflictingFlags(["--peers", "--join"], reason);
   }
   if (learner && replaces !== null) {

@@ -13,7 +13,7 @@ export const rootCommand = named(
       "rusty-boat client put color blue": "write a key",
       "rusty-boat client get color": "read it",
       "rusty-boat cluster status": "show the leader and the state of each node",
-      "rusty-boat cluster kill 3": "kill a node; the others continue",
+      "rusty-boat cluster kill 3": "kill a node; the others keep running",
     },
     commands: {
       client: async () => (await import("./client/client.ts")).clientCommand,

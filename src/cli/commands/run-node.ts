@@ -95,7 +95,7 @@ function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess
         log.info(`n${id} serves ${what} on ${formatAddress({ ...server.listen, port })}`),
       onFailed: (reason, restartMs) =>
         log.warn(
-          `n${id} does not serve ${what}: ${reason}; trying again in ${formatDuration(restartMs)}`,
+          `n${id} is not serving ${what}: ${reason}; retrying in ${formatDuration(restartMs)}`,
         ),
     });
   });

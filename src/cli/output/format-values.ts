@@ -161,9 +161,9 @@ export function describeOperation(operation: Operation): string {
     case "keep-history":
       return operation.kind;
     case "time":
-      return "the request for the time of the store";
+      return "the request for the store's time";
     case "identity":
-      return "the request for the id of the store";
+      return "the request for the store id";
     case "restore-begin":
     case "restore-end":
       return "the restore";

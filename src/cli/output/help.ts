@@ -37,8 +37,8 @@ export async function formatHelp(command: NamedCommand, layout: Layout): Promise
     section(layout, "Examples", Object.entries(command.examples)),
     section(layout, "Flags that select the cluster", flagRows(flags.filter(selectsCluster))),
     command.name.includes(" ")
-      ? paragraph("Flags of every command: --json --sexpr --data --color (see rusty-boat --help)")
-      : section(layout, "Flags of every command", flagRows(flagsOf(globalArgs))),
+      ? paragraph("Global flags: --json --sexpr --data --color (see rusty-boat --help)")
+      : section(layout, "Global flags", flagRows(flagsOf(globalArgs))),
     command.commands === null
       ? ""
       : paragraph(`For help on a command, run: ${command.name} COMMAND --help`),

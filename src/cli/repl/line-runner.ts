@@ -127,17 +127,17 @@ const promptCommands = named(
   "client",
   group({
     description:
-      "Each line is a command, or an operation as an s-expression, which can continue on the next line.",
+      "Each line is a command or an operation written as an s-expression, which can span several lines.",
     examples: {
       "put color blue": "write a key",
-      'put config {"port": 80}': "write JSON as it is typed",
+      'put config {"port": 80}': "write JSON as typed",
       '(put "color" "blue" (if-revision 3))': "write it if its revision is 3",
       '(put "color" #x"00ff")': "write bytes",
       '(if (= (revision "k") 3) (put "k" "v") (get "k"))':
         "a transaction; comparisons: = != < <= > >=, exists, and, or, not",
-      '(do (put "k" "v") (delete "l"))': "several writes at once",
+      '(do (put "k" "v") (delete "l"))': "several writes in one transaction",
       "# text": "a comment",
-      ".exit": "like Ctrl-D; Ctrl-C ends the running command",
+      ".exit": "same as Ctrl-D; Ctrl-C cancels the running command",
     },
     tasks: clientTasks,
   }),

@@ -152,7 +152,7 @@ type Part = { readonly text: string; readonly end: number; readonly isQuoted: bo
 const notJson = (at: number): PromptLine =>
   malformed(
     at,
-    "the text in brackets is not valid JSON, and would lose its quotes; correct it, or put the whole word in quotes: '…'",
+    "the text in brackets is not valid JSON and would lose its quotes; fix it, or quote the whole word: '…'",
   );
 
 /**
@@ -207,7 +207,7 @@ function readPart(line: string, at: number): Part | PromptLine {
     return { ...malformed(at, "the closing quote is missing"), kind: "open-quote" };
   const text = unquote(source);
   if (text === null)
-    return malformed(at, 'invalid escape; valid are \\" \\\\ \\n \\t \\r \\xNN \\u{NNNN}');
+    return malformed(at, 'invalid escape; valid escapes are \\" \\\\ \\n \\t \\r \\xNN \\u{NNNN}');
   return { text, end: at + source.length, isQuoted: text !== source };
 }
 

@@ -21,11 +21,11 @@ import { LineRunner } from "./line-runner.ts";
 import { runScript, splitLines } from "./script.ts";
 
 export const promptCommand = command({
-  description: "Run commands line by line. This is the default command of client.",
+  description: "Run commands line by line. This is what client does if no command is given.",
   args: clientArgs,
   examples: {
     "rusty-boat client": "start a prompt with history, completion and .help",
-    "rusty-boat client < commands.txt": "run the commands of a file; stop at the first error",
+    "rusty-boat client < commands.txt": "run the commands in a file, stopping at the first error",
     [`echo '(put "color" "blue")' | rusty-boat client`]: "run an s-expression",
   },
   run: (call) =>
@@ -63,7 +63,7 @@ function checkSameCluster(prompt: TargetFlags, line: TargetFlags): void {
   if (isSame) return;
   throw usageError({
     code: "other-cluster",
-    message: "the flags of this line select another cluster",
+    message: "the flags on this line select a different cluster",
     reason: `the prompt is connected to the cluster in ${prompt.data}`,
     suggestions: [{ purpose: "start another prompt", command: "client" }],
   });

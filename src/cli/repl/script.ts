@@ -31,7 +31,7 @@ export async function runScript(
     if (unfinished === "") lineNumber += text.split("\n").length;
   }
   if (unfinished === "") return exitCodes.ok;
-  throw invalidLineError("the input ends within a command", lineNumber);
+  throw invalidLineError("the input ends in the middle of a command", lineNumber);
 }
 
 /**
@@ -65,7 +65,7 @@ export async function* splitLines(pieces: AsyncIterable<string>): AsyncGenerator
       pending = "";
       lines = lines + 1;
     } else if (pending.length > lineCharactersMax) {
-      throw invalidLineError(`it has more than ${lineCharactersMax} characters`, lines + 1);
+      throw invalidLineError(`it is longer than ${lineCharactersMax} characters`, lines + 1);
     }
   }
   if (pending !== "") yield* lines === 0 ? pending.replace(/\r$/, "").split("\r") : [pending];

@@ -67,7 +67,7 @@ export function formatLevelNote(status: ClusterLevel): string | null {
   if (tooOld.length > 0)
     return `The feature level is ${level}, but ${formatHeldBack({ older: tooOld, silent: [] })}, which does not support it.`;
   if (possible > level)
-    return `The feature level is ${level}. All members support level ${possible}: \`cluster upgrade\` raises it.`;
+    return `The feature level is ${level}. All members support level ${possible}; run \`cluster upgrade\` to raise it.`;
   if (level === latest) return null;
   return `The feature level is ${level}. Level ${latest} is held back: ${formatHeldBack(status)}.`;
 }

@@ -69,7 +69,7 @@ export function diagnoseCluster(
   const leader = nodes.find(({ id }) => id === leaderId);
   const [lost] = combineLostCommits(statuses);
   if (lost !== undefined) {
-    const text = `${quorum === "yes" ? `Node ${leaderId} leads, but` : "No leader, and"} ${explainLostCommits(lost)}.`;
+    const text = `${quorum === "yes" ? `Node ${leaderId} is the leader, but` : "No leader, and"} ${explainLostCommits(lost)}.`;
     return { state: quorum === "yes" ? "degraded" : "broken", text };
   }
   if (leader?.status == null || quorum !== "yes") {
@@ -79,7 +79,7 @@ export function diagnoseCluster(
   const { voters, learners } = leader.status.members;
   const members = nodes.filter(({ id }) => voters.includes(id) || learners.includes(id));
   const problem = findProblem(leader.status, members, earlier) ?? findRemovedNode(statuses);
-  const leads = `Node ${leader.id} leads`;
+  const leads = `Node ${leader.id} is the leader`;
   if (problem !== null) return { state: "degraded", text: `${leads}, but ${problem}.` };
   const followers = members.filter(({ id }) => id !== leader.id).map(({ id }) => id);
   const others =
@@ -157,7 +157,7 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   const needed = Math.floor(voters.length / 2) + 1;
   const responding = statuses.filter(({ id }) => voters.includes(id));
   const silent = voters.filter((id) => !responding.some((status) => status.id === id));
-  if (voters.length === 0) return "No leader: the nodes wait until they are added to a cluster.";
+  if (voters.length === 0) return "No leader: the nodes are waiting to be added to a cluster.";
   if (responding.length < needed) {
     const missing = nodes.filter(({ id }) => silent.includes(id));
     const errors = formatErrors(missing);
@@ -165,21 +165,21 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   }
   const repairing = responding.filter(({ role }) => role === "repairing").map(({ id }) => id);
   if (responding.length - repairing.length < needed)
-    return `No leader: ${formatNodes(repairing)} ${verb(repairing, "repairs its journal", "repair their journals")}.`;
+    return `No leader: ${formatNodes(repairing)} ${verb(repairing, "is repairing its journal", "are repairing their journals")}.`;
   const unable = responding.filter(({ role, isDiskFull }) => isDiskFull || role === "repairing");
   if (responding.length - unable.length < needed) return `No leader: ${findFullDisks(responding)}.`;
   const rejected = findRejectedNode(responding);
   if (rejected !== null) return `No leader: ${rejected}.`;
   const waiting = responding.find(({ unconfirmedBy }) => unconfirmedBy.length > 0);
   if (waiting !== undefined)
-    return `No leader yet: a new cluster needs all its nodes once, and node ${waiting.id} waits for ${formatNodes(waiting.unconfirmedBy)}.`;
+    return `No leader yet: all nodes must be running the first time a cluster starts, and node ${waiting.id} is waiting for ${formatNodes(waiting.unconfirmedBy)}.`;
   const cut = cutLinks(nodes);
   const reachedBy = (id: number) =>
     responding.filter((other) => !isCut(cut, id, other.id) && !isCut(cut, other.id, id));
   const canReachMajority = responding.some(({ id }) => reachedBy(id).length >= needed);
-  if (!canReachMajority) return `No leader: no node reaches a majority; ${formatCuts(cut)}.`;
+  if (!canReachMajority) return `No leader: no node can reach a majority; ${formatCuts(cut)}.`;
   const who = silent.length === 0 ? "the nodes" : `${silentText(silent)}, and the others`;
-  return `No leader at the moment: ${who} elect one, which usually takes a second or two.`;
+  return `No leader at the moment: ${who} are electing one, which usually takes a second or two.`;
 }
 
 /**
@@ -190,14 +190,14 @@ function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
   const rejected = statuses.find(({ rejectedBy }) => rejectedBy.length > 0);
   if (rejected === undefined) return null;
   const { id, rejectedBy } = rejected;
-  return `node ${id} may not vote, because ${formatNodes(rejectedBy)} ${verb(rejectedBy, "knows", "know")} another data folder of it`;
+  return `node ${id} cannot vote, because ${formatNodes(rejectedBy)} ${verb(rejectedBy, "knows", "know")} it by a different data folder`;
 }
 
 function findFullDisks(statuses: readonly NodeStatus[]): string | null {
   const ids = statuses.filter(({ isDiskFull }) => isDiskFull).map(({ id }) => id);
   if (ids.length === 0) return null;
-  const until = verb(ids, "it catches up when it has", "they catch up when they have");
-  return `${verb(ids, "the disk", "the disks")} of ${formatNodes(ids)} ${verb(ids, "is", "are")} full; ${until} room`;
+  const until = verb(ids, "it will catch up once it has", "they will catch up once they have");
+  return `${verb(ids, "the disk", "the disks")} of ${formatNodes(ids)} ${verb(ids, "is", "are")} full; ${until} free space`;
 }
 
 // Diagnosing a cluster that has a leader.
@@ -216,7 +216,7 @@ function findProblem(
     return `${silentText(ids)} (${formatErrors(silent)})`;
   }
   const repairing = members.find(({ status }) => status?.role === "repairing");
-  if (repairing !== undefined) return `node ${repairing.id} repairs its journal`;
+  if (repairing !== undefined) return `node ${repairing.id} is repairing its journal`;
   const replaying = members.find(({ status }) => status?.role === "replaying");
   if (replaying !== undefined) return `node ${replaying.id} is replaying its log`;
   const statuses = members.flatMap(({ status }) => status ?? []);
@@ -235,7 +235,7 @@ function findProblem(
   const separated = members.find(
     ({ status }) => status !== null && status.id !== leader.id && status.leader !== leader.id,
   );
-  if (separated !== undefined) return `node ${separated.id} does not follow it`;
+  if (separated !== undefined) return `node ${separated.id} is not following it`;
   if (leader.slowdown !== undefined) return formatSlowdown(leader.slowdown);
   const [failed] = failedChecks(members.map(({ message }) => message));
   if (failed !== undefined) return formatFailedCheck(failed);
@@ -266,8 +266,8 @@ export function formatSpaceAdvice({ resource, limitedBy, isEnforced }: ClusterSp
   const nodes = limitedBy.length === 0 ? "a node that does not respond" : formatNodes(limitedBy);
   const remedy = resource === "memory" ? "raise --memory-max of" : "free disk space on";
   const effect = isEnforced
-    ? "At the quota, writes that grow the store are refused"
-    : "No write is refused until `cluster upgrade`";
+    ? "Once the quota is reached, writes that grow the store are rejected"
+    : "No writes are rejected until you run `cluster upgrade`";
   const option = resource === "memory" ? " (`memoryBytes` if embedded)" : "";
   return `${effect}: delete keys, or ${remedy} ${nodes}${option}.`;
 }

@@ -84,7 +84,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_has_leader", "etcd_server_has_leader"],
     type: "gauge",
-    help: "1 if the node knows a leader.",
+    help: "1 if the node knows of a leader.",
     samples: ({ status }) => Number(status.leader !== null),
   },
   {
@@ -96,7 +96,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_leader_changes_total", "etcd_server_leader_changes_seen_total"],
     type: "counter",
-    help: "Leaders that the node has seen since it started.",
+    help: "Number of leader changes that the node has seen since it started.",
     samples: ({ counters }) => counters.get("leader-changes") ?? 0,
   },
   {
@@ -108,7 +108,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_committed_index", "etcd_server_proposals_committed_total"],
     type: "gauge",
-    help: "Index of the last committed log entry that the node knows.",
+    help: "Index of the last log entry that the node knows to be committed.",
     samples: ({ status }) => status.commit,
   },
   {
@@ -126,31 +126,31 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_pending_writes", "etcd_server_proposals_pending"],
     type: "gauge",
-    help: "Writes that wait until they are committed. Only the leader has some.",
+    help: "Writes waiting to be committed. Nonzero only on the leader.",
     samples: ({ number }) => number("waiting", "writes"),
   },
   {
     names: ["rusty_boat_failed_writes_total", "etcd_server_proposals_failed_total"],
     type: "counter",
-    help: "Writes that the node refused because it was overloaded, or that a later leader replaced.",
+    help: "Writes that the node rejected because it was overloaded, or that a later leader replaced.",
     samples: ({ counters }) => counters.get("writes-failed") ?? 0,
   },
   {
     names: ["rusty_boat_sync_duration_seconds", "etcd_disk_wal_fsync_duration_seconds"],
     type: "histogram",
-    help: "Duration of a write to the journal with its fsync.",
+    help: "Duration of a journal write, including its fsync.",
     histograms: ({ activity }) => [{ durations: activity.durations.sync }],
   },
   {
     names: ["rusty_boat_commit_duration_seconds"],
     type: "histogram",
-    help: "Time from the arrival of a write at the leader to the answer, for a sample of the writes.",
+    help: "Time from a write's arrival at the leader to its response, for a sample of writes.",
     histograms: ({ activity }) => [{ durations: activity.durations.commit }],
   },
   {
     names: ["rusty_boat_peer_round_trip_seconds", "etcd_network_peer_round_trip_time_seconds"],
     type: "histogram",
-    help: "Round trip time to another member.",
+    help: "Round-trip time to another member.",
     histograms: ({ activity }) =>
       activity.links.map(({ from, roundTrips }) => ({
         labels: { To: from },
@@ -170,7 +170,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["etcd_network_peer_sent_failures_total"],
     type: "counter",
-    help: "Probes, one per second, that another member has not answered. Begins at 0 again when it responds.",
+    help: "Probes (one per second) that another member has not answered. Resets to 0 when the member responds.",
     samples: ({ activity }) =>
       activity.links.map((link) => ({
         labels: { To: link.from },
@@ -181,7 +181,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_peer_loss_ratio"],
     type: "gauge",
-    help: "Share of the last 32 probes from another member that were lost.",
+    help: "Fraction of the last 32 probes from another member that were lost.",
     samples: ({ activity }) =>
       activity.links.map(({ from, probes, lostProbes }) => ({
         labels: { from },
@@ -191,7 +191,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_follower_lag_entries"],
     type: "gauge",
-    help: "Log entries of the leader that a follower does not have on its disk.",
+    help: "Entries in the leader's log that a follower does not yet have on disk.",
     samples: ({ status }) =>
       [...status.matches].map(([follower, match]) => ({
         labels: { follower },
@@ -201,7 +201,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_revision"],
     type: "gauge",
-    help: "Revision of the store.",
+    help: "Current revision of the store.",
     samples: ({ status }) => status.revision ?? [],
   },
   {
@@ -217,13 +217,13 @@ export const metrics: readonly Metric[] = [
       "etcd_mvcc_db_total_size_in_use_in_bytes",
     ],
     type: "gauge",
-    help: "Size of the store, as the quota counts it.",
+    help: "Size of the store, as counted against the quota.",
     samples: ({ status }) => status.space?.usedBytes ?? [],
   },
   {
     names: ["rusty_boat_quota_bytes", "etcd_server_quota_backend_bytes"],
     type: "gauge",
-    help: "Size above which writes that grow the store are refused.",
+    help: "Size above which writes that grow the store are rejected.",
     samples: ({ status: { space } }) => (space?.quota == null ? [] : quotaBytesOf(space.quota)),
   },
   {
@@ -235,31 +235,31 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_capacity_bytes"],
     type: "gauge",
-    help: "Size of the store for which this node has room. The smallest memory and the disks of a majority set the quota.",
+    help: "Largest store that this node can hold. The quota is set by the node with the least memory and by the disks of a majority.",
     samples: ({ status: { space } }) => (space === null ? [] : quotaBytesOf(space.capacity)),
   },
   {
     names: ["rusty_boat_limit_used"],
     type: "gauge",
-    help: "Use of a limit that the clients share, by its name.",
+    help: "Current usage of each limit shared by all clients.",
     samples: limitSamples(({ used }) => used),
   },
   {
     names: ["rusty_boat_limit_max"],
     type: "gauge",
-    help: "Value of that limit.",
+    help: "Maximum of each shared limit.",
     samples: limitSamples(({ max }) => max),
   },
   {
     names: ["rusty_boat_limit_warning"],
     type: "gauge",
-    help: "1 if 80 % of that limit or more are in use.",
+    help: "1 if 80 % or more of a shared limit is in use.",
     samples: limitSamples((use) => Number(isNearLimit(use))),
   },
   {
     names: ["rusty_boat_limit_top_user"],
     type: "gauge",
-    help: "Who uses most of a limit with a warning, and how much.",
+    help: "Usage of the largest consumer of each shared limit that has a warning.",
     samples: ({ status }) =>
       status.limits.flatMap(({ limit, top }) =>
         top === null ? [] : { labels: { limit, user: top.name }, value: top.used },
@@ -268,7 +268,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_disk_full"],
     type: "gauge",
-    help: "1 if the node waits for room on its disk, and falls behind.",
+    help: "1 if the node is waiting for disk space and falling behind.",
     samples: ({ status }) => Number(status.isDiskFull),
   },
   {
@@ -286,7 +286,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_watchers", "etcd_debugging_mvcc_watcher_total"],
     type: "gauge",
-    help: "Number of watches that the node serves.",
+    help: "Number of watches that the node is serving.",
     samples: ({ number }) => number("watches", "watchers"),
   },
   {
@@ -304,7 +304,7 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_start_time_seconds", "process_start_time_seconds"],
     type: "gauge",
-    help: "When the node has started, in seconds since 1970.",
+    help: "Start time of the node, in seconds since the Unix epoch.",
     samples: ({ activity }) => activity.startedAt / 1000,
   },
 ];
@@ -386,11 +386,11 @@ type BackupValues = Readonly<
 >;
 
 const backupMetrics: readonly (readonly [keyof BackupValues, suffix: string, help: string])[] = [
-  ["lagMs", "lag_seconds", "Age of the latest moment that the backup can restore."],
-  ["revision", "revision", "Last revision in the target."],
+  ["lagMs", "lag_seconds", "Age of the most recent state that the backup can restore."],
+  ["revision", "revision", "Last revision stored in the backup target."],
   ["lastFullMs", "last_full_timestamp_seconds", "Time of the last full copy."],
   ["fullCopies", "full_copies_total", "Full copies that this process has written."],
-  ["gaps", "gaps_total", "Times that changes were compacted before they were read."],
+  ["gaps", "gaps_total", "Number of times that changes were compacted before they were read."],
   ["failures", "failures_total", "Failed attempts to reach the cluster or the target."],
 ];
 

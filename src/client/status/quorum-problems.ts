@@ -24,7 +24,7 @@ export const findQuorumProblems = (
 function findReason(status: NodeStatus, leader: NodeStatus | null): string | null {
   const { id, rejectedBy, unconfirmedBy } = status;
   if (rejectedBy.length > 0)
-    return `node ${rejectedBy[0]} knows another data folder for this id. Start it on its original folder, or replace it by a node with a new id (\`node --join HOST:PORT --replaces ${id}\`)`;
+    return `node ${rejectedBy[0]} knows this id by a different data folder. Start the node on its original folder, or replace it with a node that has a new id (\`node --join HOST:PORT --replaces ${id}\`)`;
   if (unconfirmedBy.length > 0)
     return `it is waiting for node ${unconfirmedBy[0]} to confirm its identity`;
   if (status.role === "repairing") return "it is repairing its journal";
@@ -32,8 +32,8 @@ function findReason(status: NodeStatus, leader: NodeStatus | null): string | nul
   if (status.isDiskFull) return "its disk is full";
   if (status.isDiskStalled) return "a write to its journal does not complete";
   if (leader === null || leader.id === id) return null;
-  if (status.leader !== leader.id) return "it does not follow the leader";
-  if (leader.silentFollowers.includes(id)) return "the leader gets no responses from it";
+  if (status.leader !== leader.id) return "it is not following the leader";
+  if (leader.silentFollowers.includes(id)) return "the leader is receiving no responses from it";
   return null;
 }
 

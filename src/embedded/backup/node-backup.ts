@@ -186,7 +186,7 @@ export class NodeBackup {
         if (hasBecomeLate)
           this.#log(
             "warn",
-            "it is more than a minute behind; the instance whose node leads makes it",
+            "it is more than a minute behind; the backup is made by the instance whose node is the leader",
           );
       }
       await sleep(timing.pollMs, null, { signal }).catch(() => null);
@@ -206,7 +206,7 @@ export class NodeBackup {
       if (reading.signal.aborted) return;
       const message = errorMessage(error);
       if (message !== this.#ended?.message)
-        this.#log("error", `it does not run: ${withAdvice(error)}`);
+        this.#log("error", `it is not running: ${withAdvice(error)}`);
       this.#ended = { message, at: performance.now() };
     });
     const stop = async (): Promise<void> => {
@@ -237,7 +237,7 @@ export class NodeBackup {
       await this.#supervised;
       if (!this.#hasNodeFailed) {
         await this.#catchUp().catch((error) =>
-          this.#log("error", `it may lack the last writes: ${errorMessage(error)}`),
+          this.#log("error", `it may be missing the latest writes: ${errorMessage(error)}`),
         );
       }
       this.#node.client.close();

@@ -90,7 +90,7 @@ export async function restoreIfEmpty(context: Context): Promise<void> {
     const revision = status?.revision ?? 0;
     if (revision !== progress.revision || state.kind === "unknown")
       progress = { revision, at: now };
-    let reason = "another instance restores the store";
+    let reason = "another instance is restoring the store";
     switch (state.kind) {
       case "ready":
         return;
@@ -101,7 +101,7 @@ export async function restoreIfEmpty(context: Context): Promise<void> {
         lockedSince ??= now;
         if (!hasOnlyLocks(state.keys) || now > lockedSince + timing.locksMs)
           throw strayStoreError(context, state);
-        reason = "the folder has another store, whose locks are still held";
+        reason = "the folder contains a different store whose locks are still held";
         break;
       case "empty":
       case "marked":
@@ -114,7 +114,7 @@ export async function restoreIfEmpty(context: Context): Promise<void> {
     }
     if (now < reportedAt + timing.reportMs) continue;
     reportedAt = now;
-    log({ level: "warn", message: `open waits because of \`restoreIfEmpty\`: ${reason}` });
+    log({ level: "warn", message: `open is waiting because of \`restoreIfEmpty\`: ${reason}` });
   }
 }
 
@@ -171,7 +171,7 @@ class Examiner {
     const page = await this.#store.expect({ ...listAllKeys, limit: strayKeys.readMax }, "listed");
     const { id, restoreMark } = await source.identity();
     if (id !== identity.id || restoreMark !== null)
-      return { kind: "unknown", reason: "another instance restores the store" };
+      return { kind: "unknown", reason: "another instance is restoring the store" };
     if (page.items.length > 0)
       return { kind: "stray", lack, keys: page.items.map(({ key }) => key) };
     return { kind: "empty", source: (await findLatestStore(target, saved))?.owner.id, isUsed };
@@ -202,7 +202,7 @@ class Examiner {
 
   #withoutBackup({ id }: StoreIdentity, isUsed: boolean): StoreState {
     const { target, checked, log } = this.#context;
-    const message = `${target.location} has no backup of any keys, so nothing is restored`;
+    const message = `${target.location} contains no backup with keys, so there is nothing to restore`;
     if (!isUsed || !checked.has(id)) log({ level: "warn", message });
     return { kind: "ready" };
   }
@@ -244,11 +244,11 @@ function strayStoreError(
   const more = keys.length > named.length ? " and more" : "";
   return new OperatorError({
     code: "backup-of-other-store",
-    message: `${folder} lacks the data of the backup in ${target.location}`,
+    message: `${folder} is missing data from the backup in ${target.location}`,
     reason: `${lack}. A restore would delete the keys in the folder (${named.join(", ")}${more}), so nothing was changed`,
     suggestions: [
-      `to restore the backup, stop the programs that use the folder and move its files node* to another one, or pass an empty folder as \`data\`; \`open\` without \`backup\` still reads the old files`,
-      "give each program that opens the folder, such as a build step or a script, the same `backup` and `restoreIfEmpty`, or a folder of its own",
+      `to restore the backup, stop the applications that use the folder and move its node* files elsewhere, or pass an empty folder as \`data\`; \`open\` without \`backup\` can still read the old files`,
+      "give every process that opens the folder (including build steps and scripts) the same `backup` and `restoreIfEmpty`, or its own folder",
       "to keep this store instead, pass an empty folder or prefix as `backup`",
     ],
     exitCode: exitCodes.negative,
@@ -284,9 +284,9 @@ async function restore(
     const keys = pluralize(counts.added + counts.unchanged, "key");
     const before =
       state.kind === "empty" && state.isUsed
-        ? "the folder had another store, whose keys were all deleted; its history is dropped, and it"
+        ? "the folder contained a different store whose keys had all been deleted; its history was dropped, and it"
         : "the store was empty, and";
-    const message = `${before} is restored from ${source}: ${keys} of revision ${revision} (${formatTime(timeMs)})`;
+    const message = `${before} was restored from ${source}: ${keys} at revision ${revision} (${formatTime(timeMs)})`;
     log({ level: "warn", message });
     return true;
   } catch (error) {

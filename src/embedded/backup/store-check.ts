@@ -30,7 +30,7 @@ export async function findLack(
   const later = await findReplacement({ ...candidate, revision }, saved);
   if (later === undefined) return null;
   const store = storeWord(candidate.identity.id);
-  return `the folder has store ${store}, and the backup has continued with ${formatCatalog(later)}`;
+  return `the folder has store ${store}, but the backup has continued with ${formatCatalog(later)}`;
 }
 
 type Replaceable = Pick<Candidate, "identity" | "target"> & { readonly revision: number };

@@ -181,12 +181,13 @@ export async function enter(
       exitCode: exitCodes.environment,
     });
   try {
-    if (hello.version !== version) throw refusal("its release shares a folder in another way");
+    if (hello.version !== version)
+      throw refusal("its release uses a different protocol for sharing a folder");
     if (proof !== null) writeFileSync(proof, "", { flag: "wx" });
     frames.sendMessage({ supportedLevel: latestLevel, opener } satisfies Enter);
     const welcome = (await nextMessage(frames, signal)) as Welcome | null;
     if (welcome !== null && proof !== null && existsSync(proof))
-      throw refusal("it has not proven that it may write the folder");
+      throw refusal("it has not proven that it has write access to the folder");
     return welcome;
   } catch (error) {
     frames.close();
@@ -201,7 +202,7 @@ const cannotConnectError = ({ folder }: Place, error: unknown): OperatorError =>
     code: "permission",
     message: `cannot connect to the embedded node of ${folder}`,
     reason: errorMessage(error),
-    suggestions: ["run this as the user that owns the files of the node"],
+    suggestions: ["run this as the user that owns the node's files"],
     exitCode: exitCodes.environment,
     effect: "nothing was sent",
   });

@@ -249,7 +249,7 @@ export class SharedNode implements RunningNode {
     const cancelWarning = systemClock.scheduleAt(addMs(systemClock.now(), timing.warningMs), () =>
       this.#log(
         "warn",
-        `waiting for the process that has ${place.folder}: ${this.#isNodeStarting ? "its node is replaying its log" : "it is suspended, or its node is still starting"}`,
+        `waiting for the process that owns ${place.folder}: ${this.#isNodeStarting ? "its node is replaying its log" : "it is suspended, or its node is still starting"}`,
       ),
     );
     try {
@@ -308,10 +308,10 @@ const describeWay = ({ nodes: [own], hasPort, secretFile }: Way): string =>
 const otherOptionsError = (folder: string, ways: Record<"own" | "serving", Way>): OperatorError =>
   new OperatorError({
     code: "folder-locked",
-    message: `${folder} is open with other options`,
+    message: `${folder} is already open with different options`,
     reason: `its node has ${describeWay(ways.serving)}, but this caller expects ${describeWay(ways.own)}`,
     suggestions: [
-      "give the address and the secret in each program that opens the folder",
+      "pass the address and the secret in every application that opens the folder",
       "to change the address or the secret, first stop all processes that use the folder",
     ],
     exitCode: exitCodes.environment,
@@ -321,7 +321,7 @@ const unsharedError = ({ folder, node }: Place): OperatorError =>
   new OperatorError({
     code: "folder-locked",
     message: `node ${node} is already running on ${folder}`,
-    reason: "its process cannot share it: that is `rusty-boat node`, or an earlier release",
-    suggestions: ["stop that process", "use `connect`, if the node has a port"],
+    reason: "its process cannot share it, because it is `rusty-boat node` or an earlier release",
+    suggestions: ["stop that process", "use `connect` if the node listens on a port"],
     exitCode: exitCodes.environment,
   });

@@ -66,17 +66,17 @@ export class CallCounters {
     const handled = "grpc_server_handled_total";
     const seconds = "grpc_server_handling_seconds";
     const lines = [
-      `# HELP ${started} Calls that have begun.`,
+      `# HELP ${started} Calls started.`,
       `# TYPE ${started} counter`,
       ...all.map((one) => sampleLine(started, one.labels, one.started)),
-      `# HELP ${handled} Calls that have ended, by their code.`,
+      `# HELP ${handled} Calls completed, by status code.`,
       `# TYPE ${handled} counter`,
       ...all.flatMap((one) =>
         codeLabels.map(([grpc_code, code]) =>
           sampleLine(handled, { grpc_code, ...one.labels }, one.handled[code]!),
         ),
       ),
-      `# HELP ${seconds} Duration of the calls that have ended.`,
+      `# HELP ${seconds} Duration of completed calls.`,
       `# TYPE ${seconds} histogram`,
       ...all.flatMap((one) =>
         one.started === 0 ? [] : histogramLines(seconds, one.labels, one.durations.total),

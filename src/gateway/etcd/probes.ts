@@ -154,9 +154,13 @@ async function readMetrics(
   const messages = isOfNode ? observed.filter(({ node }) => node === id) : observed;
   const clusterVersion = etcdClusterVersion.replace(/\.\d+$/, "");
   const facts = [
-    describe("server_id", id.toString(16), "The member as which the server answers."),
-    describe("server_version", etcdVersion, "The version of etcd whose API is served."),
-    describe("cluster_version", clusterVersion, "Its major and minor version."),
+    describe("server_id", id.toString(16), "The member identity that this server reports."),
+    describe("server_version", etcdVersion, "The etcd version whose API is served."),
+    describe(
+      "cluster_version",
+      clusterVersion,
+      "The major and minor etcd version whose API is served.",
+    ),
   ];
   const nodes = formatMetrics(messages, { hasNodeLabel: !isOfNode });
   const body = [nodes, ...facts, counters.format()].join("");

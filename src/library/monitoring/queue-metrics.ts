@@ -67,7 +67,7 @@ const skippedRuns: QueueMetric["samples"] = ({ queues }) =>
 export const queueMetricTable: readonly QueueMetric[] = [
   {
     name: "rusty_boat_queue_jobs",
-    help: "Jobs of a queue, by state: waiting, delayed, running, failed, and completed as far as they are kept.",
+    help: "Jobs in a queue, by state: waiting, delayed, running, failed, and completed (while they are retained).",
     samples: ({ queues }) =>
       queues.flatMap((queue) =>
         jobStates.map((state) => [{ queue: queue.name, state }, queue[state]] as const),
@@ -75,31 +75,31 @@ export const queueMetricTable: readonly QueueMetric[] = [
   },
   {
     name: "rusty_boat_queue_oldest_due_seconds",
-    help: "Time since the oldest waiting job became due; 0 if none waits.",
+    help: "Time since the oldest waiting job became due, or 0 if no job is waiting.",
     samples: ofEach(({ oldestWaitingMs }) => oldestWaitingMs / 1000),
   },
   {
     name: "rusty_boat_queue_completed_jobs_total",
     type: "counter",
-    help: "Jobs that workers have completed, from feature level 5 on.",
+    help: "Jobs that workers have completed. Requires feature level 5.",
     samples: ofEach(({ totals }) => totals.completed),
   },
   {
     name: "rusty_boat_queue_failed_jobs_total",
     type: "counter",
-    help: "Jobs that have failed after their last attempt.",
+    help: "Jobs that failed their last attempt.",
     samples: ofEach(({ totals }) => totals.failed),
   },
   {
     name: "rusty_boat_queue_wait_seconds_total",
     type: "counter",
-    help: "Time that the completed jobs were due before a worker took them for their last attempt.",
+    help: "Time that completed jobs spent waiting, from when they were due until a worker claimed them for their last attempt.",
     samples: ofEach(({ totals }) => totals.waitedMs / 1000),
   },
   {
     name: "rusty_boat_queue_run_seconds_total",
     type: "counter",
-    help: "Time from then until their handlers returned.",
+    help: "Time that completed jobs spent running, from when they were claimed until their handlers returned.",
     samples: ofEach(({ totals }) => totals.ranMs / 1000),
   },
   {
@@ -109,7 +109,7 @@ export const queueMetricTable: readonly QueueMetric[] = [
   },
   {
     name: "rusty_boat_queue_blocked",
-    help: "1 for the reason why waiting jobs do not start: pause, rate, running or no-worker.",
+    help: "1 for the reason that waiting jobs are not starting: pause, rate, running or no-worker.",
     samples: ({ queues }) =>
       queues.flatMap(({ name, blockedBy }) =>
         Object.keys(blockTexts).map(
@@ -119,27 +119,27 @@ export const queueMetricTable: readonly QueueMetric[] = [
   },
   {
     name: "rusty_boat_queue_limit_running",
-    help: "The most jobs that run at the same time, if the queue has this limit.",
+    help: "Maximum number of jobs running at the same time, if the queue has this limit.",
     samples: ofEach(({ limits }) => limits?.running),
   },
   {
     name: "rusty_boat_queue_limit_running_per_group",
-    help: "The same limit for each group.",
+    help: "Maximum number of running jobs per group, if the queue has this limit.",
     samples: ofEach(({ limits }) => limits?.runningPerGroup),
   },
   {
     name: "rusty_boat_queue_limit_waiting_per_group",
-    help: "The most waiting and delayed jobs of each group, if the queue has this limit.",
+    help: "Maximum number of waiting and delayed jobs per group, if the queue has this limit.",
     samples: ofEach(({ limits }) => limits?.waitingPerGroup),
   },
   {
     name: "rusty_boat_queue_limit_rate_jobs",
-    help: "The most jobs that start in one window, if the queue has a rate.",
+    help: "Maximum number of jobs that start in one window, if the queue has a rate limit.",
     samples: ofEach(({ limits }) => limits?.rate?.jobs),
   },
   {
     name: "rusty_boat_queue_limit_rate_window_seconds",
-    help: "The length of that window.",
+    help: "Length of the queue's rate limit window.",
     samples: ofEach(({ limits }) => limits?.rate && limits.rate.windowMs / 1000),
   },
   {
@@ -158,7 +158,7 @@ export const queueMetricTable: readonly QueueMetric[] = [
   },
   {
     name: "rusty_boat_queue_metrics_complete",
-    help: `0 if queues are missing here: the store cannot be read, or it has more than ${queueMetricLimits.queuesMax}.`,
+    help: `0 if queues are missing from these metrics, because the store cannot be read or has more than ${queueMetricLimits.queuesMax} queues.`,
     samples: ({ isComplete }) => [[{}, Number(isComplete)]],
   },
 ];

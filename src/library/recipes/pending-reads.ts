@@ -77,11 +77,10 @@ export class PendingReads {
 
   #exceededLimit(): string | null {
     const { reads, cancels, keyLength } = pendingLimits;
-    if (this.#counts.reads > reads) return `${reads} unanswered reads at a time`;
-    if (this.#counts.cancels > cancels)
-      return `${cancels} unanswered calls of \`cancel\` at a time`;
+    if (this.#counts.reads > reads) return `${reads} pending reads at a time`;
+    if (this.#counts.cancels > cancels) return `${cancels} pending \`cancel\` calls at a time`;
     if (this.#counts.keyLength > keyLength)
-      return `${keyLength} characters in the keys of its unanswered reads`;
+      return `${keyLength} characters in the keys of its pending reads`;
     return null;
   }
 }

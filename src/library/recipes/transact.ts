@@ -385,11 +385,11 @@ class Runs<T> {
     if (this.#conflicts < racesMax || Number.isFinite(this.#deadline)) return;
     const { clock, closed } = this.#host;
     const advice =
-      "let its writer use `transact` too, read it later in the function, or pause the queue of a busy job";
+      "have its writer use `transact` too, read it later in the function, or pause the queue if it belongs to a busy job";
     const warnedAt = conflictWarnings.get(closed) ?? Number.NEGATIVE_INFINITY;
     if (clock.now() < warnedAt + conflictWarningMs) return;
     conflictWarnings.set(closed, clock.now());
-    const text = `a call of \`transact\` has had ${this.#conflicts} conflicts, and continues`;
+    const text = `a \`transact\` call has had ${this.#conflicts} conflicts and is still retrying`;
     warn(
       "transact-conflicts",
       `${text}: ${cause}: ${advice}; to limit the call, pass \`timeoutMs\``,
@@ -399,8 +399,8 @@ class Runs<T> {
 
 const describeConflict = (key: string | null): string =>
   key === null
-    ? "what the transaction has read has changed before its commit"
-    : `the key ${quote(key)} has changed between its read and the commit`;
+    ? "data that the transaction read changed before the commit"
+    : `the key ${quote(key)} changed between the read and the commit`;
 
 /**
  * Queues for a latch that is released automatically if it is held for too long (see `latchMsMax`).
@@ -440,11 +440,11 @@ async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result
 
 const timeoutError = (obstacle: string | null, conflicts: number): TimeoutError =>
   obstacle === null
-    ? new TimeoutError("transact: the time ran out before the commit", {
+    ? new TimeoutError("transact: timed out before the commit", {
         code: "no-answer",
         applied: "no",
       })
     : new TimeoutError(
-        `transact: the time ran out; ${obstacle}${conflicts > 0 ? ` (conflicts: ${conflicts})` : ""}`,
+        `transact: timed out; ${obstacle}${conflicts > 0 ? ` (conflicts: ${conflicts})` : ""}`,
         { code: "conflict", applied: "no" },
       );

@@ -367,7 +367,7 @@ export class Tx {
     if (expired === null) return entries;
     const key = calls === this.#host.boat ? this.#host.prefix + expired : expired;
     this.outdated ??= { key };
-    throw new BoatError(`the key ${quote(key)} has expired, so the transaction runs again`, {
+    throw new BoatError(`the key ${quote(key)} has expired, so the transaction will run again`, {
       code: "conflict",
       applied: "no",
     });

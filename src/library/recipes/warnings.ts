@@ -41,9 +41,9 @@ export function limitedWarnings(clock: Clock): typeof warn {
     bursts.set(code, current);
     current.count += 1;
     const skipped = isOver ? (last?.count ?? 0) - burst.warnings : 0;
-    let note = skipped > 0 ? ` (${skipped} such warnings before this one were not printed)` : "";
+    let note = skipped > 0 ? ` (${skipped} similar warnings were suppressed)` : "";
     if (current.count === burst.warnings)
-      note = " (further ones are not printed for a minute; `onError` gets all)";
+      note = " (similar warnings are suppressed for a minute; `onError` receives all of them)";
     if (current.count <= burst.warnings) warn(code, text + note, detail);
   };
 }

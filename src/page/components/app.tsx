@@ -63,20 +63,20 @@ function diagnosisAt(recording: Recording, { at, leader }: ClusterView): Diagnos
   const messages = messagesAt(recording, at);
   if (messages.length > 0) return diagnoseCluster(messages, messagesAt(recording, at - comparedMs));
   if (recording.tracks.size === 0)
-    return { state: "broken", text: "Waiting for the first answer of a node." };
+    return { state: "broken", text: "Waiting for the first response from a node." };
   if (at < recording.start)
-    return { state: "broken", text: "The nodes do not remember this moment any more." };
+    return { state: "broken", text: "The nodes no longer have data for this time." };
   // This time is before the web UI was opened. The nodes keep a history of events, but not of the
   // state of their links and disks, so only the leader is known.
   return leader === null
     ? { state: "broken", text: "No leader." }
-    : { state: "well", text: `Node ${leader.id} leads.` };
+    : { state: "well", text: `Node ${leader.id} is the leader.` };
 }
 
 export function diagnose(cluster: ClusterView): Diagnosis {
   const { recording, problem } = currentSource();
   if (problem === null) return diagnosisAt(recording, cluster);
-  return { state: "broken", text: `No news from the cluster: ${problem}.` };
+  return { state: "broken", text: `No updates from the cluster: ${problem}.` };
 }
 
 const stateNames = { well: "Healthy", degraded: "Degraded", broken: "Unavailable" } as const;
@@ -110,7 +110,7 @@ function Command() {
   return (
     <p class="command" aria-live="polite">
       {value === null ? (
-        <span class="note">Every control shows its command here.</span>
+        <span class="note">The equivalent command for each control appears here.</span>
       ) : (
         <>
           <code>$ {value.command}</code>

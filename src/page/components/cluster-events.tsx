@@ -12,7 +12,7 @@ import type { ClusterSource, Note } from "../model/source.ts";
 import { allLeaderships, chosenTime, currentSource, view } from "../state.ts";
 
 const partNames: Readonly<Record<ElectionPart["name"], string>> = {
-  silence: "no leader heard",
+  silence: "no message from a leader",
   failed: "failed attempts",
   "pre-vote": "pre-vote",
   votes: "votes",
@@ -39,7 +39,7 @@ export function ClusterEvents() {
   return (
     <section class="panel cluster-events" aria-labelledby="cluster-events-title">
       <header>
-        <h2 id="cluster-events-title">What happened</h2>
+        <h2 id="cluster-events-title">Events</h2>
       </header>
       {shown.length === 0 ? <p class="note">Nothing yet.</p> : null}
       <ol {...handlers}>
@@ -57,7 +57,7 @@ function Line({ event: { at, kind, text, election } }: { readonly event: Cluster
       <button
         type="button"
         class="moment"
-        title="Show this moment"
+        title="Jump to this time"
         onClick={() => {
           chosenTime.value = at;
         }}
@@ -155,7 +155,7 @@ function clusterEventsUntil(
 ): readonly ClusterEventItem[] {
   const found: ClusterEventItem[] = elected.map((winner, position) => {
     const election = explainElection(recording, winner, elected[position - 1] ?? null);
-    const text = `Node ${winner.node} leads term ${winner.term}`;
+    const text = `Node ${winner.node} became leader in term ${winner.term}`;
     return { at: winner.from, id: `election ${winner.term}`, kind: "election", text, election };
   });
   for (const note of notes) found.push(plain("note", note.at, note.text));
@@ -191,7 +191,7 @@ function addNodes(found: ClusterEventItem[], recording: Recording, notes: readon
         plain(
           "node",
           at,
-          `Node ${id} ${error === null ? "responds again" : `does not respond (${error})`}`,
+          `Node ${id} ${error === null ? "responds again" : `is not responding (${error})`}`,
         ),
       );
     }

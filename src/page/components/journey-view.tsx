@@ -38,7 +38,7 @@ export function Write() {
   return (
     <section class="panel write" aria-labelledby="write-title">
       <header>
-        <h2 id="write-title">One write on its way</h2>
+        <h2 id="write-title">The path of one write</h2>
         <button
           type="button"
           disabled={selectedIndex.value === null}
@@ -46,14 +46,14 @@ export function Write() {
             selectedIndex.value = null;
           }}
         >
-          Follow the newest
+          Follow the latest
         </button>
       </header>
       {journey === null ? (
         <p class="note">
           {Number.isFinite(index) && index > 0
             ? `Entry ${index} was not recorded.`
-            : "There is no entry yet."}
+            : "There are no entries yet."}
         </p>
       ) : (
         <Way journey={journey} />
@@ -122,7 +122,7 @@ function Way({ journey }: { readonly journey: Journey }) {
                 {received === null ? null : (
                   <span
                     class="bar disk"
-                    title="writes to its disk"
+                    title="writing to disk"
                     style={{
                       left: position(received),
                       right: `calc(100% - ${position(durable ?? end)})`,
@@ -143,10 +143,11 @@ function Way({ journey }: { readonly journey: Journey }) {
 
 function summary({ nodes, quorum, write, start, isExact }: Journey): string {
   if (!isExact)
-    return `The nodes were too busy to record each step. They always record entry ${sampledIndexes}, ${2 * sampledIndexes} and so on.`;
+    return `The nodes were too busy to record every step. They always record entries ${sampledIndexes}, ${2 * sampledIndexes} and so on.`;
   const leader = nodes.find(({ isLeader }) => isLeader);
-  if (leader?.committed == null) return "Not committed yet: a majority of the disks must have it.";
+  if (leader?.committed == null)
+    return "Not committed yet: a majority of the nodes must have it on disk.";
   const committed = `Committed after ${formatMs(leader.committed - start)}, when ${formatNodes(quorum)} had it on disk.`;
   if (write?.answeredAt == null) return committed;
-  return `${committed} ${upperFirst(`the client had its answer after ${formatMs(write.answeredAt - start)}.`)}`;
+  return `${committed} ${upperFirst(`the client received its response after ${formatMs(write.answeredAt - start)}.`)}`;
 }

@@ -40,8 +40,8 @@ export function Keys({ linkTo }: Props) {
         <h2 id="keys-title">Keys at this time</h2>
         <input
           type="search"
-          placeholder="Keys that begin with"
-          aria-label="Keys that begin with"
+          placeholder="Filter by prefix"
+          aria-label="Filter by prefix"
           value={prefix}
           onInput={(event) => setPrefix(event.currentTarget.value)}
         />

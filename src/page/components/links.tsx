@@ -21,7 +21,7 @@ export function Links() {
         )}
       </header>
       <p class="note">
-        Round trip in ms, from row to column; × is a link that is down.
+        Round-trip time in ms, from row to column; × marks a link that is down.
         {!processes ? "" : " Click to cut one direction."}
       </p>
       <table style={{ "--nodes": ids.length }}>

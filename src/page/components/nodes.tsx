@@ -233,7 +233,7 @@ function NodeName({ node }: { readonly node: NodeView }) {
       <strong>Node {node.id}</strong>
       <span class="role">{roleText(node)}</span>
       <span class="note">
-        {node.isRecorded ? `term ${node.term} · ${noteOn(node)}` : "nothing is known about its log"}
+        {node.isRecorded ? `term ${node.term} · ${noteOn(node)}` : "its log is unknown"}
       </span>
     </div>
   );
@@ -242,16 +242,18 @@ function NodeName({ node }: { readonly node: NodeView }) {
 function roleText({ error, isRecorded, role, leader }: NodeView): string {
   if (error !== null) return error;
   if (!isRecorded) return "not recorded";
-  if (role === "follower") return leader === null ? "knows no leader" : `follows node ${leader}`;
-  return { "pre-candidate": "asks for pre-votes", candidate: "asks for votes", leader: "leads" }[
-    role
-  ];
+  if (role === "follower") return leader === null ? "no known leader" : `follows node ${leader}`;
+  return {
+    "pre-candidate": "requesting pre-votes",
+    candidate: "requesting votes",
+    leader: "leads",
+  }[role];
 }
 
 function noteOn({ error, role, votes, durable, commit }: NodeView): string {
   const granted = votes.filter((vote) => vote.granted).map((vote) => vote.node);
   if (error !== null) return `${formatCount(durable, "entry", "entries")} on disk`;
-  if (granted.length > 0) return `has those of ${formatNodes(granted.toSorted((a, b) => a - b))}`;
+  if (granted.length > 0) return `has votes from ${formatNodes(granted.toSorted((a, b) => a - b))}`;
   if (role === "leader") return `${formatCount(commit, "entry", "entries")} committed`;
   const behind = (view.value.leader?.commit ?? 0) - durable;
   return behind > 1 ? `${formatNumber(behind)} entries behind` : "up to date";
@@ -282,7 +284,7 @@ function RoleIcon({ state }: { readonly state: string }) {
 function NodeControls({ node }: { readonly node: NodeView }) {
   const { id, error, role } = node;
   return (
-    <fieldset class="controls" aria-label={`Controls of node ${id}`}>
+    <fieldset class="controls" aria-label={`Controls for node ${id}`}>
       {currentSource().permissions.processes ? <FailureControls node={node} /> : null}
       <button
         type="button"
@@ -314,7 +316,9 @@ function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
       <button
         type="button"
         aria-label={`${hasStopped ? "Start" : "Stop"} ${name}`}
-        title={hasStopped ? undefined : "A leader hands over first (SIGTERM)"}
+        title={
+          hasStopped ? undefined : "Stop gracefully; a leader transfers leadership first (SIGTERM)"
+        }
         onClick={() => performAsking({ kind: hasStopped ? "restart" : "stop", node: id })}
       >
         {hasStopped ? "Start" : "Stop"}
@@ -323,7 +327,7 @@ function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
         type="button"
         disabled={hasStopped}
         aria-label={`Kill ${name}`}
-        title="Like a crash (SIGKILL)"
+        title="Simulate a crash (SIGKILL)"
         onClick={() => performAsking({ kind: "kill", node: id })}
       >
         Kill

@@ -35,14 +35,14 @@ function questionBefore(control: Control, cluster: ClusterSource): Question | nu
     : { ...before, cuts: cutsAfter(control, { cuts: new Set(), nodes: ids }) };
   if (hasQuorum(before) && !hasQuorum(after))
     return {
-      title: "Give up the quorum?",
-      text: `A majority is ${majorityOf(voters.length)} of ${voters.length} voters, and fewer would reach each other. The cluster would accept no writes until you undo this. No data is lost.`,
-      action: "Give up the quorum",
+      title: "Break the quorum?",
+      text: `A majority is ${majorityOf(voters.length)} of ${voters.length} voters, and fewer than that would be able to reach each other. The cluster would accept no writes until you undo this. No data is lost.`,
+      action: "Break the quorum",
     };
   if (control.kind !== "kill" || control.node !== leader?.id) return null;
   return {
     title: `Kill node ${leader.id}, the leader?`,
-    text: "Writes wait until the other nodes have elected a new one, which usually takes a second or two. No data is lost.",
+    text: "Writes will wait until the other nodes elect a new leader, which usually takes a second or two. No data is lost.",
     action: "Kill it",
   };
 }

@@ -18,7 +18,7 @@ export function Pieces({ pieces }: { readonly pieces: readonly Piece[] }) {
     <>
       {pieces.map(({ text, isEscape }, at) =>
         isEscape ? (
-          <span key={at} class="escape" title="A byte or a character that cannot be shown">
+          <span key={at} class="escape" title="A byte or character that cannot be displayed">
             {text}
           </span>
         ) : (
@@ -59,7 +59,7 @@ export function Name({
  * not fit.
  */
 export function ValuePreview({ preview }: { readonly preview: Preview | null }) {
-  if (preview === null) return <span class="preview note">not read yet</span>;
+  if (preview === null) return <span class="preview note">not loaded yet</span>;
   const { start, bytes } = preview;
   if (bytes === 0) return <span class="preview note">empty</span>;
   const text = textOf(start, { isCut: start.length < bytes });

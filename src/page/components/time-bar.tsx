@@ -24,7 +24,7 @@ export function TimeBar() {
     <footer class="time-bar">
       <Playback />
       <select
-        aria-label="Shown time"
+        aria-label="Displayed time"
         value={shownMs.value}
         onChange={(event) => {
           shownMs.value = Number(event.currentTarget.value);
@@ -71,7 +71,7 @@ function Leaders({ start, end }: { readonly start: number; readonly end: number 
           <span
             key={term}
             style={{ left: `${left}%`, width: `${position(to ?? end) - left}%` }}
-            title={`node ${node} leads term ${term}`}
+            title={`node ${node} is the leader in term ${term}`}
           >
             {node}
           </span>

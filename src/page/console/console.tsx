@@ -53,7 +53,7 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
         </nav>
         <span class="identity">
           {view === "cluster" ? null : <State />}
-          <span class="note" title="The key in use">
+          <span class="note" title="The key you signed in with">
             {liveCluster().self.name ?? liveCluster().self.role}
           </span>
           <button type="button" class="quiet" onClick={onSignOut}>

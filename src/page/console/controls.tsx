@@ -85,8 +85,8 @@ export function ReadingState({ loaded }: { readonly loaded: Loaded<unknown> }) {
   if (error === null) return value === null ? <p class="empty">Reading …</p> : null;
   return (
     <p class="notice" data-state="broken" role="alert">
-      <strong>{value === null ? "This cannot be read." : "This may be out of date."}</strong>{" "}
-      {upperFirst(error)}.{loaded.isRejected === true ? "" : " The page keeps trying."}
+      <strong>{value === null ? "This could not be loaded." : "This may be out of date."}</strong>{" "}
+      {upperFirst(error)}.{loaded.isRejected === true ? "" : " Retrying automatically."}
     </p>
   );
 }
@@ -141,9 +141,7 @@ export function useAction() {
       if (text !== null) report(text);
     } catch (error) {
       const isUnknown = error instanceof BoatError && error.applied === "unknown";
-      const effect = isUnknown
-        ? "Look at the result before you try again."
-        : "Nothing was changed.";
+      const effect = isUnknown ? "Check the result before you try again." : "Nothing was changed.";
       report(`${upperFirst(errorMessage(error))}. ${effect}`, { isError: true });
     }
     setIsBusy(false);

@@ -102,7 +102,7 @@ export function Editor(props: {
   const cancel = async (): Promise<void> => {
     const question = {
       title: "Discard your changes?",
-      text: "They are not saved.",
+      text: "They have not been saved.",
       action: "Discard",
     };
     if (!checkNow().isChanged || (await askFirst(question))) close(false);
@@ -113,14 +113,16 @@ export function Editor(props: {
     if (value === null || !maySave(now)) return;
     const question = {
       title: "Save a value that is not JSON?",
-      text: `The value was JSON, and the new one is not: ${syntaxError}.`,
+      text: `The old value was JSON, but the new one is not: ${syntaxError}.`,
       action: "Save it",
     };
     if (syntaxError !== null && !(await askFirst(question))) return;
     await run(async () => {
       const revision = await replaceValue(name, value, over);
       if (revision === null && isNew)
-        throw new Error("a key with this name exists: choose another name, or edit that key");
+        throw new Error(
+          "a key with this name already exists; choose another name, or edit that key",
+        );
       // The key was changed concurrently. The next refresh loads the newer version, and the editor
       // then shows the conflict.
       if (revision === null) return null;
@@ -154,7 +156,7 @@ export function Editor(props: {
               ? "The key was deleted while you were editing."
               : `The key was changed while you were editing, at revision ${formatNumber(current.revision)}.`}
           </strong>{" "}
-          Your text is not saved.{current === null ? "" : " This is the other change:"}
+          Your changes have not been saved.{current === null ? "" : " This is the other change:"}
           {current === null ? null : (
             <Difference before={base?.value ?? null} after={current.value} />
           )}
@@ -187,9 +189,9 @@ export function Editor(props: {
         {value === null || isTooLong || syntaxError !== null ? (
           <span class="error">
             {value === null
-              ? "Write each byte as two hexadecimal digits."
+              ? "Enter each byte as two hexadecimal digits."
               : isTooLong
-                ? `A value has at most ${formatNumber(storeLimits.valueBytesMax)} bytes; this one has ${formatNumber(value.length)}.`
+                ? `A value can be at most ${formatNumber(storeLimits.valueBytesMax)} bytes; this one is ${formatNumber(value.length)}.`
                 : `Not JSON: ${syntaxError}.`}
           </span>
         ) : (

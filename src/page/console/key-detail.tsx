@@ -78,11 +78,11 @@ export function KeyDetail({ name }: { readonly name: string }) {
       </>
     );
     const text =
-      "You can restore its value from the history, until the cluster compacts that revision.";
+      "You can restore its value from the history until the cluster compacts that revision.";
     if (!(await askFirst({ title, text, action: "Delete the key" }))) return;
     await run(async () => {
       if (!(await deleteVersion(name, revision))) throw changedMeanwhile();
-      return "The key is deleted.";
+      return "The key was deleted.";
     });
   };
   return (
@@ -99,8 +99,8 @@ export function KeyDetail({ name }: { readonly name: string }) {
           </p>
           {isEditing && namePrefixes.some((prefix) => name.startsWith(prefix)) ? (
             <p class="notice" data-state="degraded">
-              The library keeps locks, queues and rate limits in such keys. A change by hand can
-              disturb them.
+              The library stores locks, queues and rate limits in keys like this one. Editing it
+              manually can break them.
             </p>
           ) : null}
           {isEditing ? (
@@ -167,7 +167,7 @@ function KeyTitle({ name }: { readonly name: string }) {
       </h2>
       {name.length <= titleBytesMax ? null : (
         <button type="button" aria-pressed={isWhole} onClick={() => setIsWhole(!isWhole)}>
-          Whole name ({formatBytes(name.length)})
+          Full name ({formatBytes(name.length)})
         </button>
       )}
     </header>
@@ -191,9 +191,9 @@ function Export({ name, value }: { readonly name: string; readonly value: Uint8A
   const text = useMemo(() => textOf(value), [value]);
   const copy = (): Promise<void> =>
     navigator.clipboard.writeText(text!).then(
-      () => report("The value is copied."),
+      () => report("Value copied."),
       () =>
-        report("The browser does not permit copying. Select the text, or download it.", {
+        report("The browser does not allow copying. Select the text or download it.", {
           isError: true,
         }),
     );
@@ -308,7 +308,7 @@ function History(props: {
       if (expiry === "cancelled") return null;
       if ((await replaceValue(name, version.value!, current, expiry)) === null)
         throw changedMeanwhile();
-      return `The key has the value of revision ${formatNumber(version.revision)} again.`;
+      return `Restored the value from revision ${formatNumber(version.revision)}.`;
     });
   const canRestoreTo = (version: KeyVersion | undefined): version is KeyVersion =>
     canRestore &&
@@ -349,7 +349,7 @@ function History(props: {
                     <span class="note">{describeExpiryChange(version, earlier)}</span>
                   )}
                   {isFirstKnown ? (
-                    <span class="note">; the value before it is compacted</span>
+                    <span class="note">; the previous value has been compacted</span>
                   ) : null}
                 </span>
                 {canRestoreTo(restored) ? (
@@ -388,7 +388,7 @@ function Author({ version: { author, value } }: { readonly version: HistoryItem 
     return (
       <span
         class="note"
-        title="The secret, an operator key, a client key, or the link of cluster up"
+        title="The secret, an operator key, a client key, or the link printed by cluster up"
       >
         {value === null ? "by an expiry or a role key" : "by a role key"}
       </span>

@@ -32,8 +32,8 @@ export function TtlForm(props: {
   const problem = explainDuration(text);
   const save = async (expiry: KeyExpiry | null): Promise<void> => {
     const question = {
-      title: `Take the key from lease ${current.lease}?`,
-      text: "A process renews that lease. The key will no longer end with that process, and if it belongs to a lock, its holder loses the lock.",
+      title: `Detach the key from lease ${current.lease}?`,
+      text: "A process is renewing that lease. The key will no longer expire when that process stops, and if it belongs to a lock, the holder will lose the lock.",
       action: "Change the expiry",
     };
     const hasOwner = current.lease !== noLease && current.expiresAt === undefined;
@@ -43,7 +43,7 @@ export function TtlForm(props: {
         throw changedMeanwhile();
       onClose();
       return expiry === null
-        ? "The key stays until it is deleted."
+        ? "The key will be kept until it is deleted."
         : `The key expires in ${text.trim()}.`;
     });
   };
@@ -82,7 +82,7 @@ export function TtlForm(props: {
       {text.trim() === "" || isValidTtl(ttlMs) ? null : (
         <span class="note">
           {problem === null
-            ? "Write a duration with a unit, from 100ms on."
+            ? "Enter a duration with a unit, at least 100ms."
             : `No duration: ${problem}.`}
         </span>
       )}
@@ -102,14 +102,14 @@ export async function expiryToRestore(
   if ((await remainingMsOf(send, lease)) !== null) return { kind: "lease", lease };
   let question = {
     title: "Restore it without a lease?",
-    text: "This value had a lease, so it would have expired. The restored key stays until it is deleted. If it belonged to a lock, it blocks that lock.",
+    text: "This value had a lease, so it would have expired. The restored key will be kept until it is deleted. If it belonged to a lock, it will block that lock.",
   };
   if (expiresAt !== undefined) {
     const agoMs = expectReply(await send({ kind: "time" }), "time").unixMs - expiresAt;
     if (agoMs < 0) return { kind: "at", expiresAt };
     question = {
       title: "Restore it without its TTL?",
-      text: `The TTL of this value ended ${formatSpan(agoMs)} ago. The restored key stays until it is deleted.`,
+      text: `This value's TTL expired ${formatSpan(agoMs)} ago. The restored key will be kept until it is deleted.`,
     };
   }
   return (await askFirst({ ...question, action: "Restore it" })) ? null : "cancelled";

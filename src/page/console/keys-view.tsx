@@ -178,7 +178,7 @@ function Listing({ place }: { readonly place: Route }) {
         <ReadingState loaded={loaded} />
         {find === "" || page === null ? null : (
           <h3>
-            {isEmpty ? "No name begins with" : "Names that begin with"} <Name name={prefix} />
+            {isEmpty ? "No name starts with" : "Names that start with"} <Name name={prefix} />
           </h3>
         )}
         {page === null ? null : <Rows rows={page.rows} folder={page.folder} />}
@@ -230,10 +230,10 @@ function NoKeys({ folder }: { readonly folder: string }) {
       {canWrite(folder) ? (
         <p>
           Choose “New key”, or run <code>rusty-boat client put config/color blue</code>. A slash in
-          a name makes a folder.
+          a name creates a folder.
         </p>
       ) : (
-        <p>Keys appear here as soon as a program writes them.</p>
+        <p>Keys appear here as soon as an application writes them.</p>
       )}
     </div>
   );
@@ -345,9 +345,9 @@ function Matches({ query }: { readonly query: SearchQuery }) {
 const shortcuts = [
   ["/", "search"],
   ["↓ ↑", "next and previous row; also j and k"],
-  ["Enter", "open the key or the folder"],
-  ["Backspace", "go to the folder above"],
-  ["1 2 3 4", "change the view"],
+  ["Enter", "open the key or folder"],
+  ["Backspace", "go to the parent folder"],
+  ["1 2 3 4", "switch views"],
 ] as const;
 
 const writingShortcuts = [
@@ -359,7 +359,7 @@ const writingShortcuts = [
 function Shortcuts() {
   return (
     <section class="panel detail placeholder">
-      <p>Choose a key to see its value and its history.</p>
+      <p>Select a key to see its value and history.</p>
       <dl class="shortcuts">
         {[...shortcuts, ...(liveCluster().permissions.writes ? writingShortcuts : [])].map(
           ([keys, effect]) => (

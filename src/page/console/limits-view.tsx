@@ -43,7 +43,7 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
       <header>
         <h2 id="limits-title">Shared limits</h2>
       </header>
-      {limits.length === 0 ? <p class="note">No node reports them.</p> : null}
+      {limits.length === 0 ? <p class="note">No node has reported them.</p> : null}
       {limits.map((use) => {
         const { limit, used, max, node, top } = use;
         const { label, isOfNode, advice } = limitKind(limit);
@@ -146,7 +146,7 @@ function SizesTable(props: {
   const rows = [
     ...items.map((item) => ({ ...item, name: nameOf(item.prefix) })),
     ...(rest.keys === 0 ? [] : [{ ...rest, name: <span class="note">Other prefixes</span> }]),
-    { ...total, name: isPartial ? "All that your key may read" : "Total" },
+    { ...total, name: isPartial ? "Everything your key may read" : "Total" },
   ];
   return (
     <table class="grid numbers">

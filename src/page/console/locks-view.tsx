@@ -27,19 +27,19 @@ const kinds = [
   {
     prefix: "lock/",
     title: "Locks",
-    empty: "No program holds a lock.",
+    empty: "No locks are held.",
     example: "rusty-boat client lock deploy -- sleep 60",
   },
   {
     prefix: "elect/",
     title: "Elections",
-    empty: "No program takes part in an election.",
+    empty: "There are no elections.",
     example: 'boat.elect("scheduler", "host-1", work)',
   },
   {
     prefix: "semaphore/",
     title: "Semaphores",
-    empty: "No program uses a semaphore.",
+    empty: "No semaphores are in use.",
     example: 'boat.semaphore("uploads", 3, work)',
   },
 ] as const;
@@ -55,8 +55,8 @@ export function LocksView() {
     <main class="locks-view">
       <input
         type="search"
-        aria-label="Names that begin with"
-        placeholder="Locks whose names begin with"
+        aria-label="Names that start with"
+        placeholder="Filter locks by name prefix"
         autocapitalize="off"
         spellcheck={false}
         value={formatKey(find)}
@@ -98,7 +98,7 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
               {kind.empty} Try <code>{kind.example}</code>.
             </>
           ) : (
-            "None on this page has such a name."
+            "No matching names on this page."
           )}
         </p>
       )}
@@ -106,7 +106,9 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
         <Lock key={lock.name} kind={kind} lock={lock} />
       ))}
       {kind.prefix === "semaphore/" && page !== null && page.locks.length > 0 ? (
-        <p class="note">The first entries hold a semaphore. Only the programs know how many.</p>
+        <p class="note">
+          The first entries hold the semaphore. Only the applications know how many.
+        </p>
       ) : null}
     </section>
   );
@@ -114,7 +116,7 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
 
 function describeEntry({ prefix }: Kind, position: number, token: number): string {
   if (prefix === "semaphore/") return `position ${position + 1}, token ${token}`;
-  if (position > 0) return `waits, position ${position}`;
+  if (position > 0) return `waiting, position ${position}`;
   return `${prefix === "lock/" ? "holds it" : "leads"} with token ${token}`;
 }
 
@@ -129,7 +131,7 @@ function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }
       </>
     );
     const text =
-      "This revokes the holder's lease, with all its keys, and the next waiter gets its turn at once. The holder may work on until it notices; only its fencing token protects from that.";
+      "This revokes the holder's lease and deletes its keys, and the next waiter takes over immediately. The holder may keep working until it notices; only its fencing token protects against that.";
     if (await askFirst({ title, text, action: "Revoke its lease" })) await run(() => revoke(lease));
   };
   return (
@@ -154,7 +156,7 @@ function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }
               {describeEntry(kind, position, revision)}
             </span>
             <span class="note">
-              {remainingMs === null ? "no lease" : `lease ends in ${formatSpan(remainingMs)}`}
+              {remainingMs === null ? "no lease" : `lease expires in ${formatSpan(remainingMs)}`}
             </span>
             {position === 0 && lease !== noLease && canWrite(key) ? (
               <button type="button" disabled={isBusy} onClick={() => release(lease)}>
@@ -168,7 +170,7 @@ function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }
         <p class="note">
           {isComplete
             ? `and ${formatNumber(length - entries.length)} more`
-            : `About ${formatNumber(length)} wait, too many for the page to find the holder.`}
+            : `About ${formatNumber(length)} are waiting, too many for the web UI to find the holder.`}
         </p>
       )}
     </div>
@@ -181,8 +183,8 @@ async function revoke(lease: LeaseId): Promise<string> {
     "lease-revoked",
     "lease-unknown",
   );
-  if (reply.kind === "lease-unknown") return `Lease ${lease} had ended already.`;
-  return `Lease ${lease} is revoked, with ${formatCount(reply.keys, "key")}.`;
+  if (reply.kind === "lease-unknown") return `Lease ${lease} had already expired.`;
+  return `Revoked lease ${lease} and deleted ${formatCount(reply.keys, "key")}.`;
 }
 
 const leasesMax = 10;
@@ -213,14 +215,14 @@ function Leases() {
       <ReadingState loaded={loaded} />
       {page === null ? null : page.items.length === 0 ? (
         <p class="note">
-          There are no leases. Locks have one, and keys that expire:{" "}
+          There are no leases. Locks and expiring keys use them:{" "}
           <code>rusty-boat client put session/1 on --ttl 60s</code>.
         </p>
       ) : (
         <table class="grid">
           <thead>
             <tr>
-              {["Lease", "Ends in", "Keys"].map(columnHeader)}
+              {["Lease", "Expires in", "Keys"].map(columnHeader)}
               <td />
             </tr>
           </thead>
@@ -257,7 +259,7 @@ function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: nu
     [lease, keys],
   );
   const end = async (): Promise<void> => {
-    const text = `This deletes its ${formatCount(keys, "key")}, and releases the locks that depend on it.`;
+    const text = `This deletes its ${formatCount(keys, "key")} and releases the locks that depend on it.`;
     if (await askFirst({ title: `Revoke lease ${lease}?`, text, action: "Revoke the lease" }))
       await run(() => revoke(lease));
   };

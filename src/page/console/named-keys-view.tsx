@@ -84,8 +84,8 @@ export function NamedKeys() {
         <span class="actions">
           <input
             type="search"
-            aria-label="Named keys that begin with"
-            placeholder="Names that begin with"
+            aria-label="Filter named keys by prefix"
+            placeholder="Names that start with"
             autocapitalize="off"
             spellcheck={false}
             value={find}
@@ -104,7 +104,7 @@ export function NamedKeys() {
         <table class="grid cards">
           <thead>
             <tr>
-              {["Name", "Writes", "Only reads", "Quota", "Created", "Expires"].map(columnHeader)}
+              {["Name", "Writes", "Read-only", "Quota", "Created", "Expires"].map(columnHeader)}
               <td />
             </tr>
           </thead>
@@ -118,11 +118,11 @@ export function NamedKeys() {
         <p>
           {find === ""
             ? "There are no named keys."
-            : "No key has such a name. A revoked key is not listed."}
+            : "No matching keys. Revoked keys are not listed."}
         </p>
       )}
       <p class="note">
-        Give each program its own key:{" "}
+        Give each application its own key:{" "}
         <code>rusty-boat cluster key create billing --write billing/ &gt; billing.key</code>
       </p>
     </section>
@@ -138,12 +138,12 @@ function NamedKeyRow({
   const { isBusy, run } = useAction();
   const revoke = async (): Promise<void> => {
     const text =
-      "Programs that use this key, or a child of it, lose their access within a second. This cannot be undone. What they have written stays.";
+      "Applications that use this key or one of its child keys will lose access within a second. This cannot be undone. The data they have written is kept.";
     if (!(await askFirst({ title: `Revoke the key “${name}”?`, text, action: "Revoke the key" })))
       return;
     await run(
       async () =>
-        `The key “${name}” ${(await revokeNamedKey(send, name)) ? "is revoked" : "was revoked already"}.`,
+        `The key “${name}” ${(await revokeNamedKey(send, name)) ? "is revoked" : "was already revoked"}.`,
     );
   };
   const { recording, now } = liveCluster();
@@ -157,7 +157,7 @@ function NamedKeyRow({
       <td data-title="Writes">
         <Prefixes grants={grants.filter(({ access }) => access !== "read")} />
       </td>
-      <td data-title="Only reads">
+      <td data-title="Read-only">
         <Prefixes grants={grants.filter(({ access }) => access === "read")} />
       </td>
       <td data-title="Quota">
@@ -173,7 +173,7 @@ function NamedKeyRow({
       <td data-title="Created">{new Date(key.createdAt).toLocaleDateString("sv")}</td>
       <td data-title="Expires">
         {hasOldSecret ? (
-          <span class="error">ended with its secret</span>
+          <span class="error">invalid, because its secret was removed</span>
         ) : (
           <Expiry at={key.expiresAt} />
         )}
@@ -238,12 +238,12 @@ export function OwnKey() {
         Writes: <Prefixes grants={grants.filter(({ access }) => access !== "read")} />
       </p>
       <p>
-        Only reads: <Prefixes grants={grants.filter(({ access }) => access === "read")} />
+        Read-only: <Prefixes grants={grants.filter(({ access }) => access === "read")} />
       </p>
       <p>
         Expires: <Expiry at={expiresAt} />
       </p>
-      <p class="note">The list of named keys needs an operator key.</p>
+      <p class="note">Listing named keys requires an operator key.</p>
     </section>
   );
 }

@@ -64,7 +64,7 @@ function Members({ messages, statuses }: Reports) {
           </span>
         )}
       </header>
-      {ids.length === 0 ? <p class="note">No node has answered yet.</p> : null}
+      {ids.length === 0 ? <p class="note">No node has responded yet.</p> : null}
       <table class="grid cards">
         <thead>
           <tr>
@@ -74,8 +74,8 @@ function Members({ messages, statuses }: Reports) {
               "Release",
               "Running for",
               "Log",
-              "Room in memory",
-              "Room on disk",
+              "Memory capacity",
+              "Disk capacity",
             ].map(columnHeader)}
           </tr>
         </thead>
@@ -95,8 +95,8 @@ function Members({ messages, statuses }: Reports) {
                 </td>
                 {status === undefined || message === undefined ? (
                   <td colSpan={5} class="error">
-                    It does not respond{message?.error == null ? "" : ` (${message.error})`}.{" "}
-                    <code>rusty-boat cluster doctor</code> says what to do.
+                    It is not responding{message?.error == null ? "" : ` (${message.error})`}.{" "}
+                    <code>rusty-boat cluster doctor</code> explains what to do.
                   </td>
                 ) : (
                   <MemberCells message={message} status={status} commit={newest?.commit ?? 0} />
@@ -107,8 +107,8 @@ function Members({ messages, statuses }: Reports) {
         </tbody>
       </table>
       <p class="note">
-        Room is the size of the store that a node can hold, besides its log and its snapshots. The
-        quota follows the smallest memory, and the disks of a majority.
+        Capacity is the largest store that a node can hold in addition to its log and snapshots. The
+        quota is set by the node with the least memory and by the disks of a majority.
       </p>
     </section>
   );
@@ -148,9 +148,9 @@ function MemberCells(props: {
       <td data-title="Log">
         {lag < lagEntriesMin ? "up to date" : `${formatNumber(lag)} entries behind`}
       </td>
-      <td data-title="Room in memory">{room(memoryBytes, false)}</td>
+      <td data-title="Memory capacity">{room(memoryBytes, false)}</td>
       {/* A node caps its reported disk capacity at its memory capacity. */}
-      <td data-title="Room on disk">{room(diskBytes, diskBytes >= memoryBytes)}</td>
+      <td data-title="Disk capacity">{room(diskBytes, diskBytes >= memoryBytes)}</td>
     </>
   );
 }
@@ -163,7 +163,7 @@ function Space({ statuses }: Pick<Reports, "statuses">) {
         <h2 id="space-title">Store</h2>
       </header>
       {space === null ? (
-        <p class="note">No node reports its size.</p>
+        <p class="note">No node has reported its size.</p>
       ) : (
         <>
           <p class="figure">{formatUsage(space)}</p>
@@ -171,7 +171,7 @@ function Space({ statuses }: Pick<Reports, "statuses">) {
           <p class={space.isNearlyFull ? "error" : "note"}>
             {space.limitedBy.length === 0
               ? ""
-              : `The ${space.resource} of ${formatNodes(space.limitedBy)} sets the quota. `}
+              : `The quota is set by the ${space.resource} of ${formatNodes(space.limitedBy)}. `}
             {formatLargest(space)}
             <WithCommands text={formatSpaceAdvice(space)} />
           </p>
@@ -201,25 +201,25 @@ function LastBackup({ messages, statuses }: Reports) {
           <p class="figure">Unknown</p>
           <p>
             {statuses.length === 0
-              ? "No node responds."
-              : `No backup has reported to these nodes in the ${formatSpan(Math.max(...messages.map(uptimeMs)))} for which they have been running.`}{" "}
-            Make one with <code>rusty-boat cluster backup FOLDER</code>.
+              ? "No node is responding."
+              : `No backup has reported to these nodes in the ${formatSpan(Math.max(...messages.map(uptimeMs)))} since they started.`}{" "}
+            Create one with <code>rusty-boat cluster backup FOLDER</code>.
           </p>
         </>
       ) : (
         <>
           <p class="figure">{formatSpan(last.ageMs)} old</p>
           <p>
-            It has revision {formatNumber(last.revision)}.{" "}
+            It contains revision {formatNumber(last.revision)}.{" "}
             {later === 0
-              ? "No key has changed since."
+              ? "No keys have changed since."
               : `The store is ${formatCount(later, "revision")} ahead.`}
           </p>
         </>
       )}
       <p class="note">
-        A backup tells the nodes what it has stored. A node forgets that when it restarts, and does
-        not check the files.
+        A backup reports to the nodes what it has stored. A node forgets this when it restarts, and
+        does not check the files.
       </p>
     </section>
   );

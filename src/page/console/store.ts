@@ -73,4 +73,4 @@ export async function deleteVersion(key: string, revision: Revision): Promise<bo
 }
 
 export const changedMeanwhile = (): Error =>
-  new Error("the key was changed a moment ago, and the page now shows that change");
+  new Error("the key has just changed, and the new value is now shown");

@@ -112,7 +112,7 @@ export function Difference({
 }) {
   const lines = useMemo(() => differenceOf(before, after), [before, after]);
   const [shownMax, setShownMax] = useState<number>(limits.lines);
-  if (lines.length === 0) return <p class="note">The value is the same.</p>;
+  if (lines.length === 0) return <p class="note">The value is unchanged.</p>;
   return (
     <div class="difference stored">
       {lines.slice(0, shownMax).map((line, at) => (

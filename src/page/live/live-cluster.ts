@@ -153,10 +153,10 @@ export class LiveCluster implements ClusterSource {
         // recording.
         this.recording = new Recording();
         await this.#readLines(response.body);
-        this.problem = "the connection has ended";
+        this.problem = "the connection was closed";
       } catch (error) {
         this.problem =
-          error instanceof TypeError ? "the server does not respond" : errorMessage(error);
+          error instanceof TypeError ? "the server is not responding" : errorMessage(error);
       }
       this.#onUpdate();
       await new Promise((resolve) => setTimeout(resolve, reconnectMs));
@@ -196,7 +196,7 @@ export class LiveCluster implements ClusterSource {
       headers: headersFor(this.#key),
       body: JSON.stringify(toAction(control)),
     }).catch(() => null);
-    if (response === null) return "the server does not respond";
+    if (response === null) return "the server is not responding";
     if (!response.ok) return errorOf(response);
     if ("node" in control) return null;
     this.#cuts.push({

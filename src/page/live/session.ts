@@ -29,7 +29,7 @@ export type Session = Omit<PageSession, "role"> & {
 };
 
 const notAccepted =
-  "the cluster does not accept this key: it is incomplete, has ended, or is of another cluster";
+  "the cluster does not accept this key: it is incomplete, is no longer valid, or belongs to another cluster";
 const selfMs = 5000;
 
 /**
@@ -47,7 +47,7 @@ export const askSelf = (requests: Requests): Promise<Self> =>
 async function openNamed(key: string): Promise<Session> {
   const { calls, target } = await connectToNodes(key).catch(() => {
     throw new Error(
-      "a named key needs the WebSocket of this server, which does not open: if there is a reverse proxy, let it pass on WebSockets",
+      "a named key needs a WebSocket connection to this server, which could not be opened; if you use a reverse proxy, configure it to forward WebSockets",
     );
   });
   try {
@@ -61,7 +61,7 @@ async function openNamed(key: string): Promise<Session> {
 
 async function openRole(key: string): Promise<Session> {
   const response = await fetch(urlOf("session"), { headers: headersFor(key) }).catch(() => {
-    throw new Error("the server does not respond");
+    throw new Error("the server is not responding");
   });
   if (response.status === 401) throw new Error(notAccepted);
   if (!response.ok) throw new Error(await errorOf(response));

@@ -29,7 +29,7 @@ export const headersFor = (key: string) => ({ authorization: `Bearer ${key}` });
 type ErrorBody = { readonly error: string; readonly code?: string; readonly applied?: string };
 
 const errorBodyOf = async (response: Response): Promise<ErrorBody> => ({
-  error: `the server responds with status ${response.status}`,
+  error: `the server responded with status ${response.status}`,
   ...((await response.json().catch(() => ({}))) as Partial<ErrorBody>),
 });
 
@@ -72,7 +72,7 @@ export function throughGateway(key: string): Requests {
         signal: AbortSignal.any([timeout, options.signal ?? timeout]),
       },
     ).catch(() => {
-      throw failure("the server does not respond", false);
+      throw failure("the server is not responding", false);
     });
     if (!response.ok) {
       const { error, code, applied } = await errorBodyOf(response);
@@ -80,7 +80,7 @@ export function throughGateway(key: string): Requests {
       throw failure(reason, response.status < 500 || applied === "no", code);
     }
     const reply = replySchema.decode(new Uint8Array(await response.arrayBuffer()));
-    if (reply === null) throw failure("the response is not a reply of the store", false);
+    if (reply === null) throw failure("the response is not a valid reply from the store", false);
     return { kind: "committed", reply } as Committed;
   };
   return { read, send: read };

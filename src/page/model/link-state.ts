@@ -29,7 +29,7 @@ export function linkState(
   });
   if (cutLinks(at).has(linkName(from, to))) return { text: "×", about: "cut", state: "cut" };
   if (silent !== undefined)
-    return { text: "×", about: `down, node ${silent} does not answer`, state: "down" };
+    return { text: "×", about: `down, node ${silent} is not responding`, state: "down" };
   const message = track === undefined ? undefined : lastAt(track.messages, at);
   const link = message?.activity?.links.find((one) => one.from === from);
   if (link === undefined || link.silentMs === null)

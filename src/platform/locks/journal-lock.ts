@@ -96,8 +96,8 @@ export function nodeLockedError(
     reason:
       holder.kind === "other-user"
         ? `${lock} belongs to another user`
-        : `${lock} is from the executable in another container, or the folder is on a network file system and it is from another machine, or from before a reboot`,
-    suggestions: [`if the node runs nowhere, remove its lock: rm -r ${lock}`],
+        : `${lock} was created by the executable in another container or, on a network file system, on another machine or before a reboot`,
+    suggestions: [`if the node is not running anywhere, remove its lock: rm -r ${lock}`],
   });
 }
 

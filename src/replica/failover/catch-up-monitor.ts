@@ -75,7 +75,7 @@ export class CatchUpMonitor {
       if (!isUp(id) || !membership.current.voters.includes(id)) continue;
       if (tallyVotes(membership.current, canCommit) === "won") return;
       this.#warnedTerm = term;
-      const text = `n${settings.me}: writes wait until n${id} has received a snapshot, because too few other nodes run. Before you stop a node, wait until \`rusty-boat cluster doctor\` finds no problem`;
+      const text = `n${settings.me}: writes are blocked until n${id} has received a snapshot, because too few other nodes are running. Before you stop a node, wait until \`rusty-boat cluster doctor\` finds no problem`;
       return reportEvent(state, "writes-slowed", text);
     }
   }

@@ -66,7 +66,7 @@ export class RemovalMonitor {
     const wasRemoved = this.#isRemoved;
     this.#isRemoved = this.#findRemoval();
     if (wasRemoved || !this.#isRemoved) return;
-    const text = `n${state.settings.me} was removed from the cluster. It refuses reads and watches, because its data is no longer updated; stop it`;
+    const text = `n${state.settings.me} was removed from the cluster. It rejects reads and watches, because its data is no longer updated; stop it`;
     reportEvent(state, "node-removed", text);
     onRemoved();
   }

@@ -38,7 +38,7 @@ export function explainUsage(
   if (largest === undefined || largest.jobs === 0)
     return {
       content: "mostly waiting and delayed jobs",
-      remedy: `more workers run them, and \`rusty-boat client queue cancel ${queue} --state waiting\` deletes them`,
+      remedy: `more workers would clear them, and \`rusty-boat client queue cancel ${queue} --state waiting\` deletes them`,
     };
   return {
     content: `mostly waiting and delayed jobs, ${largest.jobs} of them in group ${JSON.stringify(largest.group)}`,

@@ -181,11 +181,7 @@ const range: Syntax = {
 
 const tagSyntax: Syntax = { values: {}, options: { tag: ["leaseTag", leaseTag] }, defaults: {} };
 
-const expiresAt = integerField(
-  "moment in milliseconds since 1970",
-  expiryRange.min,
-  expiryRange.max,
-);
+const expiresAt = integerField("Unix timestamp in milliseconds", expiryRange.min, expiryRange.max);
 const momentField = variantField("at", "expiresAt", expiresAt);
 
 const putOptions: Syntax["options"] = {
@@ -296,7 +292,7 @@ const syntaxes: Readonly<
       group: ["group", keyField("the group")],
       arrival: ["arrival", keyField("the arrival")],
       ...timeScaleOptions,
-      "run-at": ["runAt", integerField("time of day in milliseconds")],
+      "run-at": ["runAt", integerField("wall-clock time in milliseconds")],
     },
     defaults: { delayMs: 0, unique: "" },
   },
@@ -570,8 +566,8 @@ type Transaction = Extract<Operation, { kind: "txn" }>;
 function parseIf(parts: readonly Sexp[]): Transaction {
   expectAtMost(parts, 3);
   const [compare, success, failure] = parts;
-  if (compare === undefined) throw new CommandSyntaxError("lacks a condition");
-  if (success === undefined) throw new CommandSyntaxError("lacks an operation");
+  if (compare === undefined) throw new CommandSyntaxError("is missing a condition");
+  if (success === undefined) throw new CommandSyntaxError("is missing an operation");
   return {
     kind: "txn",
     compare: parseCompare(compare),
@@ -588,7 +584,7 @@ function parseTxn(parts: readonly Sexp[]): Operation {
   const [inner, option] = parts;
   const isUnbounded = option !== undefined && formatSexp(option) === "(unbounded)";
   expectAtMost(parts, isUnbounded ? 2 : 1);
-  if (inner === undefined) throw new CommandSyntaxError("lacks its operation");
+  if (inner === undefined) throw new CommandSyntaxError("is missing its operation");
   const operation = parseInner(inner);
   if (operation.kind === "txn") return isUnbounded ? { ...operation, isUnbounded } : operation;
   throw new CommandSyntaxError(`has ${formatSexp(inner)} instead of (if …) or (do …)`);

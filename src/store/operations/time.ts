@@ -46,9 +46,10 @@ export type ClockStep = { readonly stepMs: number; readonly isCorrection: boolea
 
 /** Describes a clock jump and its consequences, for the node's log and for `cluster doctor`. */
 export function describeClockJump({ stepMs, isCorrection }: ClockStep): string {
-  const start = `the time of day jumped ${formatRoughly(Math.abs(stepMs))}`;
-  if (stepMs < 0) return `${start} back, because clocks were set; TTLs and delays keep running`;
+  const start = `the wall clock jumped ${formatRoughly(Math.abs(stepMs))}`;
+  if (stepMs < 0)
+    return `${start} back, because the clocks were adjusted; TTLs and delays keep running`;
   if (isCorrection)
-    return `${start} ahead, which counts as the correction of an earlier step back; if it was a downtime, TTLs and delays are late`;
-  return `${start} ahead, because clocks were set or the machine slept; the TTLs and delays within that time have ended`;
+    return `${start} ahead, which is treated as correcting an earlier step back; if it was actually downtime, TTLs and delays will expire late`;
+  return `${start} ahead, because the clocks were adjusted or the machine slept; TTLs and delays within that period have expired`;
 }

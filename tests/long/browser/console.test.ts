@@ -164,7 +164,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await link(/^shop\/open/, own).click();
     await button(own, "Edit").waitFor();
     await own.keyboard.press("3");
-    await shown("No program holds a lock.");
+    await shown("No locks are held.");
     await button(own, /^Revoke lease/).waitFor();
     expect([
       await button(own, "1 key").count(),
@@ -262,7 +262,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await working;
     await show("#view=locks");
     await page.getByText(`holds it with token ${lock.token}`).waitFor();
-    await page.getByText("waits, position 1").waitFor();
+    await page.getByText("waiting, position 1").waitFor();
     await button(page, "Release").click();
     await button(page, "Revoke its lease").click();
     await waiting;
@@ -292,7 +292,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await page.getByText("0 7 1 1 * (Europe/Berlin)").waitFor();
     await button(page, "Remove").click();
     await button(page, "Remove the schedule").click();
-    await page.getByText("The schedule is removed.").waitFor();
+    await page.getByText("The schedule was removed.").waitFor();
     expect([
       await queue.get("later"),
       await queue.schedules(),
@@ -306,7 +306,11 @@ describe.skipIf(lacksChromium())("the console", () => {
     for (const id of ["a", "b"]) await queue.add({}, { id, group: "customer/7" });
     const worker = await queue.work(() => new Promise(() => undefined));
     await show("#view=queues&queue=limited");
-    for (const text of ["At most 2 running per group", "of the queue is reached", "customer/7"])
+    for (const text of [
+      "At most 2 running per group",
+      "on running jobs has been reached",
+      "customer/7",
+    ])
       await page.getByText(text).first().waitFor();
     expect(await page.locator(".queue-label").textContent()).toBe("running limit");
     await worker.stop({ timeoutMs: 0 });
@@ -351,7 +355,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await page.locator(".limit", { hasText: /^Leases\d+ of 100,000/ }).waitFor();
     await page.locator(".backup", { hasText: "Unknown" }).waitFor();
     await cluster.runClusterCommand("backup", join(cluster.folder, "backup"));
-    await page.locator(".backup", { hasText: /\d s old.*No key has changed since/ }).waitFor();
+    await page.locator(".backup", { hasText: /\d s old.*No keys have changed since/ }).waitFor();
   });
 
   test("each view fits in 390 pixels", async () => {
@@ -369,7 +373,7 @@ describe.skipIf(lacksChromium())("the console", () => {
       ["queues", "reminders"],
       ["queues&queue=mail", "Schedules"],
       ["operation", "Node 1"],
-      ["cluster", "Node 1 leads"],
+      ["cluster", "Node 1 is the leader"],
     ] as const) {
       await show(`#view=${view}`);
       await page.getByText(text).first().waitFor();

@@ -40,24 +40,24 @@ describe.skipIf(lacksChromium())("the page of a real cluster", () => {
   test("an operator disturbs the cluster from the page", async () => {
     await step("a leader is killed with a click, and the page explains the election", async () => {
       const page = await open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
-      await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
+      await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
       expect(page.url()).toBe(address);
       await button(page, "Kill the leader").click();
       await button(page, "Kill it").click();
-      await headline(page, /^Node \d leads, but node \d does not respond/);
+      await headline(page, /^Node \d is the leader, but node \d does not respond/);
       expect(await page.locator(".headline .badge").textContent()).toBe("Degraded");
       expect(await page.locator(".link", { hasText: "×" }).count()).toBe(4);
       await button(page, /^Pause node \d$/)
         .and(page.locator(":enabled"))
         .first()
         .click();
-      await page.getByRole("dialog", { name: "Give up the quorum?" }).press("Escape");
+      await page.getByRole("dialog", { name: "Break the quorum?" }).press("Escape");
       await page
-        .locator(".cluster-events li", { hasText: /leads term \d+It campaigned after/ })
+        .locator(".cluster-events li", { hasText: /became leader in term \d+It campaigned after/ })
         .first()
         .waitFor();
       await button(page, /^Start node \d$/).click();
-      await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
+      await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
 
       const leader = (await cluster.leader())!;
       await button(page, `Stop node ${leader}`).click();
@@ -66,7 +66,7 @@ describe.skipIf(lacksChromium())("the page of a real cluster", () => {
         .locator(".cluster-events li", { hasText: `Node ${leader} transferred its leadership.` })
         .waitFor();
       await button(page, `Start node ${leader}`).click();
-      await headline(page, /^Node \d leads, and nodes \d and \d follow\.$/);
+      await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
 
       await button(page, "Put").click();
       await page.locator(".entry", { hasText: "put hello" }).waitFor();
@@ -76,7 +76,7 @@ describe.skipIf(lacksChromium())("the page of a real cluster", () => {
       await button(page, "Copy link").click();
       await page.waitForURL(/#at=\d+&key=/);
       const moment = await open(new URL(page.url()).hash);
-      await headline(moment, /^Node \d leads/);
+      await headline(moment, /^Node \d is the leader/);
       await button(moment, "Now").click();
       expect(moment.url()).not.toContain("key");
       expect(await button(moment, /^(Kill|Stop|Put|Elect)/).count()).toBe(0);
@@ -86,7 +86,7 @@ describe.skipIf(lacksChromium())("the page of a real cluster", () => {
         .getByLabel("Key")
         .fill(`${readClusterFile(cluster.folder)?.supervisor?.token}`);
       await button(withoutKey, "Open").click();
-      await headline(withoutKey, /^Node \d leads/);
+      await headline(withoutKey, /^Node \d is the leader/);
       expect(browser.problems).toEqual([]);
       for (const opened of [page, moment, withoutKey]) await opened.close();
     });
@@ -96,14 +96,14 @@ describe.skipIf(lacksChromium())("the page of a real cluster", () => {
       async () => {
         const page = await openAsOperator();
         const node = ((await cluster.leader()) % 3) + 1;
-        const healthy = /^Node \d leads, and nodes \d and \d follow\.$/;
-        const disturbed = new RegExp(`leads, but .*node ${node}`);
+        const healthy = /^Node \d is the leader, and nodes \d and \d follow\.$/;
+        const disturbed = new RegExp(`is the leader, but .*node ${node}`);
         for (const [control, command, result] of [
           ["Pause", "pause", disturbed],
           ["Resume", "resume", healthy],
           ["Isolate", "partition", disturbed],
           ["Rejoin", "heal", healthy],
-          ["Elect", "transfer", new RegExp(`^Node ${node} leads`)],
+          ["Elect", "transfer", new RegExp(`^Node ${node} is the leader`)],
         ] as const) {
           await button(page, `${control} node ${node}`)
             .and(page.locator(":enabled"))

@@ -149,7 +149,7 @@ describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", ()
       // Away from `cluster up`, the page opens on the keys.
       await button(page, "New key").waitFor();
       await page.getByRole("link", { name: "Cluster", exact: true }).click();
-      await headline(page, /^Node 1 leads/);
+      await headline(page, /^Node 1 is the leader/);
       expect(await button(page, /^(Kill|Stop|Pause|Isolate) /).count()).toBe(0);
       await page.getByRole("link", { name: "Keys" }).click();
       await button(page, "New key").click();

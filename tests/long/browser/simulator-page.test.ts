@@ -31,7 +31,7 @@ describe.skipIf(lacksChromium())("the page on the simulator", () => {
 
   test("kills the leader, explains the election, and links to that moment", async () => {
     const page = await open("seed=1&nodes=5&at=3000");
-    await headline(page, /^Node 4 leads, and nodes 1, 2, 3 and 5 follow\.$/);
+    await headline(page, /^Node 4 is the leader, and nodes 1, 2, 3 and 5 follow\.$/);
     await button(page, "Kill the leader").click();
     expect(await page.locator(".command").textContent()).toBe("$ rusty-boat cluster kill 4");
     await headline(
@@ -39,10 +39,10 @@ describe.skipIf(lacksChromium())("the page on the simulator", () => {
       /^No leader at the moment: node 4 does not respond, and the others elect one/,
     );
     await button(page, "Run").click();
-    await headline(page, /^Node \d leads, but node 4 does not respond/);
+    await headline(page, /^Node \d is the leader, but node 4 does not respond/);
     const reason = page.locator(".cluster-events li").first();
     expect(await reason.textContent()).toMatch(
-      /leads term 2It campaigned after [\d.]+ m?s without a message from node 4\. .*Votes: nodes .* No writes for/,
+      /became leader in term 2It campaigned after [\d.]+ m?s without a message from node 4\. .*Votes: nodes .* No writes for/,
     );
     await page.locator(".playback .run", { hasText: "Pause" }).click();
     await button(page, "Copy link").click();

@@ -305,7 +305,7 @@ test.skipIf(lacksRelease("f6f3598a"))(
       );
       expect(await attempt(old, "cluster restore old --overwrite")).toMatchObject({
         exit: 0,
-        stderr: expect.stringContaining("fencing tokens can be lower"),
+        stderr: expect.stringContaining("fencing tokens may be lower"),
       });
     } finally {
       await old.destroy();
@@ -379,7 +379,7 @@ test.skipIf(lacks("`weed` of SeaweedFS on the PATH", weed !== null))(
     startServer();
     await caughtUp();
     backup.child.kill("SIGTERM");
-    expect((await backup.result).stdout).toContain("changes are stored again");
+    expect((await backup.result).stdout).toContain("changes are being stored again");
     await eventually(
       "S3 has its volumes",
       async () =>

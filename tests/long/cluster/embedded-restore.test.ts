@@ -78,9 +78,9 @@ test("an application comes back on each new disk with its last writes, and with 
   }
   expect(revisions).toEqual(revisions.toSorted((a, b) => a - b));
   expect(problems).toEqual([
-    `warn: ${backup} has no backup of any keys, so nothing is restored`,
+    `warn: ${backup} contains no backup with keys, so there is nothing to restore`,
     expect.stringMatching(
-      /^warn: the store was empty, and is restored from store \w{12} in .*: 2 keys of revision 3 /,
+      /^warn: the store was empty, and was restored from store \w{12} in .*: 2 keys at revision 3 /,
     ),
     expect.stringContaining(": 3 keys of revision"),
   ]);
@@ -113,7 +113,7 @@ test("a store whose keys were deleted is not restored, and starts without its ta
   await fourth.dispose();
   expect(problems.slice(1)).toEqual([
     expect.stringMatching(/^warn: backup: cannot write to .*; the backup waits$/),
-    expect.stringMatching(/^error: backup: it may lack the last writes: cannot write to/),
+    expect.stringMatching(/^error: backup: it may be missing the latest writes: cannot write to/),
   ]);
 });
 
@@ -142,7 +142,7 @@ const lacksData = { code: "backup-of-other-store" };
 
 test.each([
   ["reads a key", (boat: Boat) => boat.get("title"), "the store was empty"],
-  ["takes a lock", (boat: Boat) => boat.lock("migrate", () => {}), "its history is dropped"],
+  ["takes a lock", (boat: Boat) => boat.lock("migrate", () => {}), "its history was dropped"],
 ])("the backup is restored after a build step that %s", async (name, step, warning) => {
   const { start, startPlain, problems } = await afterLoss(name);
   const build = await startPlain("new");
@@ -186,7 +186,7 @@ test("after a build step that has left a key, `open` fails, and its advice keeps
   const refusal = {
     ...lacksData,
     message: expect.stringMatching(
-      /the backup has store .*; the folder has store .*"visits".*move its files node/s,
+      /the backup has store .*; the folder has store .*"visits".*move its node\* files/s,
     ),
   };
   await expect(start({ disk: "new", shared: true })).rejects.toMatchObject(refusal);
@@ -276,9 +276,9 @@ test("a new store without `restoreIfEmpty` leaves the target alone, and says so"
   await second.put("b", "1");
   await eventually("it is refused", () => problems[0] ?? null);
   expect(problems[0]).toMatch(
-    /^error: backup: it does not run: .* has the backup of another store .*`restoreIfEmpty`$/,
+    /^error: backup: it is not running: .* contains the backup of a different store .*`restoreIfEmpty`$/,
   );
-  expect((await second.status()).backup!.error).toContain("another store");
+  expect((await second.status()).backup!.error).toContain("a different store");
   await second.dispose();
   expect(readdirSync(backup)).toEqual(files);
 });

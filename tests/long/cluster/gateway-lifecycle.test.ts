@@ -139,7 +139,7 @@ test.each([
     const other = await eventually("the port is free", () =>
       Promise.try(() => Bun.listen(listen)).catch(() => null),
     );
-    const reason = `etcd's API is not served: cannot serve etcd's API on ${etcd}`;
+    const reason = `the etcd API is not being served: cannot serve the etcd API on ${etcd}`;
     await eventually("/readyz has the reason", async () => {
       const response = await ask(`http://${http}/readyz`);
       return response?.status === 503 && (await response.text()).includes(reason) ? true : null;
@@ -190,7 +190,7 @@ test.skipIf(lacksProgram("openssl"))(
     ])
       expect(await runExecutable([...words, `--data=${folder}/refused`])).toMatchObject({
         exit: 2,
-        stderr: expect.stringContaining("does not belong to the certificate"),
+        stderr: expect.stringContaining("does not match the certificate"),
       });
 
     install(first);

@@ -158,7 +158,7 @@ test("a cluster grows, shrinks and moves", async () => {
     async () => {
       const { exit, stderr } = await cluster.runClusterCommand("add", "--timeout", "1ms");
       expect(exit).toBe(5);
-      expect(stderr).toContain("continues to join");
+      expect(stderr).toContain("is still joining");
       expect(stderr).not.toContain("run the command again");
     },
   );
@@ -174,7 +174,7 @@ test("`cluster remove` stops a node that an interrupted `cluster replace` has le
     expect((await small.runClusterCommand("replace", "2", "--timeout=1ms")).exit).toBe(5);
     await eventually("node 3 has replaced node 2", async () =>
       (await small.runClusterCommand("doctor")).stdout.match(
-        /^Node [13] leads, but node 2 was removed from the cluster and can be stopped/,
+        /^Node [13] is the leader, but node 2 was removed from the cluster and can be stopped/,
       ),
     );
     expect((await small.runClusterCommand("remove", "2")).exit).toBe(0);

@@ -76,7 +76,7 @@ test("a key is created, used, reissued for a new secret, and revoked", async () 
   expect(await listed()).toMatch(/^billing +billing\/ tax\/ +config\/ +20\S+ +20\S+ +valid$/);
   await asKey("put", "billing/1", "paid");
   expect((await asKey("put", "config/1", "x")).stderr).toContain(
-    'the key "billing" has no right to write "config/1"',
+    'the key "billing" is not allowed to write "config/1"',
   );
   const setQuota = (size: string) => run("cluster", "key", "quota", "billing", size);
   expect((await setQuota("1KiB")).stdout).toBe(
@@ -98,7 +98,7 @@ test("a key is created, used, reissued for a new secret, and revoked", async () 
     if (content === null) continue;
     expect(content.includes(bytes) || content.includes(bytes, 0, "hex"), name).toBe(false);
   }
-  const warning = /warning: the end of the old secret cuts off \d named keys?: billing/;
+  const warning = /warning: removing the old secret invalidates \d named keys?: billing/;
   const onTerminal = async (answer: string) => {
     let screen = "";
     const words = [executable, "cluster", "rotate-secret", "--data", cluster.folder];

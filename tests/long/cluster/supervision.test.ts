@@ -93,7 +93,7 @@ test("on a terminal, keys pause and kill nodes and partition the network, and Ct
     ["k", "node3 is not running"],
     ["x1/2\r", "network partition: 1/2"],
     ["h", "network partition ended"],
-    ["l", "lines of the log of node3"],
+    ["l", "lines of node3"],
   ];
   for (const [keys, output] of steps) {
     press(keys);

@@ -98,7 +98,7 @@ describe.each([...recordings])("the files of $release", (recording) => {
           await using named = await connect({ nodes, secret: recorded.secrets[`${part}-key`] });
           await named.put(`${part}/by-key`, "2");
           expect((await named.get("config/changed"))?.text()).toBe("after the full copy");
-          await expect(named.put("config/changed", "")).rejects.toThrow("has no right to write");
+          await expect(named.put("config/changed", "")).rejects.toThrow("is not allowed to write");
           const revoked = async () => {
             await using boat = await connect({
               nodes,

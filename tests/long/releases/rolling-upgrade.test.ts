@@ -65,7 +65,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
     const large = await boat.put("k", new Uint8Array(1_400_000)).catch((thrown) => thrown);
     expect(large).toMatchObject({ code: "level-too-low", applied: "no" });
     const { exit, stderr } = await run(executable, "client", "put", "k", "v", "--keep-lease");
-    expect([exit, stderr]).toEqual([4, expect.stringContaining("needs feature level 2")]);
+    expect([exit, stderr]).toEqual([4, expect.stringContaining("requires feature level 2")]);
   }
 
   test("is upgraded, and then works with old clients but not with old nodes", async () => {
@@ -145,7 +145,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
           /^Node \d leads/,
         );
         expect((await cluster.upgrade()).stdout).toBe(
-          `the feature level is ${latestLevel} already\n`,
+          `the feature level is already ${latestLevel}\n`,
         );
       },
     );
@@ -221,7 +221,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
         const leaderSays = async () =>
           (await Promise.all(ids.map((id) => logOf(id).text()))).join("");
         await eventually("the leader says why", async () =>
-          (await leaderSays()).includes("does not add n4") ? true : null,
+          (await leaderSays()).includes("cannot add n4") ? true : null,
         );
         expect((await status()).members).toMatchObject({ voters: ids, learners: [] });
         await stop(4);

@@ -24,12 +24,12 @@ export function Locks() {
           {entries.map(({ key, value, remainingMs, revision }, position) => (
             <dd key={key} data-holds={position === 0}>
               <strong>{value === null ? "" : formatValue(value) || "unnamed"}</strong>{" "}
-              {position === 0 ? `holds it with token ${revision}` : `waits, position ${position}`}
+              {position === 0 ? `holds it with token ${revision}` : `waiting, position ${position}`}
               <span class="note">
                 {" "}
                 {remainingMs === null
-                  ? "lease has ended"
-                  : `lease ends in ${formatMs(remainingMs)}`}
+                  ? "lease expired"
+                  : `lease expires in ${formatMs(remainingMs)}`}
               </span>
             </dd>
           ))}

@@ -96,8 +96,8 @@ test("a store that has users but no data keeps the users that are not in the bac
   expect(await plan(saved, current, { relation: "new" })).toMatchObject({
     changes: [...toSaved, "create-key limited 3 9"],
     warnings: [
-      'not restored, because the cluster has given the name to another user or key: "reissued"',
-      'users and named keys that are not in the backup, and stay: "extra", "extra-key"',
+      'not restored, because the name now belongs to another user or key: "reissued"',
+      'users and named keys that are not in the backup and were kept: "extra", "extra-key"',
     ],
   });
 });
@@ -140,9 +140,9 @@ test("warnings list the users and named keys that are only partly restored, up t
   expect(changes).toContain("create-key q 1");
   expect(changes.join()).not.toContain("change-password");
   expect(warnings).toEqual([
-    'named keys that are restored without their quota, which needs feature level 3: "q"',
+    'named keys restored without their quota, which requires feature level 3: "q"',
     expect.stringMatching(
-      /^named keys of another secret, .*: "q", "v", "w", "x", "y", and 1 more$/,
+      /^named keys derived from a different secret, .*: "q", "v", "w", "x", "y", and 1 more$/,
     ),
     expect.stringMatching(/^users whose passwords must be set again, .*: "a", "b", "c", "d", "e"$/),
   ]);
@@ -152,21 +152,21 @@ test("warnings list the users and named keys that are only partly restored, up t
 
 const one = access({ users: [user("a")] });
 const guarded = { ...one, isAuthEnabled: true };
-const notRestored = "1 user, 0 roles and 0 named keys of the backup are not restored";
-const opened = expect.stringMatching(/^authentication of etcd's API was on, and is now off/);
+const notRestored = "1 user, 0 roles and 0 named keys in the backup were not restored";
+const opened = expect.stringMatching(/^etcd authentication was enabled and is now disabled, so/);
 const unread = access({ isComplete: false });
 
 test.each([
   [null, one, "own", []],
-  [null, one, "blank", [expect.stringContaining("its release did not save them")]],
+  [null, one, "blank", [expect.stringContaining("the release that wrote it did not save them")]],
   [access(), one, "other", []],
   [one, access(), "own", []],
   [guarded, guarded, "own", []],
   [guarded, null, "own", [opened]],
-  [unread, one, "other", [expect.stringContaining("it ran without an operator's key")]],
+  [unread, one, "other", [expect.stringContaining("it ran without an operator key")]],
   [{ ...unread, isAuthEnabled: true }, one, "blank", [expect.any(String), opened]],
-  [one, null, "blank", [`${notRestored}: that needs feature level 2`]],
-  [one, unread, "blank", [`${notRestored}: that needs an operator's key`]],
+  [one, null, "blank", [`${notRestored}: this requires feature level 2`]],
+  [one, unread, "blank", [`${notRestored}: this requires an operator key`]],
   [guarded, one, "other", [`${notRestored}, because the cluster has its own`, opened]],
 ])(
   "users and named keys are left unchanged, with a warning where one is needed (case %#)",
@@ -180,20 +180,15 @@ test.each([
 );
 
 test.each([
-  [access(), "principals", "that needs feature level 2", { command: "cluster upgrade" }],
-  [
-    unread,
-    "",
-    "that needs an operator's key",
-    "pass the secret of the cluster: --secret-file FILE",
-  ],
+  [access(), "principals", "this requires feature level 2", { command: "cluster upgrade" }],
+  [unread, "", "this requires an operator key", "pass the cluster secret: --secret-file FILE"],
 ])(
   "a restore fails before writing anything if it cannot restore authentication (case %#)",
   async (current, lacks, reason, advice) => {
     const { details } = await plan(guarded, current, { lacks }).catch((error) => error);
     expect(details).toMatchObject({
       code: "access-not-restored",
-      message: expect.stringMatching(/^cannot restore the authentication/),
+      message: expect.stringMatching(/^cannot restore etcd authentication/),
       reason,
       suggestions: [advice],
       effect: "nothing was written",
@@ -214,8 +209,10 @@ test.each([
   expect(details).toMatchObject({
     code: "access-not-restored",
     message: "cannot restore the users and named keys",
-    reason: `the cluster has refused ${text}`,
-    suggestions: [{ purpose: expect.stringContaining("in the way"), command: "cluster key list" }],
+    reason: `the cluster rejected ${text}`,
+    suggestions: [
+      { purpose: expect.stringContaining("a conflicting named key"), command: "cluster key list" },
+    ],
   });
 });
 

@@ -13,7 +13,7 @@ test("a backup cannot start if no node reports the cluster ID", async () => {
   const error = await StoreBackup.open(context, target).catch((error) => error);
   expect(error.details).toEqual({
     code: "no-status",
-    message: "cannot read the id of the cluster",
+    message: "cannot read the cluster id",
     reason: "no node has sent its status",
     suggestions: [{ command: "cluster status" }],
     exitCode: exitCodes.unreachable,
@@ -60,8 +60,8 @@ test.each([
     expect(await backup.follow().catch(({ details }) => details)).toEqual({
       code: "release-too-old",
       message: "cannot follow the changes of the cluster",
-      reason: "no node of release 0.2.0 or later responds",
-      suggestions: ["upgrade the nodes", "for a single full copy, leave out --follow"],
+      reason: "no node running release 0.2.0 or later is responding",
+      suggestions: ["upgrade the nodes", "for a single full copy, omit --follow"],
       exitCode: exitCodes.negative,
       effect: "nothing was written",
     });

@@ -51,7 +51,7 @@ test.each([
   expect(await read([file])).toEqual([{ kind: "header", ...content }]);
 });
 
-const foreign = "the block is not one of a backup";
+const foreign = "the block does not belong to a backup";
 
 test.each([
   [0, foreign, fileOf(end)],
@@ -60,15 +60,18 @@ test.each([
   [0, foreign, fileOf([1, "RUSTBACK\x02"], end)],
   [0, foreign, fileOf([1, fields.slice(0, -1)], end)],
   [second, foreign, fileOf(header, [3, "no page"], end)],
-  [0, "the header is that of g", fileOf([1, `${fields}g`], end)],
+  [0, "the header belongs to g", fileOf([1, `${fields}g`], end)],
   [0, "the checksum does not match", fileOf(header, end).with(9, 0)],
   [second, "the file ends before its last block", fileOf(header)],
-  [second + frameBytes, "bytes follow the last block", fileOf(header, end, end)],
+  [second + frameBytes, "there is extra data after the last block", fileOf(header, end, end)],
 ])('a damaged file is reported as "at byte %d, %s" (case %#)', async (offset, problem, file) => {
   expect(await read([file], "f")).toMatchObject({
     message: "b/f is damaged",
     reason: `at byte ${offset}, ${problem}`,
-    suggestions: [expect.stringContaining("--verify"), expect.stringContaining("move it away")],
+    suggestions: [
+      expect.stringContaining("--verify"),
+      expect.stringContaining("move it out of the target; the"),
+    ],
   });
 });
 
@@ -77,7 +80,7 @@ test("a file with a newer format version is reported as too new, not as damaged"
     code: "backup-too-new",
     message: "cannot read b/f",
     reason: "it has format version 2, and this release reads version 1",
-    suggestions: ["use the release that has written the backup"],
+    suggestions: ["use the release that wrote the backup"],
   });
 });
 

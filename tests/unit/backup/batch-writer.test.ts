@@ -32,7 +32,7 @@ test("a revision jump that the feature level or the credential does not allow re
     await writer.jumpOver(1);
     expect(writer.batchKeysMax === 126).toBe(onlyAdds);
     expect(writer.warnings).toEqual([
-      "at feature level 1, revisions do not jump, so fencing tokens can be lower than before; run `cluster upgrade`, and repeat this command",
+      "revisions cannot jump at feature level 1, so fencing tokens may be lower than before; run `cluster upgrade`, then run this command again",
     ]);
   }
   const failing = (code) => destinationOf({ reply: () => Promise.reject(clusterError(code)) });
@@ -44,7 +44,7 @@ test("a revision jump that the feature level or the credential does not allow re
   await writer.jumpOver(1);
   expect(destination.sent).toHaveLength(1);
   expect(writer.warnings).toEqual([
-    "with a named key, revisions do not jump, so fencing tokens can be lower than in the saved store; to raise them, repeat this command with a role key",
+    "revisions cannot jump when a named key is used, so fencing tokens may be lower than in the saved store; to raise them, run this command again with a role key",
   ]);
   await expect(new BatchWriter(failing("no-leader")).jumpOver(1)).rejects.toThrow("no-leader");
 });
@@ -85,7 +85,7 @@ test("keys whose lease has expired are skipped with a warning, while other rejec
   expect(await write([leased], { kind: "bad" })).toBe("bad");
   expect(await write([change("c", saved(5))], { kind: "bad" })).toBe("bad");
   expect(await write([change("c", saved(5))], { kind: "condition-failed" })).toEqual([
-    "the import has left 1 key as clients wrote them meanwhile",
+    "the import skipped 1 key that clients wrote in the meantime",
   ]);
 });
 

@@ -22,17 +22,17 @@ test.each([
   ],
   [
     { kind: "lost", restorable: 1 },
-    `warning: files of the backup have gone or are damaged, so nothing after revision 1 can be restored; ${newCopy}`,
+    `warning: backup files are missing or damaged, so nothing after revision 1 can be restored; ${newCopy}`,
   ],
   [
     { kind: "lost", restorable: 0 },
-    `warning: files of the backup have gone or are damaged, so nothing can be restored; ${newCopy}`,
+    `warning: backup files are missing or damaged, so nothing can be restored; ${newCopy}`,
   ],
   [
     { kind: "beside", store: "a", others: ["b", "c"] },
-    "this is store a; the target also has the files of store b, c",
+    "this is store a; the target also contains files from store b, c",
   ],
-  [{ kind: "access-unreadable" }, expect.stringMatching(/^warning: .* needs an operator's key/)],
+  [{ kind: "access-unreadable" }, expect.stringMatching(/^warning: .* requires an operator key/)],
   [{ kind: "removed", files: 2 }, "removed 2 files that --keep no longer needs"],
   [{ kind: "failed", work: "start", error }, "warning: it has failed; the backup waits"],
   [{ kind: "failed", work: "full", error }, "warning: it has failed; the backup continues"],
@@ -54,19 +54,19 @@ test("if the target belongs to another store, the error suggests a restore and a
   const target = { location: "b" };
   const other = "use an empty folder or prefix for this cluster";
   const restore = {
-    purpose: "if the cluster has lost its keys, replace all that it has now",
+    purpose: "if the cluster has lost its keys, replace its current contents",
     command: "cluster restore",
     args: ["b"],
     flags: ["--overwrite"],
   };
   const shared = {
     code: "backup-of-other-store",
-    message: "b has the backup of another store",
-    effect: "nothing of this store was added to the backup",
+    message: "b contains the backup of a different store",
+    effect: "nothing from this store was added to the backup",
   };
   expect(new NewStoreError(target).details).toMatchObject({
     ...shared,
-    reason: "the cluster now has a new store, which can be restored from there",
+    reason: "the cluster now has a new store, which can be restored from that backup",
     suggestions: [restore, other],
   });
   const older = new OlderStoreError(target, { saved: 9, current: 3 });

@@ -61,15 +61,18 @@ test.each(
   [
     [[1], "is not a JSON object"],
     [{ export: "rusty-boat" }, "has no version"],
-    [{ end: "rusty-boat" }, "has no number of keys"],
+    [{ end: "rusty-boat" }, "has no key count"],
     [{ key: "\ud800", value: "" }, noKey],
     [{ key: { b64: "a" }, value: "" }, noKey],
     [{ key: "k", value: null }, noValue],
     [{ key: "k", value: { b64: 1 } }, noValue],
-    [{ key: "k", value: "", ttlMs: true }, 'has an invalid "ttlMs": write milliseconds, or "30s"'],
+    [
+      { key: "k", value: "", ttlMs: true },
+      'has an invalid "ttlMs": use a number of milliseconds or a duration like "30s"',
+    ],
     [
       { key: "k", value: "", expiresAt: true },
-      'has an invalid "expiresAt": write milliseconds since 1970, or "2030-01-31T17:00:00Z"',
+      'has an invalid "expiresAt": use a Unix timestamp in milliseconds or a time like "2030-01-31T17:00:00Z"',
     ],
   ].map(([line, reason]) => ({ line, reason })),
 )("a line that $reason is malformed", ({ line, reason }) => {

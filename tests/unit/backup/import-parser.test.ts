@@ -95,10 +95,10 @@ test.each([
 );
 
 test.each([
-  [undefined, own, 'is a record of etcd, but its "key" is not base64'],
-  ["etcd", { ...etcd, value: "!Yg==" }, 'is a record of etcd, but its "value" is not base64'],
-  ["consul", { key: 1 }, 'is a record of Consul, but has no "key" that is a string'],
-  ["consul", { ...own, value: "Yg==!" }, 'is a record of Consul, but its "value" is not base64'],
+  [undefined, own, 'is an etcd record, but its "key" is not base64'],
+  ["etcd", { ...etcd, value: "!Yg==" }, 'is an etcd record, but its "value" is not base64'],
+  ["consul", { key: 1 }, 'is a Consul record, but its "key" is missing or not a string'],
+  ["consul", { ...own, value: "Yg==!" }, 'is a Consul record, but its "value" is not base64'],
 ])(
   "with the format %p, the record %j in etcd's `kvs` list is malformed",
   (format, fields, reason) => {

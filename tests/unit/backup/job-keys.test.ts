@@ -47,7 +47,7 @@ test("only the values of job ID pointers are rewritten, and a deleted job is not
 
 const always = { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] };
 const warning =
-  "below feature level 4, the limits of queues do not apply, and no job of a group starts; run `cluster upgrade`";
+  "below feature level 4, queue limits are not enforced and jobs in a group never start; run `cluster upgrade`";
 
 test.each([
   ["waiting", false, false],

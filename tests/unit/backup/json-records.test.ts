@@ -10,10 +10,7 @@ test("a record that exceeds the size limit is cut off and reported as malformed"
   const reasons = [{ text }, ...records.push("a")].map(
     (one) => new ImportParser().parse(one).reason,
   );
-  expect(reasons).toEqual([
-    "is not a JSON object",
-    "does not end within the limit of 20971520 characters",
-  ]);
+  expect(reasons).toEqual(["is not a JSON object", "exceeds the limit of 20971520 characters"]);
 });
 
 const spaced = '{ "count" : "12" , "more":true,"header" : {"a":1} , "kvs" : ';

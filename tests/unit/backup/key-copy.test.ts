@@ -38,7 +38,7 @@ test("a warning lists up to three keys whose TTL is unknown, and unknown TTLs ar
     return unknown.warnings;
   });
   const text =
-    'keys is unknown, because the lease had ended before it was read; 10s stands in for it: "a", "b", "c"';
+    'keys is unknown because the lease expired before it was read; using 10s instead: "a", "b", "c"';
   expect(warnings.slice(2)).toEqual([`the TTL of 3 ${text}`, `the TTL of 4 ${text}, …`]);
 });
 

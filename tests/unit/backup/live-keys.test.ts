@@ -56,7 +56,7 @@ test("lock keys are skipped, but keys that only resemble them are not", async ()
   others.push(change("lock/x/000000000001", undefined, null), change("rate-limit/x", 6, "text"));
   expect((await sort([...locks, ...others, change(queue.import)])).rest).toEqual(others);
   const warning = (keys) =>
-    `the import leaves out ${keys} keys of locks, which belong to running processes: lock "a", lock "b", lock "c"`;
+    `the import skips ${keys} keys of locks, which belong to running processes: lock "a", lock "b", lock "c"`;
   expect(live.warnings).toEqual([warning(3)]);
   await sort([change("d/5", 5), change("rate-limit/r", 6, null)]);
   await sort([change("rate-limit/s", 6)], true);
@@ -64,7 +64,7 @@ test("lock keys are skipped, but keys that only resemble them are not", async ()
     6,
     [
       `${warning(4)} and others`,
-      'the import leaves out 2 keys of rate limits that are in use: "r", "s"',
+      'the import skips 2 keys of rate limits that are in use: "r", "s"',
     ],
   ]);
 });
@@ -98,7 +98,7 @@ test("a queue whose import mark is from another revision is treated as in use an
   await live.finish();
   expect([live.leftOutKeys, writes]).toEqual([3, []]);
   expect(live.warnings).toEqual([
-    'the import leaves out 3 keys of queues that exist in this store: "q"; to replace a queue, first delete the prefix queue/NAME/:',
+    'the import skips 3 keys of queues that exist in this store: "q"; to replace a queue, first delete the prefix queue/NAME/:',
   ]);
 });
 

@@ -119,7 +119,8 @@ test.each(range(1, 6))(
   },
 );
 
-const idle = "the backup did not run at that time, so changes after revision 5 may have happened";
+const idle =
+  "the backup was not running at that time, so changes after revision 5 may have happened";
 
 test.each([
   [timeOf(2), 2, null],
@@ -129,8 +130,8 @@ test.each([
   [timeOf(7), 5, null],
   [timeOf(7) + 1, 5, expect.stringContaining(idle)],
   [timeOf(10), 10, null],
-  [timeOf(12), 12, "the backup lacks the changes that follow revision 12"],
-  [timeOf(19), 12, "the backup lacks the changes that follow revision 12"],
+  [timeOf(12), 12, "the backup is missing the changes after revision 12"],
+  [timeOf(19), 12, "the backup is missing the changes after revision 12"],
   [timeOf(20), 20, null],
   [timeOf(22), 22, null],
 ])("loading the backup at time %d selects revision %d", async (timeMs, revision, warning) => {
@@ -148,25 +149,25 @@ test("a revision or time outside the backup is rejected with the available range
   changes(21, [22], { previous: 0 });
   const spans =
     "revision 10 (2026-01-01T00:00:10.000Z), revisions 20 to 22 (2026-01-01T00:00:20.000Z to 2026-01-01T00:00:22.000Z)";
-  const advice = ["choose one of these with --at", "for the latest one, leave out --at"];
+  const advice = ["choose one of these with --at", "for the latest one, omit --at"];
   for (const revision of [2, 4, 23])
     expect(await refusal(load(atRevision(revision)))).toMatchObject({
       code: "not-in-backup",
-      message: `the backup does not have the keys of revision ${revision}`,
-      reason: `it has revision 3 (2026-01-01T00:00:03.000Z), ${spans}`,
+      message: `the backup does not cover revision ${revision}`,
+      reason: `it covers revision 3 (2026-01-01T00:00:03.000Z), ${spans}`,
       suggestions: advice,
     });
   full(5);
   expect(await refusal(load(atTime(timeOf(3) - 1)))).toMatchObject({
-    message: "the backup does not have the keys of 2026-01-01T00:00:02.999Z",
-    reason: `it has revision 5 (2026-01-01T00:00:05.000Z), ${spans}, and earlier ones`,
+    message: "the backup does not cover 2026-01-01T00:00:02.999Z",
+    reason: `it covers revision 5 (2026-01-01T00:00:05.000Z), ${spans}, and earlier ones`,
     suggestions: advice,
   });
   expect(await refusal(load(atTime(timeOf(22) + 1)))).toMatchObject({
     code: "not-in-backup",
-    message: "the backup does not have the keys of 2026-01-01T00:00:22.001Z",
+    message: "the backup does not cover 2026-01-01T00:00:22.001Z",
     reason: "it ends at 2026-01-01T00:00:22.000Z, with revision 22",
-    suggestions: [expect.stringContaining("leave out --at"), expect.stringContaining("--follow")],
+    suggestions: [expect.stringContaining("omit --at"), expect.stringContaining("--follow")],
     effect: "nothing was written",
   });
   const [first, end] = [Date.UTC(2020, 0), Date.UTC(2100, 0)];
@@ -182,7 +183,7 @@ test("a revision or time outside the backup is rejected with the available range
 
 test.each([
   [100, 50],
-  [101, "the store has never had revision 50"],
+  [101, "revision 50 never existed in this store"],
 ])(
   "loading a revision in the middle of %d revisions without changes results in %p",
   async (count, result) => {
@@ -200,7 +201,7 @@ test.each([
     if (count === 100) return;
     expect(await refusal(loading)).toMatchObject({
       code: "not-in-backup",
-      reason: "a restore or an import has made its revision jump from 3 to 104",
+      reason: "a restore or an import made the revision jump from 3 to 104",
       suggestions: ["for the keys before that jump: --at 3"],
       effect: "nothing was written",
     });
@@ -228,23 +229,25 @@ test("a target without a full copy is not a backup", async () => {
   const { changes, load, target } = compose();
   const common = { code: "no-backup", message: "there is no backup in memory" };
   const empty = await refusal(load());
-  expect(empty).toMatchObject({ ...common, reason: "it has no file of a backup", exitCode: 1 });
+  expect(empty).toMatchObject({ ...common, reason: "it contains no backup files", exitCode: 1 });
   expect(empty.suggestions).toEqual(["check the path", expect.stringContaining("client import")]);
   expect(await loadAccess(target)).toBeNull();
   changes(2, [3]);
-  expect(await refusal(verifyBackup(target, {}))).toMatchObject({ reason: "it has no full copy" });
+  expect(await refusal(verifyBackup(target, {}))).toMatchObject({
+    reason: "it contains no full copy",
+  });
   expect((await refusal(load())).exitCode).not.toBe(1);
 });
 
 const damages = {
   "is cut": [({ files }, name) => files.set(name, files.get(name).slice(0, -3)), "is damaged"],
-  "is of another cluster": [
+  "comes from a different cluster": [
     ({ changes }) => changes(5, [6], { cluster: 8 }),
-    /does not belong to this backup.*of another cluster than the full copy/,
+    /does not belong to this backup.*comes from a different cluster than the full copy/,
   ],
   "is missing": [
     ({ files }, name) => files.delete(name),
-    /a file is missing in memory.*follows the changes of revision 6/,
+    /a file is missing from memory.*continues from revision 6/,
   ],
 };
 
@@ -273,11 +276,13 @@ test("a change file without pages and an empty access file are reported as damag
   full(2);
   write("access", 2, 2, []);
   const { problems } = await verifyBackup(target, {});
-  expect(problems.map(({ details }) => details.reason)).toEqual(["it has no users and named keys"]);
+  expect(problems.map(({ details }) => details.reason)).toEqual([
+    "it contains no users or named keys",
+  ]);
   const name = write("changes", 3, 4, []);
   expect(await refusal(load())).toMatchObject({
     message: `memory/${name} is damaged`,
-    reason: "it has no page",
+    reason: "it contains no pages",
   });
 });
 

@@ -92,21 +92,21 @@ test.each([
   ["2026-03-01 12:00:60", "there is no such time of day"],
   ["2026-03-01 13:00 PM", "there is no such hour"],
   ["2026-03-01 0:10 AM", "there is no such hour"],
-  ["Fri Dec 26 18:50:39 UTC 2026", "that date is another day of the week"],
-  ["2026-10-25 02:30", "the clocks have shown that time twice"],
-  ["2026-03-29 02:30", "the clocks have skipped that time"],
+  ["Fri Dec 26 18:50:39 UTC 2026", "that date falls on a different day of the week"],
+  ["2026-10-25 02:30", "that time occurred twice"],
+  ["2026-03-29 02:30", "that time was skipped"],
   ["2026-03-01 12:00 CST", "several zones are called CST"],
-  ["2026-03-01 12:00 XYZ", '"XYZ" is no time zone'],
-  ["2026-03-01 12:00 Mars/Olympus", '"Mars/Olympus" is no time zone'],
+  ["2026-03-01 12:00 XYZ", '"XYZ" is not a time zone'],
+  ["2026-03-01 12:00 Mars/Olympus", '"Mars/Olympus" is not a time zone'],
   ["2026-03-01 12:00 +15", "there is no such offset"],
-  ["2026-03-01 12:00 (Eastern Time)", '"Eastern Time" is no time zone'],
+  ["2026-03-01 12:00 (Eastern Time)", '"Eastern Time" is not a time zone'],
   ["2026-03-01 12:00 (CST)", "several zones are called CST"],
-  ["2026-03-01 12:00 +01:00 (UTC)", "its offset is not that of UTC"],
-  ["2026-03-01 12:00 EST (UTC)", "its offset is not that of UTC"],
-  ["2026-03-01 12:00 +0100 EST", "its offset is not that of EST"],
-  ["2026-07-01T12:00+01:00[Europe/Berlin]", "its offset is not that of Europe/Berlin"],
-  ["1798311039", "a Unix time begins with @: @1798311039"],
-  ["1798311039000", "a Unix time begins with @: @1798311039000"],
+  ["2026-03-01 12:00 +01:00 (UTC)", "its offset does not match UTC"],
+  ["2026-03-01 12:00 EST (UTC)", "its offset does not match UTC"],
+  ["2026-03-01 12:00 +0100 EST", "its offset does not match EST"],
+  ["2026-07-01T12:00+01:00[Europe/Berlin]", "its offset does not match Europe/Berlin"],
+  ["1798311039", "a Unix timestamp must start with @: @1798311039"],
+  ["1798311039000", "a Unix timestamp must start with @: @1798311039000"],
   ...["", "0", "noon", "@", "@-1", "10 ago", "1 month ago", "99999d ago", "2026-03-01 1 12:00"].map(
     (word) => [word, ""],
   ),
@@ -117,9 +117,12 @@ test.each([
 test.each([
   ["2026-12-26 18:50:39+00:00", "2026-12-26T18:50:39.000Z"],
   ["2026-12-26 19:50:39 Europe/Berlin", "2026-12-26T18:50:39.000Z"],
-  ["2026-12-26 18:50:39", "refused: it has no time zone; write the offset, like +01:00"],
-  ["2026-12-26 18:50 IST", "refused: several zones are called IST; write the offset, like +01:00"],
-  ["10m ago", "refused: it depends on when it is read"],
+  ["2026-12-26 18:50:39", "refused: it has no time zone; specify the offset, like +01:00"],
+  [
+    "2026-12-26 18:50 IST",
+    "refused: several zones are called IST; specify the offset, like +01:00",
+  ],
+  ["10m ago", "refused: its meaning depends on when it is read"],
 ])("in a file, the result for %j is %s", (word, expected) => {
   expect(read(word, "file")).toBe(expected);
 });
@@ -130,7 +133,7 @@ test("--at also accepts the name of a backup file, and explains what is wrong wi
   expect(momentOf("000000000000042.20260301T120000.000Z.full").revision).toBe(42);
   expect(momentOf("@1798311039")).toEqual({ kind: "time", timeMs: 1_798_311_039_000 });
   expect(() => momentOf("10m")).toThrow("a duration needs a direction: '10m ago'");
-  expect(() => momentOf("now")).toThrow("for the latest moment");
+  expect(() => momentOf("now")).toThrow("to restore the latest state in");
   expect(() => momentOf("2026-03-01")).toThrow("it has no time of day");
   expect(() => momentOf("noon")).toThrow("expected a revision");
 });
@@ -162,5 +165,5 @@ test.each(zones.split(/,\s*/))(
 );
 
 test("a time zone abbreviation with an offset, such as CET+1, is rejected", () => {
-  expect(read("2026-03-01 12:00 CET+1")).toStartWith('refused: "CET+1" is no time zone');
+  expect(read("2026-03-01 12:00 CET+1")).toStartWith('refused: "CET+1" is not a time zone');
 });

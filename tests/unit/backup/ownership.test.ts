@@ -55,9 +55,9 @@ function candidate(keys, { isCompacted = false, cluster = 3, ...identity } = {})
 
 const reasonOf = (work) => work.catch((error) => error.details?.reason ?? error.message);
 const accepted = undefined;
-const differs = "the cluster has other keys at revision 5";
+const differs = "the cluster has different keys at revision 5";
 const unproven =
-  "the files of the backup name no store, and the keys of the cluster do not show that they are its backup";
+  "the backup files have no store id, and the keys in the cluster do not prove that the backup belongs to it";
 const compacted = { isCompacted: true };
 const named = { id: 7, unnamedUntil: 1 };
 const damaged = new DamagedBackupError("", "");
@@ -131,7 +131,7 @@ test.each([
     [full([a])],
     [a],
     { cluster: 4 },
-    `the backup is of cluster ${formatClusterId(3)}, not of ${formatClusterId(4)}`,
+    `the backup belongs to cluster ${formatClusterId(3)}, not to ${formatClusterId(4)}`,
   ],
 ])(
   "decides whether files without a store ID belong to the store, given %s",

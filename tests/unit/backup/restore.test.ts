@@ -115,16 +115,16 @@ test("an empty store becomes the successor of the saved one", async () => {
 test("restoring into a non-empty store requires --overwrite, and deletes keys before adding any", async () => {
   expect((await restore(both, { choiceFlags: ["--at=4"] })).error).toEqual({
     code: "cluster-not-empty",
-    message: "cannot restore all keys into a cluster that has keys",
-    reason: "the restore would delete every key that the backup lacks",
+    message: "cannot restore all keys into a cluster that is not empty",
+    reason: "the restore would delete every key that is not in the backup",
     suggestions: [
       {
-        purpose: "see the difference",
+        purpose: "preview the changes",
         command: "cluster restore",
         args: ["place"],
         flags: ["--at=4", "--dry-run"],
       },
-      "restore a part with --prefix, or all keys with --overwrite",
+      "restore some keys with --prefix, or all keys with --overwrite",
     ],
     exitCode: 1,
     effect: "nothing was written",
@@ -140,7 +140,7 @@ test("restoring into a non-empty store requires --overwrite, and deletes keys be
   const old = await restore({ ...both, lacks: ["restored-parent"] }, overwrites);
   expect(old.end).toEqual({ kind: "restore-end", mark: old.begin.mark });
   expect(old.warned).toEqual([
-    "the cluster had keys, so its backup cannot continue on this target below feature level 4; use an empty target, or run `cluster upgrade` and restore again",
+    "the cluster was not empty, so below feature level 4 its backup cannot continue on this target; use an empty target, or run `cluster upgrade` and restore again",
   ]);
 });
 
@@ -153,7 +153,7 @@ test("a dry run shows the differences except for lock keys, even while another r
     result: { counts: counts(1, 1, 1, 1) },
     begin: null,
     writes: [],
-    warned: ['the restore leaves out 1 key of locks, which belong to running processes: lock "x"'],
+    warned: ['the restore skips 1 key of locks, which belong to running processes: lock "x"'],
     progress: { read: 1, compared: 9 },
   });
   expect(shown).toEqual(["added a", "changed b", "deleted c"]);
@@ -164,7 +164,7 @@ test("a changed key is deleted if its saved TTL has expired", async () => {
   expect(await restore({ saved, current: [version("a")] }, overwrites)).toMatchObject({
     result: { counts: counts(0, 0, 1, 0) },
     writes: [["delete a"]],
-    warned: [expect.stringMatching(/^the restore leaves out 1 key whose TTL has passed: .?a.?$/)],
+    warned: [expect.stringMatching(/^the restore skips 1 key whose TTL has expired: .?a.?$/)],
   });
 });
 
@@ -193,8 +193,8 @@ test("rerunning an interrupted restore finishes the marked revision and keeps wh
     writes: [["put a"]],
     begin: { mark: marked().restoreMark, replaces: marked().restoreMark, successor: null },
     warned: [
-      "this finishes the restore of revision 10; the backup has grown to revision 12 since then, which --overwrite restores afterwards",
-      "the restore has left 2 keys as clients wrote them meanwhile",
+      "this finishes the restore of revision 10; the backup has since reached revision 12, which you can restore afterwards with --overwrite",
+      "the restore skipped 2 keys that clients wrote in the meantime",
     ],
   });
   expect(await restore({ ...given, identity: marked({ ...overwrites, at: "10" }) })).toMatchObject({
@@ -212,9 +212,10 @@ test("rerunning an interrupted restore finishes the marked revision and keeps wh
 });
 
 test("the mark of another restore blocks this restore, unless the mark is replaced or abandoned", async () => {
-  const instead = "to restore all keys of another moment or backup instead: --overwrite";
+  const instead =
+    "to restore all keys from a different point in time or backup instead: --overwrite";
   const { error } = await restore({ identity: marked({ revision: 9 }) });
-  expect(error.message).toBe("cannot begin another restore");
+  expect(error.message).toBe("cannot start another restore");
   expect(error.suggestions.slice(2)).toEqual([
     "if the target has several stores, finish it with --store 000000000007",
     instead,
@@ -265,7 +266,7 @@ test("the quota check counts keys, TTLs and leases, minus the keys that are repl
   }
   const same = { saved: [version("a")], current: [version("c")] };
   expect((await within(1, same)).result.warnings).toEqual([]);
-  const reason = `the store would have ${formatBytes(980 + keys)}, and the disk of the nodes allows ${formatBytes(5)}`;
+  const reason = `the store would take ${formatBytes(980 + keys)}, but the nodes' disk allows only ${formatBytes(5)}`;
   expect((await within(5)).error).toEqual({
     code: "store-full",
     message: "the restore does not fit into the quota",
@@ -273,7 +274,7 @@ test("the quota check counts keys, TTLs and leases, minus the keys that are repl
     suggestions: [
       { purpose: "see which node sets the quota", command: "cluster doctor" },
       {
-        commandLine: "give the nodes more disk, or restore a part with --prefix",
+        commandLine: "give the nodes more disk, or restore some keys with --prefix",
         embedded: expect.stringContaining("give the nodes more disk space"),
       },
     ],
@@ -292,12 +293,12 @@ test("a failed restore reports how many keys were written and how to continue", 
   };
   const finish = {
     commandLine:
-      "run the restore again to finish it; until then, the store serves no other client and no backup",
+      "run the restore again to finish it; until then, the store is unavailable to other clients and to backups",
     embedded:
-      "call `open` again to finish it; until then, the store serves no other client and no backup",
+      "call `open` again to finish it; until then, the store is unavailable to other clients and to backups",
   };
   const repeat = (flags) =>
-    `repeat the command with ${flags}; it writes only what differs, and deletes keys that the backup lacks`;
+    `run the command again with ${flags}; it writes only the differences, and deletes keys that are not in the backup`;
   for (const [failed, given, options, written, advice, isApplied] of [
     ["a", {}, {}, "0 keys", finish, true],
     ["b", { lacks: ["restore-mark"] }, {}, "1 key", repeat("--at 10 --overwrite"), true],
@@ -306,7 +307,7 @@ test("a failed restore reports how many keys were written and how to continue", 
     const { error, end } = await failing(failed, given, options);
     expect(error).toMatchObject({
       message: "the restore is incomplete: the restore has failed",
-      reason: `the reply "compacted" does not belong to this request; ${written} written, possibly some more`,
+      reason: `the reply "compacted" does not belong to this request; ${written} written, possibly more`,
       suggestions: [advice, { command: "cluster status" }],
       effect: "the keys written so far remain",
     });
@@ -387,7 +388,7 @@ test("an expired key is not restored but can still be deleted, and an unknown TT
       writes: options.dryRun ? [] : [["delete c"], ["put b"]],
       warned: [
         expect.stringMatching(/is unknown.*"b"$/),
-        expect.stringMatching(/has passed: "a"$/),
+        expect.stringMatching(/has expired: "a"$/),
       ],
     });
 });
@@ -456,7 +457,7 @@ test("an abort is propagated, with a warning if the restore has already begun", 
     progress: expect.not.objectContaining({ restored: 2 }),
     warned: [
       expect.stringMatching(
-        /^the restore is incomplete: 0 keys written, possibly some more; run the restore again/,
+        /^the restore is incomplete: 0 keys written, possibly more; run the restore again/,
       ),
     ],
   });

@@ -177,7 +177,7 @@ const upload = (storage) => storage.write("a", [new Uint8Array(3)], {});
 const small = { partBytes: 2, attemptsMax: 1 };
 
 test.each([
-  ["is not a complete listing of S3", [], (storage) => storage.list({})],
+  ["is not a complete S3 listing", [], (storage) => storage.list({})],
   ["has no UploadId", [], upload],
   ["has no ETag", [started], upload],
   [
@@ -248,7 +248,7 @@ test("credentials are renewed 5 minutes before they expire or halfway through th
 });
 
 test.each([
-  [{ killed: true }, "", "has not ended within 60 s", false],
+  [{ killed: true }, "", "did not finish within 60 s", false],
   [{ signal: "SIGTERM" }, "a\nb\nlast\n", "has failed (SIGTERM): last", false],
   [{ code: 126 }, "x".repeat(301), `has failed (exit 126): ${"x".repeat(300)}`, true],
 ])(

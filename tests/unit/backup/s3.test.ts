@@ -74,7 +74,7 @@ test.each([
   ["s3://b", { S3_ENDPOINT: "a.test", S3_ADDRESSING_STYLE: "host" }, "not auto, path or virtual"],
   ["s3://b", { ...virtual, S3_ENDPOINT: "127.0.0.1" }, "is not a host name"],
   ["s3://c.test#", { ...virtual, S3_ENDPOINT: "a.test" }, "is not a host name"],
-  ["s3://b/p/../q", {}, "is . or .."],
+  ["s3://b/p/../q", {}, "contains a . or .. segment"],
 ])("%s with the environment %j is rejected", (location, variables, message) => {
   expect(() => findBucket(location, variables)).toThrow(message);
 });

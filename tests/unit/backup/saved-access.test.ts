@@ -91,7 +91,7 @@ test("the error for a damaged access file explains how to restore without it", a
   expect(await readAccessFile(target, { name: "f" }).catch(({ details }) => details)).toMatchObject(
     {
       message: "b/f is damaged",
-      suggestions: [expect.stringContaining("move away all files that end with .access")],
+      suggestions: [expect.stringContaining("move all *.access files out of the target")],
     },
   );
 });

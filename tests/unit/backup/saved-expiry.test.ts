@@ -20,7 +20,7 @@ test("a key keeps its expiry time, or gets its remaining TTL if the store does n
   const kept = [change("plain"), until("soon", 5001), until("renewed", 1, 4)];
   expect(await remaining(1, [until("gone", 5000), until("rate-limit/x", 1), ...kept])).toEqual([
     kept,
-    [expect.stringMatching(/^the import leaves out 1 key whose TTL has passed: .?gone.?$/)],
+    [expect.stringMatching(/^the import skips 1 key whose TTL has expired: .?gone.?$/)],
   ]);
   expect(await remaining(0, [kept[0], until("a", 4001), until("b", 4500.5)])).toEqual([
     [kept[0], change("a", saved(9, 100)), change("b", saved(9, 501))],

@@ -148,7 +148,7 @@ test("a copy gives up after five failed transfers and reports the reason", async
   await expect(copyOf()).rejects.toMatchObject({
     details: {
       reason: expect.stringMatching(
-        /^writes have compacted revision 0, and 5 transfers of a snapshot failed$/,
+        /^revision 0 was compacted by later writes, and 5 snapshot transfers failed$/,
       ),
     },
   });
@@ -159,7 +159,9 @@ test("nodes older than release 0.2.0 receive only status queries", async () => {
   isCompacted = true;
   change = (_, __, result) => withStatus(result, /\(supported-level \d+\)/, "(supported-level 1)");
   await expect(copyOf()).rejects.toMatchObject({
-    details: { reason: expect.stringContaining("no node of release 0.2.0 or later responds") },
+    details: {
+      reason: expect.stringContaining("no node running release 0.2.0 or later is responding"),
+    },
   });
   await createSource().reportStored(revision, 0);
   expect(asked).toEqual([]);
@@ -181,7 +183,7 @@ test("changes are fetched from the first node that has them, and that node is tr
     message: expect.stringContaining("cannot read the changes from revision 2"),
     details: {
       code: "no-changes",
-      reason: "no node that has them responds",
+      reason: "none of the nodes that have them is responding",
       suggestions: [{ command: "cluster status" }],
       exitCode: exitCodes.unreachable,
     },

@@ -124,8 +124,8 @@ test("revisions written by a restore are skipped without reporting a gap, and ma
   const details = {
     message: "cannot back up the store",
     reason: "a restore into it has not finished",
-    suggestions: ["wait for the restore, or repeat its command if it has stopped"],
-    effect: "nothing of the incomplete store was added to the backup",
+    suggestions: ["wait for the restore to finish, or run it again if it has stopped"],
+    effect: "nothing from the incomplete store was added to the backup",
   };
   await run("writeFull");
   await expect(run("fetch", { restoreMark: "m" })).rejects.toMatchObject({ details });
@@ -152,8 +152,8 @@ test("a lower revision is reported as an older store, unless the store's ID has 
   await expect(world.run("fetch")).rejects.toMatchObject({
     details: {
       message: "cannot finish the backup",
-      reason: "the store of the cluster was replaced or upgraded meanwhile",
-      suggestions: ["repeat the command"],
+      reason: "the cluster's store was replaced or upgraded in the meantime",
+      suggestions: ["run the command again"],
     },
   });
 });

@@ -175,9 +175,9 @@ test("selection errors list the stores in the target", async () => {
   const all = catalogs("1@10 1@20 1@30 2<5@40+");
   const reason =
     "store 000000000001: revisions 10 to 30 (1970-01-01T00:00:00.010Z to 1970-01-01T00:00:00.030Z); store 000000000002, successor of 000000000005: no full copy";
-  const several = { message: "t has the backups of 2 stores", reason };
+  const several = { message: "t contains backups of 2 stores", reason };
   const unknown = {
-    message: "t has no backup of store unnamed",
+    message: "t contains no backup of store unnamed",
     suggestions: ["check the path and --store"],
   };
   for (const [choose, details] of [
@@ -187,15 +187,15 @@ test("selection errors list the stores in the target", async () => {
     ],
     [
       () => lastSuccessor(all, "t"),
-      { ...several, suggestions: [expect.stringContaining("move away the files")] },
+      { ...several, suggestions: [expect.stringContaining("move the other stores' files")] },
     ],
     [
       () => chooseCatalog(all, { location: "t", store: 0 }),
-      { ...unknown, reason: `it has ${reason}` },
+      { ...unknown, reason: `it contains ${reason}` },
     ],
     [
       () => chooseCatalog([], { location: "t", store: 0 }),
-      { reason: "it has no file of a backup" },
+      { reason: "it contains no backup files" },
     ],
   ])
     await expect(Promise.try(choose)).rejects.toMatchObject({ details });

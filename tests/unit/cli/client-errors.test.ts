@@ -127,7 +127,7 @@ describe("a request with an unknown outcome", () => {
   test("does not suggest a retry if the session has expired", async () => {
     const { exit, stderr } = await client(["put", "k", "v", "--request-id", "77-1"]);
     expect(exit).toBe(5);
-    expect(stderr).toContain("the session of request 77-1 does not exist or has expired");
+    expect(stderr).toContain("the session of request 77-1 does not exist, has expired");
     expect(stderr).toContain("fix  rusty-boat client get k");
   });
 });

@@ -236,7 +236,7 @@ describe("client import", () => {
         const cluster = new FakeCluster();
         const { stderr } = await client(["import", file], { cluster, stdin });
         const hasJumped = cluster.store.keys.revision > revision;
-        expect([hasJumped, stderr.includes("is ignored")]).toEqual([
+        expect([hasJumped, stderr.includes("ignoring revision")]).toEqual([
           stdin === sound,
           stdin !== sound,
         ]);
@@ -360,7 +360,7 @@ describe("client import", () => {
     [
       "two exports in one file",
       `${lines}{"export":"rusty-boat","version":1}\n`,
-      "line 3 is the first line of another export",
+      "line 3 is the first line of a second export",
     ],
   ];
 

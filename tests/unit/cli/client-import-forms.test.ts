@@ -70,7 +70,7 @@ describe("importing from etcd", () => {
         keys: { color: "blue", empty: "", "\xff\0\xfe": "\xff\0\xfe" },
       });
       expect(stderr).toContain("leases are not imported: 1 key with a lease will not expire");
-      expect(stderr).toContain("1 key of etcd had no value");
+      expect(stderr).toContain("1 key from etcd had no value");
       expect(stderr).not.toContain("more keys");
     }
   });
@@ -106,7 +106,7 @@ describe("importing from Consul", () => {
     for (const text of layoutsOf(records)) {
       expect(await importText(text)).toEqual({
         exit: 0,
-        stderr: "warning: the flags of Consul are not imported: 1 key had flags\n",
+        stderr: "warning: Consul flags are not imported: 1 key had flags\n",
         keys: { "app/": "", "app/name": "blue", word: "foo" },
       });
     }
@@ -117,7 +117,7 @@ describe("importing from Consul", () => {
       '[{"Key":"a","Flags":0,"Value":null},{"Key":"b","Flags":0,"Value":"Zm9v","Session":"adf4"}]';
     const { keys, stderr } = await importText(text);
     expect(keys).toEqual({ a: "", b: "foo" });
-    expect(stderr).toContain("the sessions of Consul are not imported: 1 key");
+    expect(stderr).toContain("Consul sessions are not imported: 1 key");
   });
 
   test("an export without keys is valid", async () => {
@@ -143,7 +143,7 @@ test("etcd records that are already decoded are imported as text, with a warning
     ]),
   );
   expect(keys).toEqual({ port: "8080", Zm9v: "Zm9v" });
-  expect(stderr).toContain("all are imported as text");
+  expect(stderr).toContain("all lines as text");
 });
 
 test.each([
@@ -178,10 +178,7 @@ test.each([
   ['{"header":{},"deleted":1}', 'line 1 has no "key"'],
   ['{"key":"Zm9v","mod_revision":2,"value":"!"}', 'its "value" is not base64'],
   ['[{"key":"k","flags":0,"value":"two words"}]', 'its "value" is not base64'],
-  [
-    '{"key":"a","flags":0,"value":"Zm9v"}\n{"key":"b","flags":0,"value":"!"}',
-    "line 2 is a record of Consul",
-  ],
+  ['{"key":"a","flags":0,"value":"Zm9v"}\n{"key":"b","flags":0,"value":"!"}', "line 2 is a Consul"],
   [" \n\t\n", "the input is empty"],
 ])("%j is rejected", async (text, message) => {
   expect(await importText(text)).toEqual({
@@ -217,13 +214,13 @@ describe("a record's expiry", () => {
   });
 
   test.each([
-    [{ ttlMs: "1M" }, 'an invalid "ttlMs": M can be a minute or a month'],
-    [{ ttlMs: true }, 'an invalid "ttlMs": write milliseconds'],
+    [{ ttlMs: "1M" }, 'an invalid "ttlMs": M could mean minutes or months; use'],
+    [{ ttlMs: true }, 'an invalid "ttlMs": use a number of milliseconds'],
     [{ ttlMs: -1, lease: 7 }, "line 1 is invalid"],
     [{ expiresAt: "2040-02-30T17:00:00Z" }, 'an invalid "expiresAt": there is no such day'],
     [{ expiresAt: "2040-01-31 17:00" }, 'an invalid "expiresAt": it has no time zone'],
-    [{ expiresAt: "soon" }, 'an invalid "expiresAt": write milliseconds since 1970'],
-    [{ expiresAt: {} }, 'an invalid "expiresAt": write milliseconds since 1970'],
+    [{ expiresAt: "soon" }, 'an invalid "expiresAt": use a Unix timestamp in milliseconds'],
+    [{ expiresAt: {} }, 'an invalid "expiresAt": use a Unix timestamp in milliseconds'],
   ])("%j is rejected", async (fields, cause) => {
     const stderr = expect.stringContaining(cause);
     expect(await importText(record(fields))).toEqual({ exit: 2, stderr, keys: {} });
@@ -238,8 +235,8 @@ describe("a record's expiry", () => {
 
   test.each([
     [{ lease: 7 }, "warning: leases are not imported: 1 key with a lease will not expire"],
-    [{ ttl: 60 }, "1 key with another field for it will not expire"],
-    [{ expires_at: expiresAt }, "1 key with another field for it will not expire"],
+    [{ ttl: 60 }, "1 key with a different expiry field will not expire"],
+    [{ expires_at: expiresAt }, "1 key with a different expiry field will not expire"],
   ])("%j causes a warning", async (fields, warning) => {
     expect((await importText(record(fields))).stderr).toContain(warning);
     expect((await importText(record({ ttl: null, lease: 0, bottle: 1 }))).stderr).toBe("");

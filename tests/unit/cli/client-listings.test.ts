@@ -69,7 +69,7 @@ test("with a named key, ls lists and counts only the readable keys", async () =>
   const run = await commandLine({
     secret: await t.boat.createKey("k", { write: "a/", read: "c/" }),
   });
-  const stderr = "this is only what the named key may read\n";
+  const stderr = "showing only the keys that the named key may read\n";
   for (const [line, keys] of [
     ["ls", "a/1 a/2 c/1 c/2"],
     ["ls --limit 2", "a/1 a/2"],

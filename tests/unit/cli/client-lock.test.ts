@@ -85,7 +85,7 @@ test("if a lock queue entry may have been left behind, the error does not claim 
   const flags = ["--wait", "50ms", "--timeout", "300ms"];
   const result = await client(["lock", "a", ...flags, "--", "true"], { cluster });
   expect(result.exit).toBe(4);
-  expect(result.stderr).toContain("the queue entry, if there is one, expires with its lease");
+  expect(result.stderr).toContain("any queue entry will expire with its lease");
 });
 
 describe("lock --show", () => {

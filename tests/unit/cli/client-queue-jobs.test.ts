@@ -96,8 +96,8 @@ test("`cancel` and `reschedule` report a conflict and suggest pausing if the job
   });
   const outcomes = [
     ["cancel", "cancelJob", () => Promise.reject(lost), "cancel: it moves: raise `ttlMs`"],
-    ["cancel", "cancelJob", async () => false, 'job "poll" is waiting now, but was not'],
-    ["reschedule", "rescheduleJob", async () => false, 'job "poll" is waiting now, but was not'],
+    ["cancel", "cancelJob", async () => false, 'job "poll" is waiting now, but was in'],
+    ["reschedule", "rescheduleJob", async () => false, 'job "poll" is waiting now, but was in'],
   ] as const;
   for (const [verb, name, outcome, reason] of outcomes) {
     using _ = spyOn(jobChanges, name).mockImplementation(outcome);
@@ -122,7 +122,7 @@ test("with a named key, `ls` lists only the readable queues", async () => {
   expect((await named("show mon/typo")).stderr).toContain('the store has "mon/poll", "z/last"\n');
   const { stdout, stderr } = await named("ls");
   expect(stdout.match(/[a-z]+\/[a-z]+|mail|other/g)).toEqual(["mon/poll", "z/last"]);
-  expect(stderr).toBe("this is only what the named key may read\n");
+  expect(stderr).toBe("showing only the keys that the named key may read\n");
   expect(JSON.parse((await named("ls --json")).stdout).partial).toBe(true);
   expect((await named("ls mon/")).stderr).toBe("");
   for (const line of ["ls other", "show mail"])
@@ -133,7 +133,9 @@ test("`add` applies the job options, and does not add the same ID twice", async 
   const run = await commandLine();
   const line = 'add mail {"to":"ann"} --id a --priority -2 --group g --attempts 3 --delay 2h';
   expect(await run(line)).toEqual({ exit: 0, stdout: "ok  job a added\n", stderr: "" });
-  expect((await run(line)).stdout).toBe("ok  job a not added: the queue knows this id\n");
+  expect((await run(line)).stdout).toBe(
+    "ok  job a not added: the queue already has a job with this id\n",
+  );
   const queue = t.boat.queue("mail");
   const job = { data: { to: "ann" }, priority: -2, group: "g", state: "delayed" };
   expect(await queue.get("a")).toMatchObject(job);
@@ -214,12 +216,12 @@ test("`show` reports which running limit is holding jobs back", async () => {
   await t.cluster.advance(100);
   const run = await commandLine();
   const reason = async () => /\nwaits because +(.*)/.exec((await run("show mail")).stdout)?.[1];
-  const ofGroups = "the running limit of each group with waiting jobs is reached";
+  const ofGroups = "every group with waiting jobs has reached its limit on running jobs";
   expect(await reason()).toBe(ofGroups);
   await queue.setLimits({ runningPerGroup: 1 });
   expect(await reason()).toBe(ofGroups);
   await queue.setLimits({ running: 1, runningPerGroup: 1 });
-  expect(await reason()).toBe("the running limit of the queue is reached");
+  expect(await reason()).toBe("the queue's limit on running jobs has been reached");
 });
 
 test("the output includes the limits, the reason why jobs are waiting, and skipped scheduled runs", async () => {
@@ -234,7 +236,7 @@ test("the output includes the limits, the reason why jobs are waiting, and skipp
   await queue.work(() => gate().opened, { concurrency: 5 });
   await t.cluster.advance(100);
   expect((await run("show mail")).stdout).toMatch(
-    /\nwaits because +.* is reached\nlimits +20 running, 1 running per group, 1 start in 1m\nspace +\d.*, mostly .*\n$/,
+    /\nwaits because +.* has been reached\nlimits +20 running, 1 running per group, 1 start in 1m\nspace +\d.*, mostly .*\n$/,
   );
   await queue.setLimits({ rate });
   expect(await label()).toBe("rate limit");
@@ -249,10 +251,10 @@ test("the output includes the limits, the reason why jobs are waiting, and skipp
   for (const data of [1, 2]) await calls.add(data);
   await calls.work(() => undefined, { limit: rate });
   await t.cluster.advance(100);
-  expect((await run("show calls")).stdout).toContain("the rate limit of a worker is reached\n");
+  expect((await run("show calls")).stdout).toContain("a worker's rate limit has been reached\n");
   await queue.repeat("digest", {}, { everyMs: 1000, overlap: "skip" });
   await t.cluster.advance(3500);
   expect((await run("schedules mail")).stdout).toMatch(
-    /\n\ndigest skips a moment while a run is open; 2 skipped\n$/,
+    /\n\ndigest skips a scheduled run while a run is unfinished; 2 skipped\n$/,
   );
 });

@@ -127,7 +127,7 @@ test("a watch from a future revision does not claim that the store was replaced"
   const { setting } = watching([{ kind: "replaced", next: toRevision(99), by }]);
   const { exit, stderr } = await client(["watch", "--from", "99"], setting);
   expect(exit).toBe(1);
-  expect(stderr).toContain("the nodes have not reached the revision of the watch");
+  expect(stderr).toContain("the nodes have not reached the watch's revision");
 });
 
 const refusingNodes = [

@@ -186,7 +186,7 @@ describe("the recovered cluster", () => {
     using old = Folder.of(logOf(1, members).write([put("k", "v")]), logOf(2, members));
     using out = new Folder();
     const { stdout } = await recover(old, "--from", "2", "--out", out.path, "--size", "1");
-    expect(stdout).toContain("warning: the log of node1 is more up to date");
+    expect(stdout).toContain("warning: node1's log is more up to date");
     const { entries } = await openAsNode(out, 1, clusterFileOf(out).clusterId);
     expect(entries.slice(3, -4)).toMatchObject([{ index: 4, kind: "configuration" }]);
   });

@@ -79,7 +79,7 @@ test("keys that clients write after the restore has begun are neither changed no
     597,
   ]);
   expect(stdout).toContain("597 added, 0 changed, 0 deleted, 3 unchanged");
-  expect(stderr).toContain("warning: the restore has left 3 keys");
+  expect(stderr).toContain("warning: the restore skipped 3 keys");
 });
 
 test("at the quota, a restore deletes and shrinks keys first, even if they sort after the missing keys", async () => {

@@ -90,7 +90,7 @@ test("works without a leader, unless the leader is requested", async () => {
 test("lists the members if the requested node is not one of them", async () => {
   const { exit, stderr } = await show(["9"], round);
   expect(exit).toBe(2);
-  expect(stderr).toContain("expected a node of the cluster: 1, 2, 3");
+  expect(stderr).toContain("expected a node in the cluster: 1, 2, 3");
   expect(stderr).toContain("cluster show 1");
 });
 

@@ -103,7 +103,7 @@ test.each([
     const { exit, stderr } = await runArgv(rootCommand, argv);
     const { error } = JSON.parse(stderr);
     expect([exit, error.code]).toEqual([3, code]);
-    expect(error.message).toContain("needs a cluster that `cluster up` runs");
+    expect(error.message).toContain("needs a cluster that is managed by `cluster up`");
     expect(error.suggestions[0]).toMatch(flags);
   },
 );

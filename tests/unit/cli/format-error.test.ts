@@ -40,7 +40,7 @@ test("an error is printed with message, reason, suggestions and effect", () => {
 test("in a narrow terminal, an error's text is wrapped but its commands are not", () => {
   const suggestions = [
     { purpose: "see the value", command: "client get", args: ["a-rather-long-name/of-a-key"] },
-    "if the node runs nowhere, remove its lock: rm -r /data/.node1.lock",
+    "if the node is not running anywhere, remove its lock: rm -r /data/.node1.lock",
     "send fewer requests at a time, or wait a little longer",
   ];
   const error = new OperatorError({ ...noQuorum.details, suggestions });
@@ -50,7 +50,7 @@ test("in a narrow terminal, an error's text is wrapped but its commands are not"
        follower, 4 candidate; 2 refused; 3, 5
        silent for 2 s)
   fix  see the value: rusty-boat client get a-rather-long-name/of-a-key
-   or  if the node runs nowhere, remove its lock: rm -r /data/.node1.lock
+   or  if the node is not running anywhere, remove its lock: rm -r /data/.node1.lock
    or  send fewer requests at a time, or wait a
        little longer
   exit 4: nothing was written, a retry is safe`,

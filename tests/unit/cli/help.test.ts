@@ -39,8 +39,8 @@ test("a help text starts with the command's own flags and examples", async () =>
     "  --cluster-id",
     "  --secret-file",
   ]);
-  expect(blocks.at(-1)).toStartWith("Flags of every command: --json");
-  expect(await help([])).toContain("Flags of every command\n  --json");
+  expect(blocks.at(-1)).toStartWith("Global flags: --json");
+  expect(await help([])).toContain("Global flags\n  --json");
 });
 
 test.each(["cluster", "client"])(

@@ -128,7 +128,7 @@ describe("the brief log", () => {
     const log = committed([time("2030-01-01T23:59:59.998Z"), put("a", "1"), put("a", "2")]);
     expect(await brief([log])).toBe(`(term 1 (voted-for 1))
   ; 2030-01-01, UTC
-  (1 t1 23:59:59.998 (time)) ; the leader's time of day
+  (1 t1 23:59:59.998 (time)) ; the leader's wall-clock time
   (2 t1 23:59:59.999 (put "a" "1"))
   ; 2030-01-02, UTC
   (3 t1 00:00:00.000 (put "a" "2"))
@@ -225,7 +225,7 @@ describe("long commands", () => {
   (2 t1      +1.002s (put "k" "${"x".repeat(45)}"…))
   (3 t1      +1.003s (put "k" "${"x".repeat(46)}"))
 (committed 3)
-; … marks a cut. To see a whole entry: --records --from 2 --to 2
+; … marks truncated text. To see a whole entry: --records --from 2 --to 2
 `,
     );
   });
@@ -245,18 +245,18 @@ describe("long commands", () => {
     `(do (take "${queue}${from}/" "${queue}clock" "${queue}running/" (limit ${limit})))`;
 
   test.each([
-    ['(put "lock/a/b/0614f716849b" "me" (ttl 9000))', 'asks for the lock "a/b"'],
-    ['(put "elect/a/0614f716849b" "me")', 'asks for the leadership of "a"'],
-    ['(put "semaphore/a/0614f716849b" "me")', 'asks for the semaphore "a"'],
+    ['(put "lock/a/b/0614f716849b" "me" (ttl 9000))', 'requests the lock "a/b"'],
+    ['(put "elect/a/0614f716849b" "me")', 'requests the leadership of "a"'],
+    ['(put "semaphore/a/0614f716849b" "me")', 'requests the semaphore "a"'],
     ['(put "lock/a/other" "me")', null],
     ['(delete "lock/a/0614f716849b")', null],
     [`(do (put "${queue}signal" "") (put "${queue}waiting/1" "{}"))`, "queue mail: adds a job"],
     [`(do (schedule "${queue}waiting_ranked/" "${queue}clock" "{}"))`, "queue mail: adds a job"],
     [`(delete "${queue}waiting_grouped/1")`, "queue mail: removes a waiting job"],
-    [take("waiting", 1), "queue mail: a worker asks for jobs"],
+    [take("waiting", 1), "queue mail: a worker requests jobs"],
     [take("waiting", 0), "queue mail: upkeep"],
     [take("running", 1), "queue mail: upkeep"],
-    [`(if (absent "a") (do) (delete "${queue}running/1"))`, "queue mail: ends or renews a run"],
+    [`(if (absent "a") (do) (delete "${queue}running/1"))`, "queue mail: finishes or renews a run"],
     [`(put "${queue}running/1" "")`, "queue mail: upkeep"],
     [`(do (get "${queue}waiting/1"))`, "queue mail: upkeep"],
     [`(put "${queue}repeat/n" "")`, "queue mail: writes a schedule"],
@@ -334,7 +334,7 @@ describe("the side-by-side view", () => {
     expect(text).toContain("(1         ~   t1  (noop))\n");
     expect(text).toMatch(/^\(42 {8}t1 {2}- {3}\(put "key3" "v+"…\)\)$/m);
     expect(text).toEndWith(
-      "~ in a snapshot\n; … marks a cut. To see a whole entry: --records --from 42 --to 42\n",
+      "~ in a snapshot\n; … marks truncated text. To see a whole entry: --records --from 42 --to 42\n",
     );
     expect(Math.max(...lines(text).map((line) => line.length))).toBe(80);
   });

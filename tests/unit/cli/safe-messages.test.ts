@@ -56,7 +56,7 @@ describe.each([
 
 test("the error says that a key was passed instead of a file name, even if only the key's digits were passed", async () => {
   const { stderr } = await runArgv(rootCommand, ["client", "get", "k", "--secret-file", digits]);
-  expect(stderr).toContain("a key was passed in place of the name of its file");
+  expect(stderr).toContain("a key was passed instead of a file name");
   expect(stderr).not.toContain(digits);
 });
 

@@ -243,7 +243,7 @@ describe("a voter that responds but does not count toward the quorum", () => {
 
   test.each([
     [
-      "node 3 knows another data folder",
+      "node 3 knows this id by a different data folder",
       leader(1),
       following("(unconfirmed-by 3) (rejected-by 3)"),
     ],
@@ -253,8 +253,8 @@ describe("a voter that responds but does not count toward the quorum", () => {
     ["it is replaying", leader(1), report(2, "(role replaying) (term 7)")],
     ["its disk is full", leader(1), following("(disk full)")],
     ["a write to its journal does not complete", leader(1), following("(disk stalled)")],
-    ["it does not follow the leader", leader(1), follower(2, "none")],
-    ["the leader gets no responses from it", deafLeader, following("")],
+    ["it is not following the leader", leader(1), follower(2, "none")],
+    ["the leader is receiving no responses from it", deafLeader, following("")],
   ])("is reported with the reason: %s", (reason, first, second) => {
     const { text, json } = result(first, second, follower(3, 1));
     expect(text()).toContain("nodes reachable, 1 not counting toward the quorum\n");
@@ -381,7 +381,7 @@ test("if no leader responds, the error says what is unknown and makes only harml
     );
     expect(suggestions).toEqual([
       "an election takes about a second: run the command again",
-      "if the others still follow node1 then, check the network from this machine to it",
+      "if the other nodes are still following node1 by then, check the network between this machine and that node",
     ]);
   }
 });
@@ -400,7 +400,7 @@ test("if a cluster's first start is waiting for a member, the advice is to start
     }
   };
   expect(adviceOf(refused)).toEqual([
-    "start node3: the first start of a cluster needs all its members",
+    "start node3: all members must be running the first time a cluster starts",
   ]);
   expect(adviceOf(follower(3, "none"))).toEqual([expect.stringContaining("an election")]);
 });

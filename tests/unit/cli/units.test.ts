@@ -136,13 +136,13 @@ test("swapping two adjacent letters has distance 1", () => {
 test.each([
   ["30", "the number needs a unit"],
   ["-5s", "a duration cannot be negative"],
-  ["1M", "M can be a minute or a month"],
-  ["1M 12h", "M can be a minute or a month"],
+  ["1M", "M could mean minutes or months; use"],
+  ["1M 12h", "M could mean minutes or months; use"],
   ["2 months", "months and years vary in length"],
   ["1y", "months and years vary in length"],
   ["P1M", "months and years vary in length"],
-  ["1,5s", "a comma can separate thousands or decimals"],
-  ["1:30", "a colon does not tell hours from minutes"],
+  ["1,5s", "a comma could be a thousands separator or a decimal mark; omit"],
+  ["1:30", "a colon is ambiguous; use"],
   ["soon", "expected a duration"],
 ])("a flag refuses the duration %p: %s", (value, cause) => {
   for (const type of [duration, durationIn({ min: 1, max: 1000 })])
@@ -152,7 +152,7 @@ test.each([
 test.each([
   ["10m", "it is a duration"],
   ["2040-02-30 12:00Z", "there is no such day"],
-  ["1970-01-02 12:00Z", "expected a date with a time of day from 1974 to 3999"],
+  ["1970-01-02 12:00Z", "expected a date and time from 1974 to 3999"],
 ])("a flag refuses the moment %p: %s", (value, cause) => {
   expect(() => parseValue(moment, { source: "--expires-at", value })).toThrow(`(${cause}`);
 });

@@ -19,7 +19,7 @@ test.each([
     [recent(1), recent(1), recent(1)],
     latest,
     [],
-    `All members support level ${latest}: \`cluster upgrade\` raises it.`,
+    `All members support level ${latest}; run \`cluster upgrade\` to raise it.`,
   ],
   [[recent(1), recent(1), recent(1), old], latest, [], `All members support level ${latest}`],
   [[recent(1), recent(1), old], 1, [3], `Level ${latest} is held back: node 3 runs release 0.1.0.`],

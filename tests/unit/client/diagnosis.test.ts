@@ -52,15 +52,15 @@ describe("with a leader", () => {
   /** The most serious one first. */
   const faults = [
     [down(5), "node 5 does not respond (stopped)"],
-    [says(4, { role: "repairing" }), "node 4 repairs its journal"],
+    [says(4, { role: "repairing" }), "node 4 is repairing its journal"],
     [
       says(4, { "rejected-by": "2" }),
-      "node 4 may not vote, because node 2 knows another data folder of it",
+      "node 4 cannot vote, because node 2 knows it by a different data folder",
     ],
     [apart([3], [1, 2, 4, 5]), "node 3 cannot reach any other node"],
     [apart([1], [2, 3]), "nodes 2 and 3 cannot reach it"],
     [cut(4, 5), "node 5 receives nothing from node 4"],
-    [says(2, { leader: 3 }), "node 2 does not follow it"],
+    [says(2, { leader: 3 }), "node 2 is not following it"],
     [
       says(3, { disk: "stalled" }),
       "node 3 is not ready (disk: a write to the journal does not complete)",
@@ -77,7 +77,7 @@ describe("with a leader", () => {
   test.each(faults.map(([, text], at) => [text, at]))(
     "%s, also beside lesser faults",
     (problem, at) => {
-      const expected = { state: "degraded", text: `Node 1 leads, but ${problem}.` };
+      const expected = { state: "degraded", text: `Node 1 is the leader, but ${problem}.` };
       for (const end of [at + 1, faults.length]) {
         const present = faults.slice(at, end).map(([fault]) => fault);
         expect(diagnoseCluster(messagesOf(5, ...present))).toEqual(expected);
@@ -99,7 +99,7 @@ describe("with a leader", () => {
     [
       3,
       [says(3, { "rejected-by": "2 1" })],
-      "but node 3 may not vote, because nodes 1 and 2 know another data folder of it",
+      "but node 3 cannot vote, because nodes 1 and 2 know it by a different data folder",
     ],
     [
       3,
@@ -109,7 +109,7 @@ describe("with a leader", () => {
     [
       3,
       [says(1, { "silent-followers": "3" })],
-      "but node 3 does not count toward the quorum: the leader gets no responses from it",
+      "but node 3 does not count toward the quorum: the leader is receiving no responses from it",
     ],
     [3, [cut(2, 3, 2500)], well],
     [3, [cut(2, 3), set(2, { uptimeMs: 2500 })], well],
@@ -159,7 +159,7 @@ describe("with a leader", () => {
   ])("case %#, of %d nodes", (size, present, text) => {
     expect(diagnoseCluster(messagesOf(size, ...present))).toEqual({
       state: text.startsWith("and") ? "well" : "degraded",
-      text: `Node 1 leads, ${text}.`,
+      text: `Node 1 is the leader, ${text}.`,
     });
   });
 
@@ -168,7 +168,7 @@ describe("with a leader", () => {
     const advice = "node 2 was removed from the cluster and can be stopped";
     expect(diagnoseCluster(messagesOf(3, ...removed))).toEqual({
       state: "degraded",
-      text: `Node 1 leads, but ${advice}.`,
+      text: `Node 1 is the leader, but ${advice}.`,
     });
     const messages = messagesOf(3, ...removed, down(3));
     expect(diagnoseCluster(messages).text).toEndWith("node 3 does not respond (stopped).");
@@ -190,10 +190,10 @@ describe("with a leader", () => {
   });
 });
 
-const electing = "elect one, which usually takes a second or two";
+const electing = "are electing one, which usually takes a second or two";
 test.each([
   [2, [down(1), down(2, "silent")], "No node responds: stopped; silent"],
-  [1, [allSay({ members: "" })], "No leader: the nodes wait until they are added to a cluster"],
+  [1, [allSay({ members: "" })], "No leader: the nodes are waiting to be added to a cluster"],
   [
     4,
     [down(1), down(2)],
@@ -204,23 +204,23 @@ test.each([
     [says(2, { commit: 5001, members: "(voters 2 7)" }), down(3)],
     "No leader: node 7 does not respond, and a majority is 2 of 2 voters",
   ],
-  [3, [down(1), says(2, { role: "repairing" })], "No leader: node 2 repairs its journal"],
+  [3, [down(1), says(2, { role: "repairing" })], "No leader: node 2 is repairing its journal"],
   [
     3,
     [says(1, { role: "repairing" }), says(2, { role: "repairing" })],
-    "No leader: nodes 1 and 2 repair their journals",
+    "No leader: nodes 1 and 2 are repairing their journals",
   ],
   [
     3,
     [says(2, { "rejected-by": "1", "unconfirmed-by": "1" })],
-    "No leader: node 2 may not vote, because node 1 knows another data folder of it",
+    "No leader: node 2 cannot vote, because node 1 knows it by a different data folder",
   ],
   [
     3,
     [says(2, { "unconfirmed-by": "3" })],
-    "No leader yet: a new cluster needs all its nodes once, and node 2 waits for node 3",
+    "No leader yet: all nodes must be running the first time a cluster starts, and node 2 is waiting for node 3",
   ],
-  [2, [cut(1, 2)], "No leader: no node reaches a majority; node 2 receives nothing from node 1"],
+  [2, [cut(1, 2)], "No leader: no node can reach a majority; node 2 receives nothing from node 1"],
   [
     3,
     [apart([1], [2, 3]), says(1, { role: "repairing" })],
@@ -276,8 +276,9 @@ test("the failed checks are those of the nodes that respond", () => {
   ]);
 });
 
-const refusing = "At the quota, writes that grow the store are refused: delete keys, or";
-const accepting = "No write is refused until `cluster upgrade`: delete keys, or";
+const refusing =
+  "Once the quota is reached, writes that grow the store are rejected: delete keys, or";
+const accepting = "No writes are rejected until you run `cluster upgrade`: delete keys, or";
 test.each([
   [
     [

@@ -50,14 +50,14 @@ test.each([
     { kind: "level-too-low", level: 3 },
     [],
     "level-too-low level-too-low 4",
-    "the request needs feature level 3, and the cluster has a lower one",
+    "the request requires feature level 3, but the cluster is at a lower level",
   ],
   [{ kind: "denied", denial }, [], "not-permitted not-permitted 1", 'the key "app" has expired'],
   [
     { kind: "refused", refusal: "not-permitted" },
     [],
     "not-permitted not-permitted 1",
-    "the key of this client permits only reads",
+    "this client's key is read-only",
   ],
   [
     { kind: "refused", refusal: "odd" },
@@ -75,7 +75,7 @@ test.each([
     { kind: "unreachable" },
     [leads, notAsked],
     "unreachable no-cluster 3 timeout",
-    "the time was too short for a response (db:1, db:2 may be running)",
+    "the timeout was too short to get a response (db:1, db:2 may be running)",
   ],
   [
     { kind: "unreachable" },
@@ -93,7 +93,7 @@ test.each([
     { kind: "no-leader" },
     [lost, lost, refused],
     "no-leader no-leader 4 timeout",
-    "the nodes that answered know no leader: 2 of 3 nodes answered (1, 2 knows no leader; 3 refused)",
+    "the nodes that answered do not know of a leader: 2 of 3 nodes answered (1, 2 knows no leader; 3 refused)",
   ],
   [
     { kind: "no-leader" },
@@ -117,13 +117,13 @@ test.each([
     late("unsent"),
     [],
     "no-answer no-answer 4 timeout",
-    "the cluster responds, but the time ran out before the request was sent",
+    "the cluster is responding, but the request timed out before it was sent",
   ],
   [
     late("sent", 2),
     [],
     "no-answer no-answer 4 timeout",
-    "node 2 leads, but the time ran out before the response arrived",
+    "node 2 is the leader, but the request timed out before the response arrived",
   ],
 ])("the rejection %j with the nodes %j had no effect", (reason, nodes, codes, text) => {
   const failure = classifyResult({ kind: "rejected", reason, nodes: nodesOf(nodes) });
@@ -141,12 +141,12 @@ test.each([
   [
     { reason: "session-expired", requestId },
     "outcome-expired 5 timeout",
-    `the session of request 4-5 does not exist or has expired, or is of another store; ${perhaps}`,
+    `the session of request 4-5 does not exist, has expired, or belongs to a different store; ${perhaps}`,
   ],
   [
     { reason: "reply-deleted", requestId: null },
     "outcome-expired 5 timeout",
-    expect.stringContaining("no longer has the reply to request ?:"),
+    expect.stringContaining("no longer has the reply to request ?,"),
   ],
 ])("the outcome of %j is unknown", (result, codes, text) => {
   const failure = classifyResult({ kind: "unknown", nodes: nodesOf([leads]), ...result });
@@ -199,11 +199,11 @@ test.each([
   [
     { kind: "revision-unavailable", revision: 7 },
     "revision-unavailable",
-    /^revision 7 is compacted/,
+    /^revision 7 has been compacted/,
   ],
-  [{ kind: "lease-exists", lease: 7 }, "lease-exists", /^lease 7 exists/],
+  [{ kind: "lease-exists", lease: 7 }, "lease-exists", /^lease 7 already exists/],
   [{ kind: "lease-unknown", lease: 7 }, "lease-unknown no-such-lease", /^lease 7 does not exist/],
-  [{ kind: "lease-limit", of: "leases" }, "lease-limit", /maximum of \d+ leases/],
+  [{ kind: "lease-limit", of: "leases" }, "lease-limit", /limit of \d+ leases/],
   [
     { kind: "lease-limit", of: "keys" },
     "lease-limit",
@@ -212,12 +212,12 @@ test.each([
   [
     { kind: "store-full", resource: "memory", quotaBytes: 1 << 20 },
     "store-full",
-    /1(\.0)? MiB, which the memory limit of a node sets/,
+    /1(\.0)? MiB, which is set by a node's memory limit/,
   ],
   [
     { kind: "store-full", resource: "disk", quotaBytes: 9 },
     "store-full",
-    /9 bytes, which the free disk space/,
+    /9 bytes, which is set by a node's free disk space/,
   ],
   [{ kind: "done" }, "done cancelled", /cancelled before/],
   [{ kind: "found" }, "found", /"found" does not belong/],
@@ -265,28 +265,31 @@ const long = "k".repeat(200);
 test.each([
   [
     { kind: "unknown", name: "" },
-    "the key of this client was revoked, or this cluster has not created it",
+    "this client's key was revoked, or was not created by this cluster",
   ],
   [keys("a", "a\0"), 'read "a"'],
   [keys("a", "a"), 'read "a"'],
   [keys("", ""), "read all keys"],
-  [keys("a/", "a0"), 'read the keys below "a/"'],
+  [keys("a/", "a0"), 'read the keys under "a/"'],
   [keys("a", "c"), 'read the keys from "a" to "c"'],
   [keys("a", ""), 'read the keys from "a" on'],
   [keys(long, `${long}zz`), `read the keys from "${long}" to "${long}"…`],
   [
     { ...keys("a", "b"), kind: "child" },
-    'this child of the key "app" is not valid: its parent has no right to read the keys below "a"',
+    'this child of the key "app" is not valid: its parent is not allowed to read the keys under "a"',
   ],
   [
     { kind: "lease", lease: 7 },
-    "lease 7: it needs the right to all keys of that lease, and a lease without keys belongs to its creator",
+    "use lease 7: that requires access to all of the lease's keys, and a lease without keys belongs to its creator",
   ],
-  [{ kind: "session" }, "this request id, which belongs to another key"],
-  [{ kind: "role", action: "compact", needs: "client" }, 'compact: that needs the role "client"'],
+  [{ kind: "session" }, "use this request id, which belongs to another key"],
+  [
+    { kind: "role", action: "compact", needs: "client" },
+    'compact: that requires the role "client"',
+  ],
 ])("denial %# names the key and the right", (denied, text) => {
   const explained = explainDenial({ name: "app", ...denied });
-  expect(explained.replace(/^the key "app" has no right to /, "")).toBe(text);
+  expect(explained.replace(/^the key "app" is not allowed to /, "")).toBe(text);
 });
 
 test("a request id is two positive numbers of 48 bits", () => {

@@ -31,7 +31,7 @@ test.each([1, 3, 5])("a leader of %d nodes whose disk is stalled is not missing"
     cluster.advance(timeoutMs + 10);
     expect(failureOf(cluster, handle), `${timeoutMs} ms`).toMatchObject({
       ...{ library: "no-answer", commandLine: "no-answer", exitCode: 4, applied: "no" },
-      reason: expect.stringContaining("waited for its session"),
+      reason: expect.stringContaining("was waiting for its session"),
     });
   }
 });
@@ -43,7 +43,7 @@ test("a write behind a full session window names the window and its size", () =>
   const handle = cluster.submit({ operation: put("last") }, 1000);
   cluster.advance(1010);
   expect(failureOf(cluster, handle).reason).toBe(
-    "node 1 leads, but the time ran out while the request waited for earlier writes: a client has at most 1024 in flight",
+    "node 1 is the leader, but the request timed out while it was waiting for earlier writes (a client can have at most 1024 in flight)",
   );
 });
 
@@ -54,7 +54,7 @@ test("a large value that is still in transfer is reported as that", () => {
   const handle = cluster.submit({ operation: get }, 150);
   cluster.advance(160);
   expect(failureOf(cluster, handle).reason).toBe(
-    "node 1 leads, but the time ran out while a large request or response was in transfer",
+    "node 1 is the leader, but the request timed out while a large request or response was being transferred",
   );
 });
 
@@ -65,7 +65,7 @@ test("after 1 ms, a client that only reads blames neither the nodes nor the lead
   cluster.advance(10);
   expect(failureOf(cluster, handle)).toMatchObject({
     library: "no-answer",
-    reason: "node 1 leads, but the time ran out before the response arrived",
+    reason: "node 1 is the leader, but the request timed out before the response arrived",
   });
 });
 
@@ -76,14 +76,14 @@ test("after 1 ms, a new client says that the time was too short", () => {
   cluster.advance(10);
   expect(failureOf(cluster, handle)).toMatchObject({
     ...{ library: "unreachable", commandLine: "no-cluster", exitCode: 3 },
-    reason: "the time was too short for a response (10.0.0.1:7101 may be running)",
+    reason: "the timeout was too short to get a response (10.0.0.1:7101 may be running)",
   });
 });
 
 const down = { kind: "down", port: "silent" } as const;
 
 test.each([
-  ["no node leads", [], null, "no-leader", "no-leader", "know no leader: 3 of 3"],
+  ["no node leads", [], null, "no-leader", "no-leader", "know of a leader: 3 of 3"],
   [
     "the followers name a leader that is down",
     [1],

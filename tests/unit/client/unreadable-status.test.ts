@@ -35,7 +35,7 @@ test.each([
   expect(classifyResult(result)).toMatchObject({
     library: "refused",
     applied: "no",
-    reason: "the status of a node cannot be read; client and node versions probably differ",
+    reason: "cannot read a node's status; the client and node versions probably differ",
   });
 });
 

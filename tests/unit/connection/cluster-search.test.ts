@@ -115,7 +115,7 @@ test("a named folder must have a cluster", () =>
   expectFailure(() => find({ ...withoutCluster, secretFile: "of another folder" }), {
     code: "no-cluster",
     message: "there is no cluster in d",
-    reason: expect.stringMatching(/^--data names this folder.*RUSTY_BOAT_URL$/),
+    reason: expect.stringMatching(/^--data points to this folder.*RUSTY_BOAT_URL$/),
     suggestions: [
       "correct the path in --data",
       { purpose: "to start a new cluster there", command: "cluster up" },
@@ -193,6 +193,6 @@ test("if no gateway can be reached, the error has each reason once", async () =>
     code: "no-websocket",
     message,
     reason: expect.stringContaining("use Node.js 22"),
-    suggestions: ["pass the addresses of the nodes"],
+    suggestions: ["pass the nodes' addresses"],
   });
 });

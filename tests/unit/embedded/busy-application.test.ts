@@ -20,7 +20,7 @@ test("a call that times out in a blocked event loop says so", async () => {
     boat.put("k", "v", { timeoutMs: 50 }),
   ]);
   Bun.sleepSync(150);
-  const message = expect.stringContaining("the event loop of this process was blocked");
+  const message = expect.stringContaining("this process's event loop was blocked");
   for (const result of await calls)
     expect(result).toMatchObject({ reason: { code: "no-answer", applied: "no", message } });
 });

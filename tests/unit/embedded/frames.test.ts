@@ -95,8 +95,8 @@ const answering = (message) => ({
 const { signal } = new AbortController();
 
 test.each([
-  [{ ...hello, version: 2 }, "its release shares a folder in another way"],
-  [hello, "it has not proven that it may write the folder"],
+  [{ ...hello, version: 2 }, "its release uses a different protocol for sharing a folder"],
+  [hello, "it has not proven that it has write access to the folder"],
 ])("a guest refuses the greeting %j", async (hello, reason) => {
   const frames = answering({});
   const { details } = await enter({ frames, hello }, place, signal).catch((error) => error);
@@ -116,7 +116,7 @@ test("a guest that cannot write its proof says so", async () => {
     code: "permission",
     message: `cannot connect to the embedded node of ${missing.folder}`,
     reason: expect.stringContaining("ENOENT"),
-    suggestions: ["run this as the user that owns the files of the node"],
+    suggestions: ["run this as the user that owns the node's files"],
     effect: "nothing was sent",
   });
 });

@@ -25,12 +25,8 @@ test.each([
   expect([found.kind ?? found.details.code, time.now(), states()]).toEqual(expected);
 });
 
-const share = "pass `shared: true` to `open`: then all callers use the one node of the folder";
-const ofOther = (pid) => [
-  `process ${pid} has it open, and that is not this one`,
-  share,
-  "stop that process",
-];
+const share = "pass `shared: true` to `open`, so that all callers share the folder's node";
+const ofOther = (pid) => [`another process (${pid}) has it open`, share, "stop that process"];
 
 test.each([
   ["the executable", "no-socket", ["held", "wait"]],
@@ -40,7 +36,11 @@ test.each([
   [
     "this process",
     null,
-    [expect.stringContaining("opened it before"), share, "dispose of the first client before"],
+    [
+      expect.stringContaining("opened it, which"),
+      share,
+      "dispose of the first client before opening it again",
+    ],
   ],
 ])("the error for a folder that %s holds", async (_, answer, expected) => {
   const { time, states } = folder([answer]);

@@ -48,7 +48,7 @@ test.each([
     expect(handles.map(({ config }) => config)).toEqual(used);
     expect(node.run).toEqual({ settings: used.at(-1), config: used.at(-1), admission: "admitted" });
     const restarts = used.slice(1);
-    const line = "the node restarts with the options of another opener of its folder";
+    const line = "restarting the node with the options of another `open` call on its folder";
     expect(log.info.mock.calls).toEqual(restarts.map(() => [line]));
     await settle();
     expect(ended.isSettled).toBe(false);
@@ -67,7 +67,9 @@ test("options that do not work are forgotten", async () => {
   const adopted = await Promise.all([node.adopt(memory(9), port), node.adopt(memory(99), {})]);
   expect([...adopted, await node.adopt(memory(1), {})]).toEqual([false, false, true]);
   expect(handles.slice(2).map(({ config }) => config)).toEqual([{}, memory(1)]);
-  expect(log.warn.mock.calls).toEqual([["the options of another opener do not work here: in use"]]);
+  expect(log.warn.mock.calls).toEqual([
+    ["the options of another `open` call cannot be used here: in use"],
+  ]);
 });
 
 test.each(["runs", "restarts"])("a node that fails while it %s has ended", async (when) => {

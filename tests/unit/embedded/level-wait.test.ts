@@ -7,9 +7,9 @@ import { restoreStubs, stubTime } from "../../harness/stubs.ts";
 afterEach(restoreStubs);
 
 const stays = `/d stays at feature level 2 of ${latestLevel}, so newer calls fail with level-too-low`;
-const heldBack = `${stays}: a process of an earlier release uses it. The level rises when that process has ended`;
+const heldBack = `${stays}: a process running an earlier release is using it. The level will be raised after that process exits`;
 const raised = `raised the feature level of /d from 2 to ${latestLevel}: earlier releases can no longer open it`;
-const refused = `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application runs`;
+const refused = `${stays}. To raise it, run \`rusty-boat cluster upgrade\` while the application is running`;
 
 test.each([
   ["current", 0, true, [`1500 ${raised}`]],

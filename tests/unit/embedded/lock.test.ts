@@ -129,8 +129,8 @@ test("an earlier release cannot lock a new folder of an embedded node, and the r
     details: {
       code: "folder-locked",
       message: `an earlier release may be starting node 1 on ${folder}`,
-      reason: "the folder has the lock file of the executable, but no journal yet",
-      suggestions: [`if no node runs there, remove the file: rm ${folder}/node1.lock.sqlite`],
+      reason: "the folder contains the executable's lock file, but no journal yet",
+      suggestions: [`if no node is running there, remove the file: rm ${folder}/node1.lock.sqlite`],
     },
   });
   database.close();
@@ -146,7 +146,7 @@ test("an embedded node refuses a journal of level 1, and leaves the folder as it
     details: {
       code: "level-too-low",
       message: `an embedded node cannot open the files of node 1 in ${folder}`,
-      reason: expect.stringContaining("not of feature level 2"),
+      reason: expect.stringContaining("below feature level 2"),
       suggestions: [
         expect.stringContaining(`cluster up --data ${folder}`),
         expect.stringContaining("cluster upgrade"),

@@ -122,8 +122,8 @@ test("a backup that has failed starts again after 10 s, and each new error is lo
   runs[3].report({ kind: "following", from: 2 });
   expect(await errorNow()).toBeNull();
   expect(app.lines).toEqual([
-    "error backup: it does not run: full",
-    `error backup: it does not run: ${other.message}; use another target, or open an empty folder with \`restoreIfEmpty\``,
+    "error backup: it is not running: full",
+    `error backup: it is not running: ${other.message}; use another target, or open an empty folder with \`restoreIfEmpty\``,
     "warn backup: down; the backup waits",
     "info backup: following the changes from revision 2",
   ]);
@@ -140,7 +140,7 @@ test("a follower warns once when the backup is a minute behind", async () => {
   expect(lines).toEqual([]);
   await time.advance(2000);
   expect(lines).toEqual([
-    "warn backup: it is more than a minute behind; the instance whose node leads makes it",
+    "warn backup: it is more than a minute behind; the backup is made by the instance whose node is the leader",
   ]);
 });
 
@@ -165,7 +165,9 @@ test.each([
   await time.finish(Promise.all([backup.stop(), backup.stop()]));
   const sent = client.submit.mock.calls.map(([one]) => `${one.consistency} ${one.deadline - 50}`);
   expect(sent).toEqual(reads);
-  expect(lines).toEqual(problems.map((why) => `error backup: it may lack the last writes: ${why}`));
+  expect(lines).toEqual(
+    problems.map((why) => `error backup: it may be missing the latest writes: ${why}`),
+  );
   expect([time.now(), time.timerCount(), runs[0].target.signal.aborted]).toEqual([0, 0, true]);
   expect(client.close).toHaveBeenCalledTimes(1);
 });
@@ -180,7 +182,7 @@ test("the last backup repeats no request after 10 s, and no run starts beside it
   });
   await time.finish((await start()).stop());
   expect([time.now(), runs.length]).toEqual([15_000, 1]);
-  expect(lines).toEqual(["error backup: it may lack the last writes: r"]);
+  expect(lines).toEqual(["error backup: it may be missing the latest writes: r"]);
 });
 
 test.each([3000, 10_000])("after a failure of the node, a write may take %d ms", async (ms) => {

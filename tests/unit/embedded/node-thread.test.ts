@@ -68,7 +68,7 @@ test.each([
 });
 
 test.each([
-  ["the thread of the node has ended", []],
+  ["the node's thread has exited", []],
   ["uncaught", [["error", new Error("uncaught")]]],
   [
     "first",

@@ -125,9 +125,9 @@ test("a single node grows by `join`, and hands over its leadership when it is di
   await expect(open({ data: at("one") })).rejects.toMatchObject({
     code: "listen-required",
     message:
-      "node 1 cannot run without a port: it is not alone: its cluster has the members 1, 2\n  - pass its address as `listen`, and the secret as `secretFile`",
+      "node 1 cannot run without a port: it is not the only member: its cluster has members 1, 2\n  - pass its address as `listen`, and the secret as `secretFile`",
   });
-  expect(lines.join()).not.toContain("does not join");
+  expect(lines.join()).not.toContain("will not join");
 });
 
 test("a node with data does not join, says so, and its client ignores the other cluster", async () => {
@@ -138,7 +138,7 @@ test("a node with data does not join, says so, and its client ignores the other 
   const lines: string[] = [];
   const log = ({ message }: LogEntry): void => void lines.push(message);
   await using boat = await open({ ...common, id: 1, join: other, log });
-  expect(lines).toContainEqual(expect.stringContaining("does not join"));
+  expect(lines).toContainEqual(expect.stringContaining("will not join"));
   expect((await boat.status()).nodes.filter(({ role }) => role !== null)).toMatchObject([
     { id: 1 },
   ]);

@@ -50,8 +50,8 @@ test.each([
   [{ signal: null }, "`signal` must be"],
   [{ log: "info" }, "`log` must be a function"],
   [{ peers, secretFile }, "`peers` needs `id`"],
-  [{ ...joins, peers }, "`peers` and `join` exclude each other"],
-  [{ ...joins, listen: undefined }, "`join` needs the address of this node"],
+  [{ ...joins, peers }, "`peers` and `join` are mutually exclusive"],
+  [{ ...joins, listen: undefined }, "`join` needs this node's address: pass `"],
   [{ ...joins, replaces: 4 }, "`replaces` must differ"],
   [{ learner: true }, "`learner` needs `join`"],
   [{ id: 4, peers, secretFile }, "does not contain node 4"],
@@ -83,7 +83,7 @@ test("without `id`, the node is that of the folder", () => {
   writeFileSync(join(data, "node2.log"), "");
   expect(configOf({ data }).id).toBe(2);
   writeFileSync(join(data, "node3.log"), "");
-  expect(() => configOf({ data })).toThrow("has the nodes 2, 3");
+  expect(() => configOf({ data })).toThrow("contains nodes 2, 3");
 });
 
 test("a node leaves three quarters of the memory to its application", () => {
@@ -118,9 +118,11 @@ test("a full store names the option, and a restore the command that has the flag
   const { message } = replyError({ kind: "store-full", resource: "memory", quotaBytes: 1 << 25 });
   expect([message.includes("`memoryBytes`"), message.includes("--")]).toEqual([true, false]);
   const located = replyError({ kind: "store-full", resource: "disk", quotaBytes: 1, folder: "/a" });
-  expect(located.message).toEndWith("`rusty-boat cluster doctor --data /a` names it");
-  expect(withOptionNames("restore a part with --prefix")).toBe(
-    "restore a part with `rusty-boat cluster restore --prefix`",
+  expect(located.message).toEndWith(
+    "`rusty-boat cluster doctor --data /a` shows which node that is",
+  );
+  expect(withOptionNames("restore some keys with --prefix")).toBe(
+    "restore some keys with `rusty-boat cluster restore --prefix`",
   );
 });
 
@@ -156,7 +158,7 @@ test.each([
   ["advertise", "a", '"host:port"'],
   ["join", "a:1,b", '"host:port", or several of them'],
   ["join", ["a:1", ["b:1"]], '"host:port", or several of them'],
-  ["peers", "a:1", '"1=host:port,2=host:port,…" with different ids, for at most 31 nodes'],
+  ["peers", "a:1", '"1=host:port,2=host:port,…" with distinct ids, for at most 31 nodes'],
   ["clusterId", 123456789012, "12 hex digits"],
   ["learner", 1, "true or false"],
   ["insecure", "yes", "true or false"],
@@ -186,8 +188,8 @@ test.each([
   [{ x: 1 }, "`x` is unknown; the options must be"],
   [{ restoreIfEmpty: true }, "`restoreIfEmpty` needs `backup`"],
   [{ backupKeepMs: 1000 }, "`backupKeepMs` needs `backup`"],
-  [{ ...joins, learner: true, replaces: 1 }, "`learner` and `replaces` exclude each other"],
-  [{ insecure: true, secretFile }, "`insecure` and `secretFile` exclude each other"],
+  [{ ...joins, learner: true, replaces: 1 }, "`learner` and `replaces` are mutually exclusive"],
+  [{ insecure: true, secretFile }, "`insecure` and `secretFile` are mutually exclusive"],
   [{ ...joins, id: undefined }, "`join` needs `id`"],
   [{ replaces: 1 }, "`replaces` needs `join`"],
 ])("combination %# is an invalid argument", (options, rule) => {

@@ -50,7 +50,9 @@ test("a guest of an earlier release holds the level back until it leaves", async
   });
   guest.sendMessage({});
   await using boat = await opening;
-  expect(warnings).toEqual([expect.stringContaining("a process of an earlier release uses it")]);
+  expect(warnings).toEqual([
+    expect.stringContaining("a process running an earlier release is using it"),
+  ]);
   expect(await boat.now().catch((error: unknown) => error)).toMatchObject({
     code: "level-too-low",
     message: expect.stringContaining(`\`rusty-boat cluster upgrade --data ${options.data}\``),

@@ -86,8 +86,8 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
 }
 
 const source = `store ${stores.storeWord(9)} in /backup`;
-const result = `is restored from ${source}: 3 keys of revision 7 (1970-01-01T00:00:00.000Z)`;
-const waits = (reason) => `warn: open waits because of \`restoreIfEmpty\`: ${reason}`;
+const result = `was restored from ${source}: 3 keys at revision 7 (1970-01-01T00:00:00.000Z)`;
+const waits = (reason) => `warn: open is waiting because of \`restoreIfEmpty\`: ${reason}`;
 const used = (keys) => ({ revision: 4, lack: "it lacks something", keys });
 
 test("a restore reports its warnings, its progress every ten seconds, and its result", async () => {
@@ -114,7 +114,7 @@ test("a restore reports its warnings, its progress every ten seconds, and its re
 
 test("a store whose keys were all deleted loses its history, and the log says so", async () => {
   expect((await run([used([])])).log.at(-1)).toBe(
-    `warn: the folder had another store, whose keys were all deleted; its history is dropped, and it ${result}`,
+    `warn: the folder contained a different store whose keys had all been deleted; its history was dropped, and it ${result}`,
   );
 });
 
@@ -126,10 +126,10 @@ test.each([
   expect(restoredAt).toEqual([]);
   expect(error.details).toMatchObject({
     code: "backup-of-other-store",
-    message: "/data lacks the data of the backup in /backup",
+    message: "/data is missing data from the backup in /backup",
     reason: `it lacks something. A restore would delete the keys in the folder (${named}), so nothing was changed`,
     suggestions: [
-      expect.stringMatching(/^to restore the backup, stop the programs/),
+      expect.stringMatching(/^to restore the backup, stop the applications/),
       expect.stringContaining("the same `backup` and `restoreIfEmpty`"),
       expect.stringMatching(/^to keep this store instead/),
     ],
@@ -141,7 +141,7 @@ test.each([
 test("fewer than 100 locks of another store get 20 s to end", async () => {
   const locks = (count) => Array.from({ length: count }, (_, at) => `lock/${at}/000000000001`);
   const held = await run([used(locks(99))], { lookMs: 10_000 });
-  const reason = waits("the folder has another store, whose locks are still held");
+  const reason = waits("the folder contains a different store whose locks are still held");
   expect(held).toMatchObject({ looks: 4, log: [reason, reason, reason], lists: 1 });
   expect(held.error.details.code).toBe("backup-of-other-store");
   expect((await run([used(locks(1)), used([])])).restoredAt).toEqual([0]);
@@ -152,7 +152,7 @@ test("fewer than 100 locks of another store get 20 s to end", async () => {
 test("an instance that does not lead restores after 15 s without a write", async () => {
   const looks = [used([]), used([]), { ...used([]), revision: 5 }];
   const { restoredAt, log } = await run(looks, { lookMs: 7500, isInCharge: false });
-  const waiting = waits("another instance restores the store");
+  const waiting = waits("another instance is restoring the store");
   expect([restoredAt, log.slice(0, 3)]).toEqual([
     [45_000],
     [waiting, waiting, `info: restoring ${source}`],
@@ -205,7 +205,7 @@ test.each([
 
 test("a target without keys is reported, unless the store was compared with it before", async () => {
   const list = async () => [{ ...saved(9), isBlank: true }];
-  const log = ["warn: /backup has no backup of any keys, so nothing is restored"];
+  const log = ["warn: /backup contains no backup with keys, so there is nothing to restore"];
   expect((await run([{}], { list, isChecked: true })).log).toEqual(log);
   expect((await run([{ revision: 2 }], { list })).log).toEqual(log);
   expect((await run([{ revision: 2 }], { list, isChecked: true })).log).toEqual([]);
@@ -253,7 +253,7 @@ test.each([{ id: 6 }, { restoreMark: "m" }])(
       error: undefined,
       lists: 2,
       waitedMs: 100,
-      log: [waits("another instance restores the store")],
+      log: [waits("another instance is restoring the store")],
     });
   },
 );

@@ -187,7 +187,7 @@ test("a wait of 5 s for the serving process is logged", async () => {
   expect(lines).toEqual([]);
   await time.advance(1);
   expect(lines).toEqual([
-    "warn waiting for the process that has /d: it is suspended, or its node is still starting",
+    "warn waiting for the process that owns /d: it is suspended, or its node is still starting",
   ]);
 });
 
@@ -203,7 +203,7 @@ test("a guest knows while a node replays its log after a take-over, in another p
   await time.advance(5000);
   expect(state.network.isNodeReplaying()).toBe(true);
   expect(lines).toEqual([
-    "warn waiting for the process that has /d: its node is replaying its log",
+    "warn waiting for the process that owns /d: its node is replaying its log",
   ]);
   welcome.resolve({ access });
   await time.advance(0);
@@ -217,15 +217,15 @@ test("a guest knows while a node replays its log after a take-over, in another p
   expect(state.network.isNodeReplaying()).toBe(false);
 });
 
-const otherOptions = `/d is open with other options: its node has the address a:1 and a secret, but this caller expects no port and no secret
-  - give the address and the secret in each program that opens the folder
+const otherOptions = `/d is already open with different options: its node has the address a:1 and a secret, but this caller expects no port and no secret
+  - pass the address and the secret in every application that opens the folder
   - to change the address or the secret, first stop all processes that use the folder`;
-const unshared = `node 3 is already running on /d: its process cannot share it: that is \`rusty-boat node\`, or an earlier release
+const unshared = `node 3 is already running on /d: its process cannot share it, because it is \`rusty-boat node\` or an earlier release
   - stop that process
-  - use \`connect\`, if the node has a port`;
+  - use \`connect\` if the node listens on a port`;
 
 test.each([
-  ["other options", { welcome: { access: withPort } }, otherOptions],
+  ["different options", { welcome: { access: withPort } }, otherOptions],
   ["no support for guests", { found: "unshared" }, unshared],
 ])("a node with %s is refused, at the start and later", async (_, change, message) => {
   const first = opener(change, { settings: { insecure: true } });

@@ -79,7 +79,7 @@ posixTest(
     const holder = await open({ ...common, data, shared: false });
     await expect(open({ data })).rejects.toMatchObject({
       code: "folder-locked",
-      message: expect.stringMatching(/this process has opened it.*`shared: true`/s),
+      message: expect.stringMatching(/this process has already opened it.*`shared: true`/s),
     });
     expect(statSync(join(data, ".node1.lock")).mode & 0o777).toBe(0o700);
     await expect(
@@ -183,7 +183,10 @@ test("the node of a script gets the port and the secret of the application that 
   writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
   const withPort = { ...common, data, listen: `127.0.0.1:${basePort + 2}`, secretFile };
   await using script = await open({ ...common, data });
-  const otherOptions = { code: "folder-locked", message: expect.stringContaining("other options") };
+  const otherOptions = {
+    code: "folder-locked",
+    message: expect.stringContaining("different options"),
+  };
   // Another guest without a port could not follow.
   const guest = await open({ ...common, data });
   await expect(open(withPort)).rejects.toMatchObject(otherOptions);

@@ -20,7 +20,7 @@ const saved = (id, parent, to, kind = "full") =>
   new Catalog([{ kind, from: to, to, timeMs: to, owner: { id, parent } }]);
 const parent = saved(1, null, 10);
 const replaced = expect.stringMatching(
-  /^the folder has store 0+2, and the backup has continued with store 0+3/,
+  /^the folder has store 0+2, but the backup has continued with store 0+3/,
 );
 const lackOf = (catalogs, currentRevision = async () => 20) =>
   findLack(

@@ -90,7 +90,7 @@ test.each([
   [
     "cannot join",
     { config: joins },
-    [{ level: "warn", message: expect.stringContaining("does not join") }, serving()],
+    [{ level: "warn", message: expect.stringContaining("will not join") }, serving()],
   ],
   [
     "has lost its files",

@@ -35,14 +35,14 @@ describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
     `${createPrivateKey(read(first.key)).export({ type: "pkcs8", format: "pem", cipher: "aes-128-cbc", passphrase: "x" })}`;
 
   test.each<[string, () => object]>([
-    ["is for another key", () => ({ key: second.key })],
+    ["was issued for a different key", () => ({ key: second.key })],
     [
-      "is for another key",
+      "was issued for a different key",
       () => ({ certificate: fileWith(read(second.certificate) + read(first.certificate)) }),
     ],
-    ["has no certificate", () => ({ certificate: first.key })],
-    ["has no certificate", () => ({ clientCa: fileWith("") })],
-    ["has no intact private key", () => ({ key: first.certificate })],
+    ["contains no certificate", () => ({ certificate: first.key })],
+    ["contains no certificate", () => ({ clientCa: fileWith("") })],
+    ["contains no valid private key", () => ({ key: first.certificate })],
     [
       "is damaged in certificate 2",
       () => ({
@@ -65,7 +65,7 @@ describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
   });
 
   test.each([
-    [2, "has expired"],
+    [2, "expired at"],
     [-1, "is not valid before"],
   ])("fail the check of the dates after %d days", (days, message) => {
     const files = { flag: "http", ...first } as const;
@@ -102,6 +102,6 @@ describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
   test("are a problem when the certificate in use expires", () => {
     const { follower } = follow();
     setSystemTime(Date.now() + 2 * dayMs);
-    expect(follower.problem).toContain("has expired");
+    expect(follower.problem).toContain("expired at");
   });
 });

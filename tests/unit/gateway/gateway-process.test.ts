@@ -42,7 +42,7 @@ test("each new process is announced once, and a late message of the last one is 
   for (const _ of [1, 2]) spawned[0].say({ port: 81, problem: null });
   await spawned[0].crash();
   spawned[0].say({ port: 81, problem: null });
-  expect(gateway.problem).toStartWith("HTTP is not served: its process has ended");
+  expect(gateway.problem).toStartWith("HTTP is not being served: its process has stopped");
   await time.advance(200);
   spawned[0].say({ port: 81, problem: null });
   expect([ports, gateway.problem === null]).toEqual([[81], false]);

@@ -322,7 +322,7 @@ test("the feed has the past and then the present, and a closed one frees its pla
   expect(keys.filter((key) => key === "earlier")).toHaveLength(1);
   const others = await Promise.all(Array.from({ length: 31 }, () => http.ask("GET /feed")));
   expect(others.map(({ status }) => status)).toEqual(new Array(31).fill(200));
-  expect(await http.seen("GET /feed")).toEqual([503, { error: "too many pages are open" }]);
+  expect(await http.seen("GET /feed")).toEqual([503, { error: "too many web UI tabs are open" }]);
   closing.abort();
   await until(async () => (await http.status("GET /feed")) === 200);
 });

@@ -37,7 +37,9 @@ test("retrying all failed jobs reports its progress if the cluster stops respond
   const onProgress = (count: number) => counts.push(count) === 1 && t.cluster.pause(1);
   const error = await errorOf(queue.retry({ all: true }, { onProgress }));
   expect([counts, error.applied]).toEqual([[500], "unknown"]);
-  expect(error.message).toStartWith("retry: at least 500 jobs are done, and a new call does the");
+  expect(error.message).toStartWith(
+    "retry: at least 500 jobs were processed; call again to process the",
+  );
   t.cluster.resume(1);
   // The request that was in flight may have been applied by now.
   expect([0, 20]).toContain(await queue.retry({ all: true }));

@@ -32,9 +32,9 @@ test("a permission error names the key and the missing right, and history record
   const authors = (await billing.history("billing/a")).map(({ author }) => author);
   expect(authors).toEqual(["billing", "billing", undefined]);
   await expect(billing.put("config/a", "1")).rejects.toMatchObject(
-    refusal('the key "billing" has no right to write "config/a"'),
+    refusal('the key "billing" is not allowed to write "config/a"'),
   );
-  await expect(billing.list()).rejects.toMatchObject(refusal("no right to read all keys"));
+  await expect(billing.list()).rejects.toMatchObject(refusal("not allowed to read all keys"));
   await expect(billing.namedKeys()).rejects.toMatchObject(refusal("manage named keys"));
   const rights = { write: ["billing/"], read: ["config/"], expiresAt: null };
   expect(await billing.identity()).toEqual({ role: "named", name: "billing", ...rights });
@@ -66,9 +66,9 @@ test("a forbidden watch fails without affecting other watches on the same subscr
   );
   expect(results).toMatchObject([
     { value: "billing/a" },
-    { reason: refusal('no right to read the keys below "secret/"') },
+    { reason: refusal('not allowed to read the keys under "secret/"') },
     { value: "config/a" },
-    { reason: refusal("no right to read all keys") },
+    { reason: refusal("not allowed to read all keys") },
   ]);
 });
 
@@ -103,14 +103,14 @@ test("a child key has only its own rights, is created without a write, and expir
   const child = await cluster.connect({ secret });
   await child.put("billing/7/a", "1");
   await expect(child.get("billing/8/a")).rejects.toMatchObject(
-    refusal('this child of the key "billing" has no right to read "billing/8/a"'),
+    refusal('this child of the key "billing" is not allowed to read "billing/8/a"'),
   );
   await expect(firstChange(child, "billing/8/")).rejects.toMatchObject(
     refusal("this child of the key"),
   );
   await expect(child.childKey({ read: "billing/7/", ttlMs: 1000 })).rejects.toThrow("only a named");
   await expect(billing.childKey({ write: "config/", ttlMs: 1000 })).rejects.toMatchObject(
-    refusal('no right to write the keys below "config/"'),
+    refusal('not allowed to write the keys under "config/"'),
   );
   await cluster.advance("10s");
   await expect(child.get("billing/7/a")).rejects.toMatchObject(
@@ -121,8 +121,8 @@ test("a child key has only its own rights, is created without a write, and expir
 test("createKey validates its arguments and rejects a duplicate name", async () => {
   const { operator } = await setUp();
   const create = (name: string, options: object) => operator.createKey(name, options);
-  await expect(create("a b", { read: "" })).rejects.toThrow("a name has 1 to 64");
-  await expect(create("a", {})).rejects.toThrow("must name a prefix");
+  await expect(create("a b", { read: "" })).rejects.toThrow("a name must have 1 to 64");
+  await expect(create("a", {})).rejects.toThrow("must specify a prefix");
   await expect(create("a", { read: [undefined] })).rejects.toThrow("`read` must be a string");
   await expect(create("a", { read: Array(65).fill("x") })).rejects.toThrow("at most 64 prefixes");
   await expect(create("billing", { read: "" })).rejects.toMatchObject({ code: "key-exists" });
@@ -141,7 +141,7 @@ test("a quota applies to a named key and its children, but not to its locks or t
   for (const boat of [web, await cluster.connect({ secret })])
     await expect(boat.put("web/7/b", "")).rejects.toMatchObject({
       ...{ code: "store-full", applied: "no" },
-      message: expect.stringContaining("named key would exceed its quota of 1000 bytes"),
+      message: expect.stringContaining("named key's prefixes would exceed its quota of 1000 bytes"),
     });
   expect(await web.lock("web/deploy", () => "held")).toBe("held");
   await billing.put("billing/a", "x".repeat(5000));
@@ -193,7 +193,7 @@ test("the error for a lease requested with a read-only key names the missing rig
   const { cluster, operator } = await setUp();
   const reader = await cluster.connect({ secret: await operator.createKey("r", { read: "" }) });
   await expect(reader.lease({ ttlMs: 1000 })).rejects.toMatchObject(
-    refusal("that needs the right to write some keys"),
+    refusal("that requires write access to some keys"),
   );
 });
 

@@ -135,7 +135,7 @@ test("an application gets one warning about a new store, with advice on what to 
   for (const _ of [1, 2]) expect(await boat.get("k")).toBeNull();
   expect(warnings.mock.calls).toEqual([
     [
-      expect.stringMatching(/cluster restore.*--fresh`, restart this program/),
+      expect.stringMatching(/cluster restore.*--fresh`\), restart this application/),
       { type: "RustyBoatWarning", code: "store-replaced" },
     ],
   ]);
@@ -210,7 +210,7 @@ describe("fencing tokens never decrease", () => {
     await world.restore();
     await waiting;
     expect(outcomes[0]).toBeGreaterThan(leader.token + 2 ** 32);
-    expect(warnings.mock.calls.at(-1)[0]).toContain("this program continues");
+    expect(warnings.mock.calls.at(-1)[0]).toContain("this application will continue");
   });
 
   test("locks work immediately if the old store never had a key and so issued no tokens", async () => {

@@ -141,7 +141,7 @@ test("`repeat` gives up if another writer ignores the reservation", async () => 
   expect(await errorOf(queue.repeat("beat", "new", { cron: "0 7 * * *" }))).toMatchObject({
     ...{ code: "conflict", applied: "no" },
     message:
-      'repeat: the schedule "beat" changes between each read and the write (attempts: 20): allow more time, or remove the schedule first',
+      'repeat: schedule "beat" changed between each read and the write (attempts: 20): allow more time, or remove the schedule first',
   });
   expect(operations.filter(({ kind }) => kind === "time").length).toBe(20);
 });
@@ -190,7 +190,7 @@ test.each([
     expect(warnings).toMatchObject(
       times(count, () => ({
         code: "transact-conflicts",
-        text: expect.stringContaining('20 conflicts, and continues: the key "hot/without"'),
+        text: expect.stringContaining('20 conflicts and is still retrying: the key "hot/without"'),
       })),
     );
   },
@@ -255,7 +255,7 @@ test("`cancel` blames lease renewals if they are more frequent than one round tr
   await hangingJobs();
   await slowDown(t.boat, 400);
   expect((await errorOf(t.boat.queue("q").cancel("long"))).message).toBe(
-    'cancel: job "long" has its lease renewed between each read and the change (attempts: 20): raise `ttlMs` of its worker, or call from nearer the cluster',
+    'cancel: job "long" has its lease renewed between each read and the change (attempts: 20): raise its worker\'s `ttlMs`, or call from a machine closer to the cluster',
   );
 });
 

@@ -11,14 +11,14 @@ import { testCluster } from "../../../src/testing.ts";
 test.each([
   [{ kind: "range-too-large" }, "range-too-large", "too-many-keys", "at most 10000 keys"],
   [{ kind: "lease-unknown", lease: 7 }, "lease-unknown", "no-such-lease", "lease 7 does not exist"],
-  [{ kind: "lease-exists", lease: 7 }, "lease-exists", "lease-exists", "lease 7 exists"],
+  [{ kind: "lease-exists", lease: 7 }, "lease-exists", "lease-exists", "lease 7 already exists"],
   [{ kind: "lease-limit", of: "leases" }, "lease-limit", "lease-limit", "100000 leases"],
   [{ kind: "lease-limit", of: "keys" }, "lease-limit", "lease-limit", "10000 keys"],
   [
     { kind: "revision-unavailable", revision: 3 },
     "revision-unavailable",
     "revision-unavailable",
-    "revision 3 is compacted",
+    "revision 3 has been compacted",
   ],
   [
     { kind: "not-incremented", reason: "out-of-range", revision: 3 },

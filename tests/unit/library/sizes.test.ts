@@ -159,8 +159,8 @@ test("a secret is redacted before a message is truncated", async () => {
 });
 
 test.each([
-  ["reads", 500_001, (tx) => tx.get("k"), "500000 unanswered reads"],
-  ["cancels", 100_001, (tx, at, q) => tx.cancel(q, `${at}`), "100000 unanswered calls of `cancel`"],
+  ["reads", 500_001, (tx) => tx.get("k"), "500000 pending reads"],
+  ["cancels", 100_001, (tx, at, q) => tx.cancel(q, `${at}`), "100000 pending `cancel` calls"],
 ])(
   "too many concurrent %s fail a transaction before any of them is sent",
   async (_, count, read, limit) => {

@@ -222,14 +222,14 @@ test.each([1, 3])("a jump of %d clocks leaves a line in the log and for doctor",
     await cluster.advance("3s");
   }
   expect(lines().map(({ text }) => text.split(",")[0])).toEqual([
-    "the time of day jumped 365 days ahead",
-    "the time of day jumped 365 days back",
+    "the wall clock jumped 365 days ahead",
+    "the wall clock jumped 365 days back",
   ]);
-  expect(explainClockJump(jump()!)).toMatch(/^3.\d s ago, the time of day jumped 365 days back/);
+  expect(explainClockJump(jump()!)).toMatch(/^3.\d s ago, the wall clock jumped 365 days back/);
   await stopAll(yearMs);
   cluster.restart();
   await boat.now();
-  expect(explainClockJump(jump()!)).toContain("ahead, which counts as the correction");
+  expect(explainClockJump(jump()!)).toContain("ahead, which is treated as correcting");
   expect(latestClockJump([{ clockJump: { stepMs: yearMs, agoMs: dayMs + 1 } }])).toBeNull();
 });
 

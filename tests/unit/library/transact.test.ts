@@ -194,7 +194,7 @@ test("endless conflicts end as a conflict that names the key, in whichever reque
   for (const timeoutMs of times(25, (at) => 40 + at / 2))
     expect(await errorOf(app.transact(work, { timeoutMs }))).toMatchObject({
       ...{ name: "TimeoutError", code: "conflict", applied: "no" },
-      message: expect.stringContaining('the key "app/n" has changed'),
+      message: expect.stringContaining('the key "app/n" changed'),
     });
 });
 
@@ -324,7 +324,7 @@ test("a reservation names its holder, is named by those that wait, and ends afte
   ]);
   expect(await errorOf(t.other.transact(increment, { timeoutMs: 100 }))).toMatchObject({
     ...{ code: "conflict", applied: "no" },
-    message: 'transact: the time ran out; a slower transaction has reserved "n"',
+    message: 'transact: timed out; a slower transaction has reserved "n"',
   });
   await t.other.transact((tx) => increment(tx, "unrelated"), { timeoutMs: 100 });
   expect(await t.other.transact(increment, { timeoutMs: 2000 })).toBe(3);

@@ -19,7 +19,7 @@ test("a warning has the library's type, its code, and its detail if there is one
 test.each([
   [3, "next"],
   [10, "next"],
-  [11, "next (1 such warnings before this one were not printed)"],
+  [11, "next (1 similar warnings were suppressed)"],
 ])("after %d warnings of a code in a minute, the next minute begins with %j", (count, first) => {
   const calls = listen();
   let now = 500;
@@ -34,7 +34,7 @@ test.each([
   limited("a", "later");
   const burst = [
     ...Array(9).fill("text"),
-    "text (further ones are not printed for a minute; `onError` gets all)",
+    "text (similar warnings are suppressed for a minute; `onError` receives all of them)",
   ];
   expect(calls.map(([text]) => text)).toEqual([...burst.slice(0, count), "other", first, "later"]);
 });

@@ -13,7 +13,7 @@ test("a server with another greeting is an error that says so", async () => {
     const connected = connect({ nodes: `ws://127.0.0.1:${server.port}` });
     await expect(connected).rejects.toMatchObject({
       ...{ code: "unreachable", applied: "no" },
-      message: expect.stringContaining("not a gateway"),
+      message: expect.stringContaining("not a cluster gateway"),
     });
   }
 });

@@ -34,8 +34,8 @@ test.each(Object.keys(losses))(
     check(millis(0), synced);
     losses[name]!(disk.folder);
     check(millis(999), datagram);
-    expect(() => check(millis(999), synced)).toThrow("are gone from");
-    expect(() => check(millis(1999), [])).toThrow("are gone from");
+    expect(() => check(millis(999), synced)).toThrow("have disappeared from");
+    expect(() => check(millis(1999), [])).toThrow("have disappeared from");
     disk.close();
   },
 );

@@ -29,7 +29,7 @@ test("the feed reconnects after each failure, and then no longer reports a probl
   });
   const cluster = connect();
   await settle();
-  expect(cluster.problem).toBe("the server does not respond");
+  expect(cluster.problem).toBe("the server is not responding");
   isDown = false;
   for (const node of [1, 2]) {
     await time.advance(1000);
@@ -40,7 +40,7 @@ test("the feed reconnects after each failure, and then no longer reports a probl
     expect([cluster.problem, [...cluster.recording.tracks.keys()]]).toEqual([null, [node]]);
     feed.close();
     await settle();
-    expect(cluster.problem).toBe("the connection has ended");
+    expect(cluster.problem).toBe("the connection was closed");
   }
 });
 

@@ -52,7 +52,7 @@ test("a failed read is reported, not retried", () => {
 });
 
 test("an endless input is refused", () => {
-  expect(() => readInputFile("/dev/zero")).toThrow("more than 16 MiB");
+  expect(() => readInputFile("/dev/zero")).toThrow("larger than 16 MiB");
 });
 
 test("the exported name of a descriptor works only in a process that has read it", () => {

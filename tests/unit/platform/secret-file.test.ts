@@ -75,7 +75,7 @@ posixTest("for an exposed file, `chmod` is the advice only if this process could
   });
   const onReadOnlyMount = advice();
   access.mockRestore();
-  expect(onReadOnlyMount).toEqual([expect.stringContaining("where it is mounted from"), mount]);
+  expect(onReadOnlyMount).toEqual([expect.stringContaining("at the source of the mount"), mount]);
 });
 
 posixTest("if the file cannot be read any more, the process keeps its keys", () => {

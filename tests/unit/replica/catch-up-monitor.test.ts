@@ -81,7 +81,7 @@ test("a leader warns once if writes wait for the snapshot of a follower", () => 
   expect(cluster.runUntil(() => request.result?.kind === "committed", 30_000)).toBe(true);
   expect(warnings()).toEqual([
     expect.stringContaining(
-      `n${leader.id}: writes wait until n${restarted.id} has received a snapshot`,
+      `n${leader.id}: writes are blocked until n${restarted.id} has received a snapshot`,
     ),
   ]);
 });

@@ -214,7 +214,7 @@ describe("a node that asks to join at level 2", () => {
       reports.push(...lone.last!.events.map(({ text }) => text));
       lead(lone, heartbeatMs);
     }
-    expect(reports).toEqual([expect.stringContaining("n4 does not confirm feature level 2")]);
+    expect(reports).toEqual([expect.stringContaining("n4 has not confirmed feature level 2")]);
   });
 });
 

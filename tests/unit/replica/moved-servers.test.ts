@@ -129,7 +129,7 @@ describe("if the log contains older addresses than the flags,", () => {
     const events = [...cluster.servers.values()].flatMap((server) => server.events);
     // Which servers wait for which others depends on the elections.
     expect(events.map(({ text }) => text).join("\n")).toMatch(
-      /tries several addresses of n(\d): 10\.0\.0\.\1:7101, 10\.0\.1\.\1:7101/,
+      /is trying several addresses for n(\d): 10\.0\.0\.\1:7101, 10\.0\.1\.\1:7101/,
     );
   });
 

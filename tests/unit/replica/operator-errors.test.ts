@@ -195,14 +195,14 @@ const cases = [
   [
     replica.releaseTooOldError(2, { level: 9, supportedLevel: 3 }),
     "release-too-old 6",
-    "has feature level 9",
+    "is at feature level 9",
     "up to 3",
     "cluster status",
   ],
   [
     replica.releaseTooOldError(2, { level: null, supportedLevel: 3 }),
     "release-too-old 6",
-    "has a higher feature level",
+    "is at a higher feature level",
   ],
   [
     replica.unknownCommandError(2, { index: 40, level: 3 }),

@@ -97,7 +97,7 @@ test("the log names the addresses of a silent peer once, and again when they cha
     targets(addresses);
     return events[0]?.text;
   };
-  expect(logged()).toBe("n1 tries several addresses of n2: 10.0.0.1:7101, 10.0.0.2:7101");
+  expect(logged()).toBe("n1 is trying several addresses for n2: 10.0.0.1:7101, 10.0.0.2:7101");
   expect(logged()).toBeUndefined();
   names.set("db-2", "10.0.0.3");
   expect(must(logged(), "the new address is logged")).toContain("10.0.0.3");

@@ -53,7 +53,7 @@ test("a location file without log and snapshot shows that the journal was delete
 test("the only member refuses a log that ends before its snapshot, which a recovery then uses", () => {
   const { disk, ends } = journalWithSnapshot(alone);
   disk.loseEnd(file, ends[0], "zeros");
-  expect(() => open(disk)).toThrow("has lost its end");
+  expect(() => open(disk)).toThrow("was truncated");
   expect(readCandidate(disk, me, restoreStore)).toMatchObject({ last: { index: 2 } });
 });
 

@@ -139,7 +139,7 @@ const table: readonly (readonly [string, Operation, InvalidOperationReason | nul
     txn([putOperation(longKey, longValue), getOperation("k")]),
     "transaction-too-large",
   ],
-  ["an operation in a transaction with an empty key", txn([getOperation("")]), "key-empty"],
+  ["an operation of a transaction with an empty key", txn([getOperation("")]), "key-empty"],
   [
     "a conditional put in a transaction",
     txn([putOperation("k", empty, { condition: { kind: "absent" } })]),

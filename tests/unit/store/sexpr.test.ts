@@ -118,8 +118,8 @@ const refused: readonly (readonly [text: string, problem: string])[] = [
   ['(list "p" (from a))', 'needs the key in (from a) in double quotes: "a"'],
   ['(list "p" "q")', 'has "q" instead of an option'],
   ['(incr "k" "5")', "has no whole number"],
-  ["(if)", "lacks a condition"],
-  ['(if (exists "k"))', "lacks an operation"],
+  ["(if)", "is missing a condition"],
+  ['(if (exists "k"))', "is missing an operation"],
   ['(if (exists "k") (do) (do) (do))', "has an unexpected argument (do)"],
   ['(if (get "k") (do))', 'has (get "k") instead of a comparison'],
   ['(if (= (revision "k")) (do))', 'does not compare two values in (= (revision "k"))'],
@@ -134,7 +134,7 @@ const refused: readonly (readonly [text: string, problem: string])[] = [
     '(do (put "k" "v" (if-absent)))',
     'has a condition in (put "k" "v" (if-absent)): in a transaction, use (if …)',
   ],
-  ["(txn)", "lacks its operation"],
+  ["(txn)", "is missing its operation"],
   ['(txn (get "k"))', 'has (get "k") instead of (if …) or (do …)'],
 ];
 

@@ -53,7 +53,7 @@ function formatProgress(progress: CopyProgress): string {
     case "listing":
       return `${formatBytes(progress.bytes)} of keys and values read`;
     case "waiting":
-      return `writes have compacted the revision; waiting for a snapshot of node ${progress.node}`;
+      return `the revision was compacted by later writes; waiting for a snapshot from node ${progress.node}`;
     case "fetching":
       return `${formatShare(progress.bytes, progress.totalBytes)} of the snapshot read`;
     default:

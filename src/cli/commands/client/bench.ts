@@ -75,20 +75,20 @@ const benchArgs = {
     countIn({ min: 1, max: benchLimits.opsMax }),
   ),
   warmup: option(
-    "Time before the measurement (default: 1s, with --ops 0)",
+    "Warm-up time before the measurement (default: 1s, or 0 with --ops)",
     durationIn({ min: 0, max: benchLimits.msMax, example: 1000 }),
   ),
   "value-size": option("Size of each value", valueSize, { default: "64" }),
   keys: option(
-    "Number of different keys (bench-0 and so on); they remain in the store",
+    "Number of distinct keys (bench-0 and so on); they remain in the store",
     countIn({ min: 1, max: benchLimits.keysMax }),
     { default: "10000" },
   ),
-  mix: option("Weights of the operations: put, get, stale (a stale get), del", mixType, {
+  mix: option("Relative weights of the operations: put, get, stale (a stale get), del", mixType, {
     default: "put:100",
   }),
   rate: option(
-    "Send this many requests per second, independently of the responses",
+    "Send this many requests per second, without waiting for responses",
     countIn({ min: 1, max: benchLimits.rateMax }),
   ),
   seed: option(
@@ -97,10 +97,10 @@ const benchArgs = {
     { valueHint: "number", default: "1" },
   ),
   "min-ops": option(
-    "Exit 1 if the throughput per second is lower",
+    "Exit 1 if there are fewer operations per second than this",
     countIn({ min: 0, max: benchLimits.opsMax }),
   ),
-  "max-p99": option("Exit 1 if the 99th percentile of the latency is higher", duration),
+  "max-p99": option("Exit 1 if the 99th percentile latency is higher than this", duration),
   ...clientArgs,
 } as const;
 
@@ -325,7 +325,7 @@ export function checkThresholds(
     code: "too-slow",
     message: "the cluster is too slow",
     reason: missed.join("; "),
-    suggestions: [{ command: "client status" }, "check what else runs on these machines"],
+    suggestions: [{ command: "client status" }, "check what else is running on these machines"],
     exitCode: exitCodes.negative,
     effect: "the benchmark completed",
   });

@@ -15,7 +15,7 @@ export const clientCommand = group({
   examples: {
     "rusty-boat client put color blue": "write a key",
     "rusty-boat client get color": "print its value",
-    "rusty-boat client ls co --values": "list the keys that begin with co",
+    "rusty-boat client ls co --values": "list the keys that start with co",
     "rusty-boat client watch co": "print their changes as they happen",
     "rusty-boat client lock deploy -- make": "run make while holding a lock",
     "rusty-boat client": "start a prompt; .help lists its commands",

@@ -37,7 +37,7 @@ const commandLineContext: ClientContext = {
 export const clientArgs = {
   ...targetArgs,
   timeout: option(
-    "Time after which a request without a response fails",
+    "Timeout for each request",
     durationIn({ min: 1, max: 60 * 60 * 1000, example: 5000 }),
     { default: "5s" },
   ),
@@ -202,6 +202,6 @@ export function resolveEndpoint(target: Target): Promise<ClientTarget> {
     code: "bad-value",
     message: `this command cannot use the URL in ${target.source}`,
     reason: "a gateway sends datagrams to the nodes, not to another gateway",
-    suggestions: ["pass the addresses of the nodes: --nodes HOST:PORT,…"],
+    suggestions: ["pass the nodes' addresses: --nodes HOST:PORT,…"],
   });
 }

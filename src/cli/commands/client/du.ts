@@ -15,7 +15,7 @@ import { execute, executeExpecting } from "./run-operation.ts";
 
 export const duCommand = command({
   description:
-    "Show the size of the keys by prefix, up to the next /, the largest first. Sizes are those that quotas count, without leases.",
+    "Show the space used by each prefix (up to the next /), largest first. Sizes are counted as for quotas, excluding leases.",
   args: {
     prefix: optionalArgument("Measure only keys with this prefix", keyType),
     limit: option("Maximum number of prefixes", countIn({ min: 1, max: 1_000_000, example: 20 }), {
@@ -24,7 +24,7 @@ export const duCommand = command({
     ...clientArgs,
   },
   examples: {
-    "rusty-boat client du": "what takes the room of the store",
+    "rusty-boat client du": "see what uses the most space",
     "rusty-boat client du queue/": "the size of each queue",
   },
   run: (call) =>

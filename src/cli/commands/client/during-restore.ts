@@ -44,7 +44,7 @@ export async function sendDespiteRestore(
   if (typeof first !== "string") return first;
   warned.add(scope);
   await context.messages.printLine(
-    `warning: ${escapeControl(explainRestore(first))}, so keys can be missing`,
+    `warning: ${escapeControl(explainRestore(first))}, so keys may be missing`,
   );
   return send(partial);
 }

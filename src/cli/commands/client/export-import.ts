@@ -55,7 +55,7 @@ export const exportCommand = command({
     from: option("First key of the range", keyType),
     to: option("End of the range (exclusive)", rangeEndType),
     at: option(
-      "Export this revision, if it is not compacted (default: the current one)",
+      "Export this revision, unless it has been compacted (default: the current revision)",
       atRevision,
     ),
     stale: flag("Read from any node, even without a leader; the latest writes may be missing"),
@@ -63,7 +63,7 @@ export const exportCommand = command({
   },
   examples: {
     "rusty-boat client export > backup.jsonl": "export all keys",
-    "rusty-boat client export user/ | jq -r .key": "print the keys that begin with user/",
+    "rusty-boat client export user/ | jq -r .key": "print the keys that start with user/",
     "rusty-boat client export --stale > rescue.jsonl": "export from a cluster without a quorum",
   },
   run(call) {
@@ -91,7 +91,7 @@ async function exportAll(
   const unknownTtls = new UnknownTtls();
   let exported: number | null = null;
   const onNoFile = ({ message }: OperatorError): void =>
-    void messages.printLine(`warning: ${message}; many writes can end this export`);
+    void messages.printLine(`warning: ${message}; heavy write traffic may abort this export`);
   try {
     for await (const { copy, items } of source.stream(operation, onNoFile)) {
       const { revision } = copy;
@@ -122,10 +122,10 @@ const revisionUnavailableError = (revision: number): OperatorError =>
   new OperatorError({
     code: "revision-unavailable",
     message: `cannot export revision ${revision}`,
-    reason: "it is compacted, or the node has not applied it yet",
+    reason: "it has been compacted, or the node has not applied it yet",
     suggestions: [
-      "leave out --at to export the current revision",
-      { purpose: "read older states from the log of a node", command: "inspect FILE --at INDEX" },
+      "omit --at to export the current revision",
+      { purpose: "read older states from a node's log", command: "inspect FILE --at INDEX" },
     ],
     exitCode: exitCodes.negative,
     effect: "nothing was exported",
@@ -139,7 +139,7 @@ const incompleteExportError = ({ details }: OperatorError, keys: number): Operat
   new OperatorError({
     ...details,
     message: `the export is incomplete: it ended after ${keys} keys`,
-    suggestions: ["export again, or in parts: use a prefix, --from or --to"],
+    suggestions: ["export again, or export in parts with a prefix, --from or --to"],
     effect: "the output is incomplete: its last line is missing",
   });
 
@@ -148,18 +148,15 @@ export const importArgs = {
     "Output of `export`, `etcdctl get -w json` or `consul kv export`; - for standard input",
     filePath(),
   ),
-  format: option(
-    `Format of the records: ${importFormats.join(", ")} (default: recognised by their fields)`,
-    {
-      valueHint: "name",
-      parse: (word) => importFormats.find((name) => name === word) ?? null,
-      expected: `one of ${importFormats.join(", ")}`,
-      example: "etcd",
-      words: importFormats,
-    },
-  ),
+  format: option(`Record format: ${importFormats.join(", ")} (default: detected from the fields)`, {
+    valueHint: "name",
+    parse: (word) => importFormats.find((name) => name === word) ?? null,
+    expected: `one of ${importFormats.join(", ")}`,
+    example: "etcd",
+    words: importFormats,
+  }),
   "require-checksum": flag(
-    "Write nothing unless the checksum of the export matches (default: warn if it does not)",
+    "Write nothing unless the export's checksum matches (default: warn on a mismatch)",
   ),
   ...clientArgs,
 } as const;
@@ -169,12 +166,12 @@ export const importArgs = {
  * run again, because rewriting a key changes only its revision.
  */
 export const importCommand = command({
-  description: "Write the keys of an export. Other keys are not changed.",
+  description: "Import the keys from an export. Other keys are not changed.",
   args: importArgs,
   examples: {
     "rusty-boat client import backup.jsonl": "",
     "rusty-boat client import - < backup.jsonl": "read standard input",
-    "consul kv export | rusty-boat client import -": "copy the keys of Consul",
+    "consul kv export | rusty-boat client import -": "copy keys from Consul",
   },
   run: (call) => runImport(call, 0),
 });
@@ -214,12 +211,12 @@ class Reading {
     return [
       ...(this.checksum === "differs"
         ? [
-            "the checksum does not match: the export was edited or is damaged; --require-checksum refuses such an input",
+            "the checksum does not match, so the export was edited or is damaged; use --require-checksum to reject such input",
           ]
         : []),
       ...(this.knownRevision < knownRevision
         ? [
-            `revision ${knownRevision} of the input is ignored, because it is far ahead of the clock; if it is right, fencing tokens can be lower than before: correct the clock, and repeat this command`,
+            `ignoring revision ${knownRevision} in the input because it is far ahead of the clock; if it is correct, fencing tokens may be lower than before: fix the clock and run this command again`,
           ]
         : []),
     ];
@@ -252,7 +249,7 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
 }
 
 const lostAuthWarning =
-  "the exported cluster had authentication for etcd's API, and an export has no users; unless you add them and run `etcdctl auth enable`, every client of that API can read the keys";
+  "the exported cluster used etcd authentication, but an export contains no users; until you add them and run `etcdctl auth enable`, every client of the etcd API can read the keys";
 
 async function warn({ messages }: CommandContext, warnings: readonly string[]): Promise<void> {
   for (const warning of warnings) await messages.printLine(`warning: ${warning}`);
@@ -262,32 +259,29 @@ function formatRemarks(remarks: ImportRemarks): readonly string[] {
   const keys = (count: number) => pluralize(count, "key");
   const { etcd, leases, withoutValue, partialResponses, flags, sessions, namespaces } = remarks;
   const texts: readonly (readonly [count: number, text: string])[] = [
-    [etcd, "the revisions and versions of etcd are not imported; the keys have new ones"],
+    [etcd, "etcd revisions and versions are not imported; the keys get new ones"],
     [
       leases,
       `leases are not imported: ${keys(leases)} with a lease will not expire, and locks among them stay held`,
     ],
     [
       remarks.unknownExpiries,
-      `only the fields "ttlMs" and "expiresAt" set an expiry: ${keys(remarks.unknownExpiries)} with another field for it will not expire`,
+      `only the fields "ttlMs" and "expiresAt" set an expiry: ${keys(remarks.unknownExpiries)} with a different expiry field will not expire`,
     ],
     [
       withoutValue,
-      `${keys(withoutValue)} of etcd had no value, as after --keys-only; the value is now empty`,
+      `${keys(withoutValue)} from etcd had no value (as with --keys-only); the value is now empty`,
     ],
     [
       partialResponses,
-      "etcd has more keys than the input, as after --limit or --count-only; they are not imported",
+      "etcd has more keys than the input contains (as with --limit or --count-only); those keys are not imported",
     ],
-    [flags, `the flags of Consul are not imported: ${keys(flags)} had flags`],
-    [sessions, `the sessions of Consul are not imported: ${keys(sessions)} had a lock`],
-    [
-      namespaces,
-      `the namespaces and partitions of Consul are not imported: ${keys(namespaces)} had one`,
-    ],
+    [flags, `Consul flags are not imported: ${keys(flags)} had flags`],
+    [sessions, `Consul sessions are not imported: ${keys(sessions)} had a lock`],
+    [namespaces, `Consul namespaces and partitions are not imported: ${keys(namespaces)} had one`],
     [
       remarks.readAsText,
-      "the lines have the fields of etcd or Consul, but the first is not base64; all are imported as text",
+      "the lines have etcd or Consul fields, but the first line is not base64; importing all lines as text",
     ],
   ];
   return texts.filter(([count]) => count > 0).map(([, text]) => text);
@@ -375,7 +369,7 @@ async function importAll(
     throw new OperatorError({
       ...details,
       message: `the import is incomplete: ${details.message}`,
-      reason: `${details.reason}; ${progress()}, possibly some more`,
+      reason: `${details.reason}; ${progress()}, possibly more`,
       // A pipe's path is valid only in this process, so the suggested command reads standard input
       // instead.
       suggestions: [
@@ -454,7 +448,7 @@ async function* readBatches(
       case "response":
         break;
       case "first":
-        if (!isEmpty) throw invalidRecordError(record, "is the first line of another export");
+        if (!isEmpty) throw invalidRecordError(record, "is the first line of a second export");
         if (parsed.version !== exportVersion)
           throw invalidRecordError(record, `has the unsupported version ${parsed.version}`);
         lastLine = "expected";
@@ -532,7 +526,7 @@ const invalidRecordError = (
     code: "bad-import",
     message: `line ${line}${list === null ? "" : ` (item ${list.item})`} ${problem}`,
     reason:
-      "each record must have the format of `export`, `etcdctl get -w json` or `consul kv export`",
+      "each record must be in the format produced by `export`, `etcdctl get -w json` or `consul kv export`",
     suggestions: [
       'write {"key":"color","value":"blue"}, and for bytes {"b64":"…"}',
       ...(isNotBase64 ? ["if keys and values are plain text: --format rusty-boat"] : []),
@@ -545,16 +539,13 @@ const checksumError = (checksum: "missing" | "differs"): OperatorError =>
     ...(checksum === "missing"
       ? {
           message: "the input has no checksum",
-          reason: "only an export of release 0.2.0 or later has one, in its last line",
+          reason: "only exports from release 0.2.0 or later have a checksum, in their last line",
         }
       : {
-          message: "the checksum of the export does not match",
+          message: "the export's checksum does not match",
           reason: "a key, a value, a lease or the first line has changed since the export",
         }),
-    suggestions: [
-      "use another copy of the file",
-      "to import it as it is, leave out --require-checksum",
-    ],
+    suggestions: ["use another copy of the file", "to import it anyway, omit --require-checksum"],
     exitCode: exitCodes.usage,
     effect: "nothing was written",
   });
@@ -571,8 +562,8 @@ const truncatedImportError = (keys: number): OperatorError =>
   invalidFileError({
     code: "import-truncated",
     message: "the last line of the export is missing",
-    reason: `the file ends after ${pluralize(keys, "key")}, without the line that counts them`,
-    suggestions: ["export again", "to import the keys that are there, remove the first line"],
+    reason: `the file ends after ${pluralize(keys, "key")}, without the final line that counts them`,
+    suggestions: ["export again", "to import the keys that are present, remove the first line"],
   });
 
 /**

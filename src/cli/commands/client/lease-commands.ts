@@ -18,7 +18,7 @@ const grantCommand = command({
     ttl: argument("Time to live, like 30s", duration),
     // The flag is not called `--id` because it would pick up RUSTY_BOAT_ID, which may be set in a
     // node's environment.
-    lease: option("Id of the lease (default: a new one)", leaseId),
+    lease: option("Lease id (default: generate one)", leaseId),
     ...writeArgs,
   },
   examples: {
@@ -31,7 +31,7 @@ const grantCommand = command({
   },
 });
 
-const leaseArgs = { lease: argument("Id of the lease", leaseId), ...writeArgs } as const;
+const leaseArgs = { lease: argument("Lease id", leaseId), ...writeArgs } as const;
 
 const revokeCommand = command({
   description: "Delete a lease and its keys. Exit 1 if the lease does not exist.",

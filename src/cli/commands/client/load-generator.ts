@@ -250,7 +250,7 @@ const weightMax = 1_000_000;
 export const mixType: ValueType<WorkloadMix> = {
   valueHint: "kind:weight,…",
   parse: parseMix,
-  expected: `different operations with their weights: ${workloadKinds.join(", ")}`,
+  expected: `distinct operations with their weights: ${workloadKinds.join(", ")}`,
   example: "put:50,get:50",
 };
 

@@ -38,7 +38,7 @@ const textOfBytes = (min: number, max: number, example: string): ValueType<strin
     const { length } = encodeArgument(word, "the text");
     return length >= min && length <= max ? word : null;
   },
-  expected: `a text of ${min} to ${max} bytes`,
+  expected: `a string of ${min} to ${max} bytes`,
   example,
 });
 
@@ -50,14 +50,14 @@ const lockArgs = {
     { default: "10s" },
   ),
   wait: option(
-    "Fail if the lock is not acquired within this time; 0: do not wait (default: wait without limit)",
+    "Fail if the lock is not acquired within this time; 0 means do not wait (default: wait indefinitely)",
     duration,
   ),
   as: option(
     "Name of this process in --show (default: HOST/PID)",
     textOfBytes(0, ownerBytesMax, "web-3"),
   ),
-  show: flag("Print the holder and the waiting processes; run no command"),
+  show: flag("Print the lock holder and the waiting processes instead of running a command"),
   ...clientArgs,
 } as const;
 
@@ -73,7 +73,7 @@ export const lockCommand = command({
   args: {
     ...lockArgs,
     limit: option(
-      "A semaphore instead of a lock: up to this many commands run at the same time",
+      "Use a semaphore instead of a lock, so that up to this many commands run concurrently",
       countIn({ min: 1, max: storeLimits.leasesMax, example: 3 }),
     ),
   },
@@ -83,7 +83,7 @@ export const lockCommand = command({
     "rusty-boat client lock deploy --wait 30s -- make":
       "exit 1 if the lock is still busy after 30 s",
     "rusty-boat client lock deploy --wait 0 -- make": "exit 1 if the lock is busy",
-    "rusty-boat client lock build --limit 3 -- make": "run it up to three times at once",
+    "rusty-boat client lock build --limit 3 -- make": "run up to three at a time",
     "rusty-boat client lock deploy --show": "show the holder and the waiting processes",
   },
   run: (call) =>
@@ -91,15 +91,16 @@ export const lockCommand = command({
 });
 
 export const electCommand = command({
-  description: "Wait to become the leader, then run a command, or stay leader until a signal.",
-  args: { ...lockArgs, observe: flag("Print the leader and every change of it until Ctrl-C") },
+  description:
+    "Wait to become the leader, then run a command, or remain leader until a signal arrives.",
+  args: { ...lockArgs, observe: flag("Print the leader and every leader change until Ctrl-C") },
   rest,
   examples: {
     "rusty-boat client elect jobs -- ./scheduler":
       "run the scheduler while this process is the leader",
     "rusty-boat client elect jobs --as web-3":
       "print a line when elected; stay leader until Ctrl-C",
-    "rusty-boat client elect jobs --observe": "print the leader and every change of it",
+    "rusty-boat client elect jobs --observe": "print the leader and every leader change",
     "rusty-boat client elect jobs --show": "show the leader and the candidates",
   },
   run: (call) => runLockCommand("elect", call),

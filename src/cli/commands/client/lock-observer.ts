@@ -42,9 +42,9 @@ async function printLeader(output: Output, { name }: LockName, { leader, revisio
 const compactedError = (lock: LockName): OperatorError =>
   new OperatorError({
     code: "compacted",
-    message: `cannot observe all changes of ${formatLockName(lock)}`,
-    reason: "the revisions with the next changes were compacted",
+    message: `cannot observe all changes to ${formatLockName(lock)}`,
+    reason: "the revisions that contain the next changes have been compacted",
     suggestions: [{ command: `client ${lock.kind}`, args: [lock.name], flags: ["--observe"] }],
     exitCode: exitCodes.negative,
-    effect: "some changes of the leader may be missing",
+    effect: "some leader changes may be missing",
   });

@@ -113,9 +113,9 @@ function checkCommand(commandLine: readonly string[]): void {
   if (!commandLine.every(isValidUtf8)) {
     throw usageError({
       code: "bad-utf8",
-      message: "an argument of the command is not valid UTF-8",
+      message: "a command argument is not valid UTF-8",
       reason: "the invalid bytes cannot be passed on to the command unchanged",
-      suggestions: ["put the command into a script, and run the script"],
+      suggestions: ["put the command in a script and run the script"],
     });
   }
   const [name] = commandLine;
@@ -212,7 +212,7 @@ function lockBusyError(
     reason: `${reason}${time}`,
     suggestions: [
       suggestLockCommand({ lock, limit }, "--show"),
-      "wait longer: --wait DURATION, or without a limit: leave out --wait",
+      "wait longer with --wait DURATION, or omit --wait to wait indefinitely",
     ],
     exitCode: exitCodes.negative,
     effect: "the command was not run",
@@ -240,8 +240,7 @@ function lockFailedError(
       `wait longer: ${isWaitShorter ? "--wait" : "--timeout"} ${formatDuration(timeoutMs * 2)}`,
     ],
     exitCode: exitCodes.notApplied,
-    effect:
-      "the command was not run, a retry is safe; the queue entry, if there is one, expires with its lease",
+    effect: "the command was not run, a retry is safe; any queue entry will expire with its lease",
   });
 }
 
@@ -257,8 +256,8 @@ function lockLostError(
   const hasCommand = commandLine.length > 0;
   const exit = describeExit(result.exit);
   const commandEffect = result.wasStopped
-    ? `the command was terminated (${exit}); its effects until then remain`
-    : `the command ended by itself (${exit}), possibly after the lock was lost`;
+    ? `the command was terminated (${exit}); anything it did before that remains in effect`
+    : `the command exited on its own (${exit}), possibly after the lock was lost`;
   return new OperatorError({
     code: "lock-lost",
     message: `${formatLockName(lock)} was lost${hasCommand ? " while the command ran" : ""}`,

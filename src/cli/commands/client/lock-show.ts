@@ -85,7 +85,7 @@ const notHeldError = (options: ShownLock): OperatorError => {
       lock.kind === "elect"
         ? `election ${JSON.stringify(lock.name)} has no leader`
         : `${formatLockName(lock)} is not held`,
-    reason: "no process holds it or waits for it",
+    reason: "no process is holding it or waiting for it",
     suggestions: [suggestLockCommand(options, ...(lock.kind === "elect" ? [] : ["--", "COMMAND"]))],
     exitCode: exitCodes.negative,
     effect: "nothing to show",

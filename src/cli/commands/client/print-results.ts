@@ -127,7 +127,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
       if (expiry === null || lease === noLease) return { lines: [text], data: { key } };
       if (expiry.kind === "at") {
         const expiresAt = new Date(expiry.expiresAt).toISOString();
-        const verb = expiry.expiresAt > Date.now() ? "expires at" : "expires at once: it is after";
+        const verb =
+          expiry.expiresAt > Date.now() ? "expires at" : "expires immediately: it is after";
         return { lines: [`${text}, ${verb} ${expiresAt}`], data: { key, lease, expiresAt } };
       }
       if (expiry.kind !== "ttl")
@@ -366,8 +367,8 @@ async function printStaleness(messages: Messages, ageMs: AgeMs): Promise<void> {
   if (ageMs === undefined || !messages.isTerminal) return;
   await messages.printLine(
     ageMs === null
-      ? "stale read: the node does not know yet how old its data is"
-      : `stale read: writes of the last ${formatDuration(ageMs)} may be missing`,
+      ? "stale read: the node does not yet know how old its data is"
+      : `stale read: writes from the last ${formatDuration(ageMs)} may be missing`,
   );
 }
 

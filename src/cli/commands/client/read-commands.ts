@@ -53,7 +53,7 @@ export const atRevision: ValueType<Revision> = {
 const consistencyArgs = {
   any: flag("Linearizable read from any node, which takes load off the leader"),
   stale: flag("Read from any node, even without a leader; the latest writes may be missing"),
-  "max-staleness": option("Stale read that contains all writes older than this", duration),
+  "max-staleness": option("Stale read that includes all writes older than this", duration),
   logged: flag("Linearizable read that is recorded in the log"),
 } as const;
 
@@ -97,7 +97,7 @@ export const getCommand = command({
     "rusty-boat client get photo > boat.jpg": "save the exact bytes",
     "rusty-boat client get color --revision": "print the revision for put --if-revision",
     "rusty-boat client get color --stale": "read even without a leader",
-    "rusty-boat client get color --max-staleness 2s": "miss only writes of the last 2 s",
+    "rusty-boat client get color --max-staleness 2s": "miss at most the last 2 s of writes",
   },
   run(call) {
     const { args, context } = call;
@@ -124,9 +124,11 @@ export const listCommand = command({
     values: flag("Print the values too"),
     limit: option("Maximum number of keys (default: all)", countIn({ min: 1, max: limitMax })),
     "count-only": flag("Print only the number of keys"),
-    reverse: flag("Begin with the last key"),
+    reverse: flag("List in reverse order"),
     at: option("List the keys at this revision (default: the current one)", atRevision),
-    latest: flag("Read each page of a long list in its latest state, not all at one revision"),
+    latest: flag(
+      "Read each page of a long list at the latest revision, instead of all pages at one revision",
+    ),
     ...consistencyArgs,
     ...clientArgs,
   },
@@ -279,7 +281,7 @@ async function printCount(
 const versionsMax = 1_000_000;
 
 export const historyCommand = command({
-  description: "Print the previous values of a key, the newest first.",
+  description: "Print the previous values of a key, newest first.",
   args: {
     key: argument("The key", keyType),
     limit: option("Maximum number of versions", countIn({ min: 1, max: versionsMax }), {
@@ -289,7 +291,7 @@ export const historyCommand = command({
     ...clientArgs,
   },
   examples: {
-    "rusty-boat client history color": "print revision and value of each version",
+    "rusty-boat client history color": "print the revision and value of each version",
     "rusty-boat inspect data/node1.log --key color": "include rejected and replaced writes",
   },
   run(call) {

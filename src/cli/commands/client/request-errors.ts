@@ -80,14 +80,14 @@ export function requestError(request: FailedRequest, failed: Failed): OperatorEr
       return notAccepted(waitLonger, advice);
     case "level-too-low":
       return notAccepted({
-        purpose: "when all nodes run the new release",
+        purpose: "once all nodes run the new release",
         command: "cluster upgrade",
       });
     case "not-permitted":
       return notAccepted(`${advice}: --secret-file FILE`);
     case "denied":
       return notAccepted({
-        purpose: "as an operator, see the rights",
+        purpose: "as an operator, check the key's permissions",
         command: "cluster key list",
       });
     case "refused":
@@ -126,7 +126,7 @@ export function noNodeAnswersError(
     suggestions: hasFailedNode(nodes)
       ? ((needsSecret ? null : connection.embeddedAdvice) ?? [
           ...(needsSecret
-            ? [failure.advice ?? "pass the secret of the cluster: --secret-file FILE"]
+            ? [failure.advice ?? "pass the cluster secret: --secret-file FILE"]
             : connection.isLocalCluster
               ? [{ command: "cluster up" }]
               : []),
@@ -229,7 +229,7 @@ const outcomeExpiredError = (
     message: `${nameOf(request)} may or may not have been applied`,
     suggestions: [suggestRead(request)],
     ...(id === null ? {} : { requestId: formatRequestId(id) }),
-    effect: "the outcome cannot be determined any more; a retry with this request id has no effect",
+    effect: "the outcome can no longer be determined; a retry with this request id has no effect",
   });
 
 /**
@@ -265,9 +265,9 @@ export function replyError(
     code: isCancelled ? errorTable.done.commandLine : "request-id-reused",
     message: `${nameOf(request)} was not applied`,
     reason: isCancelled
-      ? `request ${id} was cancelled before it was applied: by \`client outcome\`, or because a node had refused it`
+      ? `request ${id} was cancelled before it was applied, either by \`client outcome\` or because a node rejected it`
       : `request id ${id} belongs to another request that was already answered`,
-    suggestions: ["send a new request: leave out --request-id"],
+    suggestions: ["send a new request: omit --request-id"],
     exitCode: isCancelled ? exitCodes.negative : exitCodes.usage,
     effect: isCancelled
       ? "nothing was written, a new request is safe"
@@ -320,7 +320,7 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
       if (operation.kind !== "delete-range" && operation.kind !== "txn") return null;
       return suggest(`${advice}: a longer prefix, --from or --to`);
     case "lease-exists":
-      return suggest("choose another id, or leave out --lease");
+      return suggest("choose another id, or omit --lease");
     case "lease-unknown":
       return suggest({ command: "client lease ls" }, { command: "client lease grant 30s" });
     case "store-full":
@@ -328,9 +328,9 @@ function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation
         return suggest(`${advice}`);
       return suggest(
         { purpose: "see which node sets the quota", command: "cluster doctor" },
-        { purpose: "see which prefixes take the room", command: "client du" },
-        { purpose: "delete keys, and writes resume", command: "client del --prefix PREFIX" },
-        ...(reply.resource === "memory" ? ["raise --memory-max of that node"] : []),
+        { purpose: "see which prefixes use the most space", command: "client du" },
+        { purpose: "delete keys so that writes can resume", command: "client del --prefix PREFIX" },
+        ...(reply.resource === "memory" ? ["raise --memory-max on that node"] : []),
       );
     case "lease-limit":
       return suggest(
@@ -390,13 +390,13 @@ function revisionError(request: FailedRequest, failure: Failure): OperatorError 
     message: isNextPage ? `${nameOf(request)} is incomplete` : `${nameOf(request)} failed`,
     suggestions: isNextPage
       ? [
-          "try again, or list fewer keys: use a longer prefix, --from or --to",
-          "read each page in its latest state: --latest",
+          "try again, or list fewer keys with a longer prefix, --from or --to",
+          "read each page at the latest revision: --latest",
         ]
       : [
           operation.kind === "compact"
             ? "use a revision between the last compacted one and the current one"
-            : "use another revision, or read the current one: leave out --at",
+            : "use another revision, or omit --at to read the current one",
         ],
     effect: isNextPage
       ? "the keys that were printed are the start of the list at that revision"
@@ -408,18 +408,17 @@ export const isRevisionUnavailable = (error: unknown): error is OperatorError =>
   error instanceof OperatorError && error.details.code === "revision-unavailable";
 
 const suggestions: Readonly<Record<InvalidOperationReason, string>> = {
-  "key-empty": "pass a key that is not empty",
+  "key-empty": "pass a non-empty key",
   "key-too-long": "use a shorter key",
   "value-too-long": "split the value over several keys",
   "request-too-large": "use shorter keys or values",
   "count-out-of-range": "use a smaller increment",
-  "number-out-of-range": "use a number that a command has printed",
+  "number-out-of-range": "use a number printed by an earlier command",
   "not-in-transaction": 'use a comparison: (if (absent "k") (put "k" "v"))',
-  "transaction-too-large":
-    "split it into several transactions, if they need not be atomic together",
+  "transaction-too-large": "split it into several transactions, if it does not have to be atomic",
   "limit-out-of-range": "continue the list after its last key",
   "invalid-access": "use fewer or shorter prefixes, and end each with /",
-  "invalid-queue-step": "use `client queue`, or the queues of the library",
+  "invalid-queue-step": "use `client queue` or the library's queue API",
   "invalid-restore": "use a shorter path or URL for the backup",
   "too-many-leases": "renew the leases in several requests",
   "ttl-out-of-range": "use another TTL, like 30s",

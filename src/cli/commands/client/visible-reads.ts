@@ -68,6 +68,6 @@ export class VisibleReads {
   async warnIfPartial(): Promise<void> {
     const { output, messages } = this.#scope.context;
     if (this.partial && output.format === "text")
-      await messages.printLine("this is only what the named key may read");
+      await messages.printLine("showing only the keys that the named key may read");
   }
 }

@@ -62,35 +62,35 @@ const watchCommandLimits = {
 const cursorType: ValueType<WatchStart> = {
   valueHint: "cursor",
   parse: parseCursor,
-  expected: "the cursor of a change, as `client watch` prints it",
+  expected: "the cursor of a change, as printed by `client watch`",
   example: "42",
 };
 
 const watchArgs = {
   prefix: optionalArgument("Watch only keys with this prefix", keyType),
-  from: option("First revision to print changes of (default: new changes only)", revisionType),
+  from: option("Print changes starting at this revision (default: new changes only)", revisionType),
   after: option(
-    "Continue after the change with this cursor, also inside a transaction",
+    "Resume after the change with this cursor, even in the middle of a transaction",
     cursorType,
   ),
   exact: flag("Watch only the key that equals the prefix"),
   batches: flag("Print the changes of a revision together; --count then counts revisions"),
-  prev: flag("Print the value before each change, too"),
+  prev: flag("Also print the value before each change"),
   count: option(
-    "Exit after this number of changes",
+    "Exit after this many changes",
     countIn({ min: 1, max: watchCommandLimits.countMax }),
   ),
   ...clientArgs,
 } as const;
 
 export const watchCommand = command({
-  description: "Print all changes of keys in order until Ctrl-C.",
+  description: "Print every change to the keys, in order, until Ctrl-C.",
   args: watchArgs,
   examples: {
-    "rusty-boat client watch user/": "print new changes below user/",
+    "rusty-boat client watch user/": "print new changes under user/",
     "rusty-boat client watch --from 1 --json":
       "print all changes since the store was empty, one JSON object per line",
-    "rusty-boat client watch --from 42": "continue a watch that ended before revision 42",
+    "rusty-boat client watch --from 42": "resume a watch that stopped before revision 42",
     "rusty-boat client watch --batches --json": "print each transaction as one line",
   },
   run(call) {
@@ -283,9 +283,9 @@ function tooManyWatchesError(): OperatorError {
   const { watchersMax, filtersMax } = watcherLimits;
   return new OperatorError({
     code: "too-many-watches",
-    message: "the nodes accept no further watch",
-    reason: `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, of the memory for their names, or of ${watchersMax} subscriptions`,
-    suggestions: ["end watches that are not needed, or add a node"],
+    message: "the nodes cannot accept any more watches",
+    reason: `every responding node has reached its limit of ${filtersMax} watched keys and prefixes, its memory limit for their names, or its limit of ${watchersMax} subscriptions`,
+    suggestions: ["cancel watches that are not needed, or add a node"],
     exitCode: exitCodes.negative,
     effect: "no further changes can be read",
   });
@@ -299,13 +299,13 @@ function storeReplacedError({
     code: "store-replaced",
     message:
       by.kind !== "older-store"
-        ? "the nodes have another store than the one that was watched"
-        : "the nodes have not reached the revision of the watch",
+        ? "the nodes now have a different store than the one being watched"
+        : "the nodes have not reached the watch's revision",
     reason:
       by.kind === "other-cluster"
         ? `cluster ${formatClusterId(by.cluster)} answers at their addresses`
         : by.kind === "other-store"
-          ? `theirs ${by.id === noStore ? "has no id" : `is ${formatStoreId(by.id)}`}; a new installation, a restore and a recovery each create a store`
+          ? `their store ${by.id === noStore ? "has no id" : `is ${formatStoreId(by.id)}`}; a new installation, a restore and a recovery each create a new store`
           : `their current revision is ${by.last}, but the next change was expected at revision ${next}; either --from is too high, or the store was replaced`,
     suggestions: ["read the current values, then watch again without --from and --after"],
     exitCode: exitCodes.negative,
@@ -320,7 +320,7 @@ function compactedError(
   const args = prefix === "" ? [] : [formatKey(prefix)];
   return new OperatorError({
     code: "compacted",
-    message: `cannot read the changes from revision ${next} on`,
+    message: `cannot read the changes starting at revision ${next}`,
     reason: `the store was compacted; the first available revision is ${first}`,
     suggestions: [
       { purpose: "read the current values", command: "client ls", args, flags: ["--values"] },

@@ -57,14 +57,14 @@ export const putCommand = command({
     file: option("Read the value from a file", filePath()),
     "if-absent": flag("Write only if the key does not exist"),
     "if-revision": option(
-      "Write only if the key has this revision; 0: if it does not exist",
+      "Write only if the key has this revision; 0 means that it must not exist",
       revisionType,
     ),
     ttl: option("Delete the key after this time, like 30s", duration),
     "expires-at": option("Delete the key at this time, like 2030-01-31T17:00Z", moment),
     lease: option("Delete the key when this lease expires", leaseId),
-    "keep-value": flag("Change only the TTL or lease of a key that exists"),
-    "keep-lease": flag("Change only the value of a key that exists"),
+    "keep-value": flag("Change only the TTL or lease of an existing key"),
+    "keep-lease": flag("Change only the value of an existing key"),
     ...writeArgs,
   },
   examples: {
@@ -72,9 +72,9 @@ export const putCommand = command({
     "rusty-boat client put color red --if-revision 42":
       "fail if the key has changed since revision 42",
     "rusty-boat client put color blue --ttl 30s": "delete the key after 30 s",
-    "rusty-boat client put color red --keep-lease": "the key expires when it would have",
-    "rusty-boat client put photo --file boat.jpg": "write a file's content",
-    "rusty-boat client put -- -k -v": "a key and value that begin with -",
+    "rusty-boat client put color red --keep-lease": "keep the key's current expiry",
+    "rusty-boat client put photo --file boat.jpg": "write the contents of a file",
+    "rusty-boat client put -- -k -v": "a key and value that start with -",
   },
   async run(call) {
     const { key, value, file, "if-revision": revision, ttl, lease } = call.args;
@@ -130,7 +130,7 @@ export const deleteCommand = command({
   args: {
     key: optionalArgument(keyDescription, keyType),
     prefix: option(
-      `Delete all keys with this prefix atomically, at most ${storeLimits.rangeKeysMax}`,
+      `Atomically delete all keys with this prefix (at most ${storeLimits.rangeKeysMax})`,
       { ...keyType, valueHint: "prefix" },
     ),
     from: option("With --prefix: first key", keyType),
@@ -190,7 +190,7 @@ async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise
     }
   } catch (error) {
     if (keys === 0) throw error;
-    const effect = `${pluralize(keys, "key")} of earlier parts are deleted; the same command deletes the rest`;
+    const effect = `${pluralize(keys, "key")} already deleted in earlier steps; run the same command again to delete the rest`;
     if (error instanceof OperatorError) throw new OperatorError({ ...error.details, effect });
     await messages.printLine(effect);
     throw error;
@@ -220,7 +220,7 @@ export const casCommand = command({
     new: argument("New value", valueType),
     ...writeArgs,
   },
-  examples: { "rusty-boat client cas color blue red": "replace blue by red" },
+  examples: { "rusty-boat client cas color blue red": "replace blue with red" },
   run(call) {
     const { key, old: expected, new: value } = call.args;
     return runOperation(call, { operation: { kind: "cas", key, expected, value } });
@@ -249,7 +249,7 @@ export const incrCommand = command({
   examples: {
     "rusty-boat client incr visits": "add 1; a key that does not exist counts as 0",
     "rusty-boat client incr balance -5": "subtract 5",
-    "rusty-boat client incr calls/ann --ttl 1m": "count from 0 again a minute after the first call",
+    "rusty-boat client incr calls/ann --ttl 1m": "reset the count a minute after the first call",
   },
   run(call) {
     const { key, by = 1 } = call.args;
@@ -322,7 +322,7 @@ function readExpression(word: string) {
     return parseSexp(word);
   } catch (error) {
     if (!(error instanceof SexpError)) throw error;
-    throw invalidTransactionError(`cannot be read, at ${error.message}`, '(do (put "a" "1"))');
+    throw invalidTransactionError(`cannot be parsed, at ${error.message}`, '(do (put "a" "1"))');
   }
 }
 
@@ -336,9 +336,9 @@ const invalidTransactionError = (problem: string, usage: string): OperatorError 
 
 export const compactCommand = command({
   description:
-    "Delete the old versions of all keys up to a revision, which becomes the lowest one.",
+    "Delete old versions of all keys up to a revision, which becomes the oldest readable revision.",
   args: {
-    revision: argument("Lowest revision that can be read afterwards", revisionType),
+    revision: argument("Oldest revision that remains readable", revisionType),
     ...writeArgs,
   },
   examples: { "rusty-boat client compact 1200": "" },
@@ -394,7 +394,7 @@ const repliesWithoutChange: readonly Reply["kind"][] = [
  */
 export const outcomeCommand = command({
   description:
-    "Determine whether a request was applied; if it was not, cancel it. Exit 0 if applied, else 1.",
+    "Determine whether a request was applied, and cancel it if it was not. Exit 0 if it was applied, otherwise 1.",
   args: {
     id: argument("Request id from the error message, like 12-3", requestIdType),
     ...clientArgs,

@@ -50,7 +50,7 @@ export const targetType: ValueType<BackupTarget> = {
 export const storeType: ValueType<StoreId> = {
   valueHint: "id",
   parse: parseStoreWord,
-  expected: "the twelve hex digits of a store, or unnamed",
+  expected: "a store id of twelve hex digits, or unnamed",
   example: "5f0c2a9e41d7",
 };
 
@@ -61,7 +61,7 @@ const backupArgs = {
   target: argument("A folder, or s3://BUCKET/PREFIX", targetType),
   follow: flag("Keep running, and store every change within about a second", { alias: "f" }),
   keep: option(
-    "Remove the files that no restore to a time within this period needs (default: keep all)",
+    "Remove files that are not needed to restore any time within this period (default: keep all)",
     durationIn({ min: 1000, max: 36_500 * dayMs, example: 7 * dayMs }),
   ),
   metrics: option("With --follow: serve /metrics for Prometheus at this address", address),
@@ -75,7 +75,7 @@ export const backupCommand = command({
   examples: {
     "rusty-boat cluster backup backups": "one full copy",
     "rusty-boat cluster backup s3://company/boat --follow --keep 7d":
-      "every moment of the last week can be restored",
+      "keep every point in the last week restorable",
   },
   async run(call) {
     const { context, args } = call;
@@ -108,7 +108,8 @@ async function runBackup(
   const progress = createProgress(context.messages);
   const ending = new AbortController();
   void connection.interrupted.then(() => {
-    const end = (): void => ending.abort(new Error("no response, and the backup was told to stop"));
+    const end = (): void =>
+      ending.abort(new Error("no response, and the backup was asked to stop"));
     setTimeout(end, follow && Number.isFinite(backup.status().lagMs) ? lastWriteMs : 0).unref();
   });
   let printed = Promise.resolve();
@@ -183,6 +184,6 @@ const metricsWithoutFollowError = (): OperatorError =>
   usageError({
     code: "bad-value",
     message: "--metrics needs --follow",
-    reason: "without it, the command ends after one full copy",
-    suggestions: ["add --follow, or leave out --metrics"],
+    reason: "without it, the command exits after one full copy",
+    suggestions: ["add --follow, or omit --metrics"],
   });

@@ -6,11 +6,11 @@ export const clusterCommand = group({
   examples: {
     "rusty-boat cluster up 5": "run five nodes until Ctrl-C",
     "rusty-boat cluster status": "a table of all nodes",
-    "rusty-boat cluster show 1": "the state of node1 as an s-expression",
+    "rusty-boat cluster show 1": "node1's state as an s-expression",
     "rusty-boat cluster doctor": "what is wrong, in one sentence",
     "rusty-boat cluster kill 3": "simulate a crash of node3",
     "rusty-boat cluster partition 1,2/3,4,5": "simulate a network partition",
-    "rusty-boat cluster replace 3": "replace a lost node by a new one",
+    "rusty-boat cluster replace 3": "replace a lost node with a new one",
     "rusty-boat cluster down": "stop all nodes and keep their data",
   },
   tasks: {

@@ -38,7 +38,7 @@ const controlTimeoutMs = 75_000;
 const downTimeoutMs = 60_000;
 const statusTimeoutMs = 500;
 
-export const nodeArg = argument("Id of the node: 3 or node3", nodeName);
+export const nodeArg = argument("Node id: 3 or node3", nodeName);
 
 const actionResult = (text: string, action: string, node: NodeId | null): CommandResult => ({
   text: () => text,
@@ -49,7 +49,7 @@ const nodeActionCommand = (action: NodeAction, description: string, pastTense: s
   command({
     description,
     args: {
-      node: argument("Id of the node: 3 or node3, or the word leader", nodeOrLeader),
+      node: argument("Node id (3 or node3), or the word leader", nodeOrLeader),
     },
     examples: {
       [`rusty-boat cluster ${action} 3`]: `${action} node3`,
@@ -71,10 +71,10 @@ async function findLeader(flags: TargetFlags): Promise<NodeId> {
 export const nodeActionCommands: Readonly<Record<NodeAction, Command>> = {
   kill: nodeActionCommand(
     "kill",
-    "Kill a node without a shutdown, like a crash (SIGKILL).",
+    "Kill a node without a graceful shutdown, to simulate a crash (SIGKILL).",
     "killed",
   ),
-  stop: nodeActionCommand("stop", "Shut down a node (SIGTERM).", "stopped"),
+  stop: nodeActionCommand("stop", "Shut down a node gracefully (SIGTERM).", "stopped"),
   restart: nodeActionCommand(
     "restart",
     "Restart a node, or start it if it is not running.",
@@ -82,23 +82,24 @@ export const nodeActionCommands: Readonly<Record<NodeAction, Command>> = {
   ),
   pause: nodeActionCommand(
     "pause",
-    "Suspend a node, like an overloaded machine (SIGSTOP).",
+    "Suspend a node, to simulate an overloaded machine (SIGSTOP).",
     "paused",
   ),
   resume: nodeActionCommand("resume", "Resume a paused node (SIGCONT).", "resumed"),
 };
 
 export const partitionCommand = command({
-  description: "Simulate a network partition between groups of nodes. Replaces the previous one.",
+  description:
+    "Simulate a network partition between groups of nodes. Replaces any previous partition.",
   args: {
     groups: argument(
-      "Groups separated by /, as in 1,2/3,4,5. A single group is separated from all other nodes",
+      "Groups separated by /, as in 1,2/3,4,5. A single group is cut off from all other nodes",
     ),
     "one-way": flag("Drop only messages from the first group to the second"),
   },
   examples: {
     "rusty-boat cluster partition 1,2/3,4,5": "two groups",
-    "rusty-boat cluster partition 3": "separate node3 from all others",
+    "rusty-boat cluster partition 3": "cut node3 off from all other nodes",
     "rusty-boat cluster partition 1/2,3 --one-way": "node1 can receive, but its messages are lost",
     "rusty-boat cluster partition 1,2/4,5": "node3 can reach both groups",
   },
@@ -126,7 +127,7 @@ export function parseGroups(text: string): readonly (readonly NodeId[])[] {
 }
 
 export const healCommand = command({
-  description: "End the simulated network partition.",
+  description: "Heal the simulated network partition.",
   args: {},
   examples: {
     "rusty-boat cluster heal": "all nodes can reach each other again",
@@ -169,7 +170,7 @@ function stillRunningError(pid: number): OperatorError {
   return new OperatorError({
     code: "still-running",
     message: "the cluster is still running",
-    reason: `its supervisor (process ${pid}) has not stopped within ${downTimeoutMs / 1000} s`,
+    reason: `its supervisor (process ${pid}) did not stop within ${downTimeoutMs / 1000} s`,
     suggestions: [`kill the supervisor and all nodes: kill ${pid}`],
     exitCode: exitCodes.environment,
     applied: "unknown",

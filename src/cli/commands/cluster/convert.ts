@@ -16,11 +16,11 @@ import { pluralize } from "../../output/format-values.ts";
 
 export const convertCommand = command({
   description:
-    "Convert data of format 1 while all nodes are stopped. `cluster up` does it by itself.",
+    "Convert data from format 1 while all nodes are stopped. `cluster up` does this automatically.",
   args: {},
   examples: {
     "rusty-boat cluster convert --data /var/lib/rusty-boat":
-      "the folder has the files node* of all nodes, or copies of them",
+      "the folder must contain the node* files of all nodes, or copies of them",
   },
   async run({ args: { data }, context }) {
     if (nodesInFolder(listFolder(data)).length === 0) throw noLogError(data);
@@ -29,7 +29,7 @@ export const convertCommand = command({
     await context.output.print({
       text: () =>
         result === null
-          ? `nothing to convert: no journal in ${data} has format 1`
+          ? `nothing to convert: no journal in ${data} is in format 1`
           : formatResult(data, result).join("\n"),
       json: () => ({
         ok: true,
@@ -49,11 +49,12 @@ function formatResult(folder: string, result: ConversionResult): readonly string
   const lines: string[] = [];
   if (state !== null) {
     const counts = `${pluralize(state.keys, "key")}, ${pluralize(state.leases, "lease")}`;
-    lines.push(`state of the cluster: ${counts}, revision ${state.last.index}`);
+    lines.push(`cluster state: ${counts}, revision ${state.last.index}`);
   }
   if (converted.length > 0) lines.push(`converted: ${formatNodes(converted)}`);
   const copies = skipped.filter(isCopy).map(({ node }) => node);
-  if (copies.length > 0) lines.push(`only read, because they are copies: ${formatNodes(copies)}`);
+  if (copies.length > 0)
+    lines.push(`read but not converted, because they are copies: ${formatNodes(copies)}`);
   for (const { node, problem } of skipped.filter((journal) => !isCopy(journal)))
     lines.push(`not converted: node${node}: ${problem.details.reason}`);
   lines.push(
@@ -75,8 +76,8 @@ const noLogError = (folder: string): OperatorError =>
   new OperatorError({
     code: "no-readable-log",
     message: `cannot convert ${folder}`,
-    reason: "the folder does not contain any log",
-    suggestions: ["select the folder with the data of the nodes: --data FOLDER"],
+    reason: "the folder contains no logs",
+    suggestions: ["select the folder that contains the nodes' data: --data FOLDER"],
     exitCode: exitCodeWithoutLog(folder),
     effect: "nothing was changed",
   });

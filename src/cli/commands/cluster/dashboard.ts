@@ -147,7 +147,7 @@ export class Dashboard implements EventView {
   #showLog(node: NodeId): void {
     const { output, dataFolder } = this.#options;
     const { lines } = lastLines(nodeLogPath(dataFolder, node), logLineCount);
-    const title = output.colors.bold(`last ${lines.length} lines of the log of node${node}:`);
+    const title = output.colors.bold(`last ${lines.length} lines of node${node}'s log:`);
     this.#draw([title, ...lines.map((line) => `  ${escapeControl(line)}`)]);
   }
 

@@ -55,7 +55,7 @@ const observedMs = 1000;
 
 export const doctorCommand = command({
   description:
-    "Say why there is no leader, or which node needs attention. Exits with 1 if one does, with 4 without a leader, with 3 if no node responds.",
+    "Explain why there is no leader, or which node needs attention. Exit 1 if a node needs attention, 4 if there is no leader, 3 if no node responds.",
   args: {
     ...targetArgs,
     timeout: timeoutArg,
@@ -63,7 +63,7 @@ export const doctorCommand = command({
   examples: {
     "rusty-boat cluster doctor": "one sentence",
     "rusty-boat cluster doctor --data /var/lib/rusty-boat":
-      "also check the files of a node that does not start",
+      "also check the files of a node that fails to start",
   },
   async run({ args, context }) {
     const target = await resolveTarget(args);
@@ -165,7 +165,7 @@ function checkStoppedNodes(
 
 function formatStoppedNode({ node, last, error }: StoppedNode): string {
   if (error === null)
-    return `  node ${node} can start with its files: they are intact up to entry ${last.index} of term ${last.term}`;
+    return `  node ${node} can start from its files: they are intact up to entry ${last.index} of term ${last.term}`;
   const { message, reason } = error.details;
   return `  node ${node} cannot start: ${escapeControl(message)} (${escapeControl(reason)})`;
 }

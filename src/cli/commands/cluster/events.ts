@@ -72,7 +72,7 @@ export function formatEvent(event: DisplayedEvent): string {
     case "page":
       return event.page;
     case "etcd":
-      return `etcd's API on ${event.address}`;
+      return `the etcd API on ${event.address}`;
     case "leader-lost":
       return `the cluster has no leader (term ${event.term})`;
     case "started":
@@ -89,7 +89,7 @@ export function formatEvent(event: DisplayedEvent): string {
     case "healed":
       return "network partition ended";
     case "stopping":
-      return "stopping all nodes; repeat the signal to kill them";
+      return "stopping all nodes; send the signal again to kill them";
     case "down":
       return "all nodes have stopped; their data is kept";
     default:

@@ -41,20 +41,18 @@ const transferTimeoutMs = 10_000;
 
 export const gatewayCommand = command({
   description:
-    "Serve health checks, metrics and the live page of a cluster over HTTP, until interrupted. `cluster up` and `node --http` start it, too.",
+    "Serve a cluster's health checks, metrics and web UI over HTTP until interrupted. `cluster up` and `node --http` also start this server.",
   args: {
     http: option("Address of the HTTP server", address, {
       default: formatAddress({ host: loopbackHost(), port: 7100 }),
     }),
     ...tlsArgs,
-    local: flag(
-      "Health checks and metrics are those of the first node in --nodes, not of all nodes",
-    ),
+    local: flag("Report health checks and metrics for the first node in --nodes only"),
     ...targetArgs,
   },
   examples: {
-    "rusty-boat cluster gateway": "a page for the cluster on this machine",
-    "rusty-boat cluster gateway --data ./state": "for the embedded node of an application",
+    "rusty-boat cluster gateway": "serve the web UI for the cluster on this machine",
+    "rusty-boat cluster gateway --data ./state": "for an application's embedded node",
     "rusty-boat cluster gateway --http 0.0.0.0:443 --http-cert c.pem --http-key k.pem --nodes 10.0.0.1:7101":
       "for a cluster on other machines",
   },
@@ -99,8 +97,7 @@ export const gatewayCommand = command({
       const { port } = gateway;
       const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}/`;
       await context.messages.printLine(`serving ${url}`);
-      if (ownToken !== null)
-        await context.messages.printLine(`the console: ${url}#key=${ownToken}`);
+      if (ownToken !== null) await context.messages.printLine(`web UI: ${url}#key=${ownToken}`);
       await serveUntilStopped(gateway, context, { files: httpFiles(args), tls });
     }),
 });
@@ -109,15 +106,14 @@ const observeMs = 1000;
 
 export const etcdCommand = command({
   description:
-    "Serve etcd's API for a cluster, until interrupted. `cluster up --etcd` and `node --etcd` start it, too.",
+    "Serve the etcd API for a cluster until interrupted. `cluster up --etcd` and `node --etcd` also start this server.",
   args: {
     ...etcdArgs,
-    local: flag("Answer as the first node in --nodes, not as the leader"),
+    local: flag("Identify as the first node in --nodes instead of the leader"),
     ...targetArgs,
   },
   examples: {
-    "rusty-boat cluster etcd":
-      "etcdctl and other clients of etcd can use the cluster on this machine",
+    "rusty-boat cluster etcd": "let etcdctl and other etcd clients use the cluster on this machine",
   },
   run: ({ args, context }) =>
     reportingFailure(async () => {
@@ -153,7 +149,7 @@ export const etcdCommand = command({
       );
       const { port } = server;
       const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}`;
-      await context.messages.printLine(`serving etcd's API on ${url}`);
+      await context.messages.printLine(`serving the etcd API on ${url}`);
       await warnIfEtcdIsOpen(context, args);
       await serveUntilStopped(server, context, { files: etcdFiles(args), tls });
       observer.close();
@@ -206,7 +202,7 @@ async function listenOn<Server>(
       : `use another ${code === "EADDRINUSE" || code === "EACCES" ? "port" : "address"}: ${flag} HOST:PORT`;
     throw new OperatorError({
       code: code === "EADDRINUSE" ? "port-in-use" : "cannot-listen",
-      message: `cannot serve ${flag === "--http" ? "HTTP" : "etcd's API"} on ${formatAddress(listen)}`,
+      message: `cannot serve ${flag === "--http" ? "HTTP" : "the etcd API"} on ${formatAddress(listen)}`,
       reason: errorMessage(error),
       suggestions: [advice],
       exitCode: exitCodes.environment,

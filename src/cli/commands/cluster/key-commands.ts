@@ -83,23 +83,23 @@ const sender =
     (await execute(scope, { name, operation })).reply;
 
 const createCommand = command({
-  description: "Create a key with rights to some prefixes, and print it. It is shown only once.",
+  description: "Create a key with access to some prefixes, and print it. It is shown only once.",
   args: {
     ...nameArgs,
-    write: option("May read and write these keys; can be repeated", prefixes),
-    read: option("May read and watch these keys; can be repeated", prefixes),
+    write: option("Allow reading and writing keys with this prefix; can be repeated", prefixes),
+    read: option("Allow reading and watching keys with this prefix; can be repeated", prefixes),
     ttl: option(
       "The key expires after this time (default: never)",
       durationIn({ min: 1000, max: storeLimits.leaseMsMax, example: 90 * 86_400_000 }),
     ),
     quota: option(
-      "Refuse its writes if its --write prefixes would hold more than this (default: no limit)",
+      "Reject the key's writes if its --write prefixes would hold more than this (default: no limit)",
       quotaSize,
     ),
   },
   examples: {
     "(umask 077; rusty-boat cluster key create billing --write billing/ --read config/ --ttl 90d > billing.key)":
-      "also for the locks and queues whose names begin with billing/",
+      "also covers locks and queues whose names start with billing/",
     "(umask 077; rusty-boat cluster key create web --write web/ --quota 100MiB > web.key)":
       "cannot fill the store",
     "(umask 077; rusty-boat cluster key create dashboard --read '*' > dashboard.key)":
@@ -113,8 +113,8 @@ const createCommand = command({
       throw usageError({
         code: "missing-argument",
         message: "--quota needs --write",
-        reason: "a key that only reads stores nothing",
-        suggestions: ["add --write PREFIX, or leave out --quota"],
+        reason: "a read-only key stores nothing",
+        suggestions: ["add --write PREFIX, or omit --quota"],
       });
     return withConnection(call, async (scope) => {
       const key = {
@@ -142,7 +142,7 @@ async function warnOfPrefixes(
   for (const mistake of mistakes) await messages.printLine(`warning: key "${name}": ${mistake}`);
   if (mistakes.length > 0)
     await messages.printLine(
-      "  to correct it, revoke the key and create it again, with one flag for each prefix: --write billing/ --write shop/",
+      "  to fix this, revoke the key and create it again with one flag per prefix: --write billing/ --write shop/",
     );
 }
 
@@ -163,8 +163,7 @@ const printKey = ({ context }: OperationScope, name: string, secret: string): Pr
 const firstAttemptMs = 500;
 
 const listCommand = command({
-  description:
-    "List the named keys with their rights, and the users of etcd's API with their roles.",
+  description: "List the named keys with their permissions, and the etcd users with their roles.",
   args: clientArgs,
   examples: { "rusty-boat cluster key list": "" },
   run: (call) =>
@@ -272,17 +271,17 @@ const quotaCommand = command({
   description: "Set, change or remove the quota of a named key. The key stays valid.",
   args: {
     name: nameArgs.name,
-    size: argument("What its --write prefixes may hold, or none", quotaOrNone),
+    size: argument("Maximum size of the data under its --write prefixes, or none", quotaOrNone),
     ...clientArgs,
   },
   examples: {
     "rusty-boat cluster key quota web 200MiB": "",
-    "rusty-boat cluster key quota web none": "only the quota of the store limits it",
+    "rusty-boat cluster key quota web none": "only the store's quota applies",
   },
   run: (call) =>
     withConnection(call, async (scope) => {
       const { name, size } = call.args;
-      const send = sender(scope, `the change of the quota of the key "${name}"`);
+      const send = sender(scope, `the quota change for the key "${name}"`);
       const read = async () => (await readPrincipals(send)).find((one) => one.name === name);
       const before = await read();
       if (before?.key == null) throw missingError(name);
@@ -291,7 +290,7 @@ const quotaCommand = command({
         throw usageError({
           code: "invalid-argument",
           message: `the key "${name}" cannot have a quota`,
-          reason: "a key that only reads stores nothing",
+          reason: "a read-only key stores nothing",
           suggestions: [{ purpose: "see which keys may write", command: "cluster key list" }],
         });
       const reply = await send({
@@ -314,11 +313,11 @@ const quotaCommand = command({
 function formatQuota(name: string, quota: ListedPrincipal["quota"]): string {
   if (quota === undefined) return `the key "${name}" has no quota`;
   const use = `the key "${name}" uses ${formatBytes(quota.usedBytes)} of its quota of ${formatBytes(quota.bytes)}`;
-  return quota.usedBytes < quota.bytes ? use : `${use}; its writes that add data are refused`;
+  return quota.usedBytes < quota.bytes ? use : `${use}; its writes are rejected if they add data`;
 }
 
 const revokeCommand = command({
-  description: "End a named key and its children. Exit 1 if it does not exist.",
+  description: "Revoke a named key and its child keys. Exit 1 if it does not exist.",
   args: nameArgs,
   examples: { "rusty-boat cluster key revoke billing": "" },
   run: (call) =>
@@ -335,7 +334,7 @@ const revokeCommand = command({
 
 const reissueCommand = command({
   description:
-    "Print a named key again, derived from the present secret of the cluster. Needs that secret.",
+    "Print a named key again, derived from the current cluster secret. Requires that secret.",
   args: nameArgs,
   examples: {
     "(umask 077; rusty-boat cluster key reissue billing > billing.key)":
@@ -345,7 +344,7 @@ const reissueCommand = command({
     const { name } = call.args;
     const peerKeys = keysOf(...readPeerSecrets(await secretFileOf(call.args))).of("peer");
     return withConnection(call, async (scope) => {
-      const send = sender(scope, `the new issue of the key "${name}"`);
+      const send = sender(scope, `the reissue of the key "${name}"`);
       const id = (await readPrincipals(send)).find((one) => one.name === name)?.key?.id;
       if (id === undefined) throw missingError(name);
       const change = { kind: "reissue-key", id, secret: peerKeys[0]!.id } as const;
@@ -361,7 +360,7 @@ const reissueCommand = command({
 });
 
 export const keyCommand = group({
-  description: "Give each program a key of its own, with rights to some prefixes.",
+  description: "Give each application its own key, with access to some prefixes.",
   examples: {
     "(umask 077; rusty-boat cluster key create billing --write billing/ > billing.key)":
       "use the file with --secret-file",
@@ -380,9 +379,9 @@ export const keyCommand = group({
 const noRightsError = (): OperatorError =>
   usageError({
     code: "missing-argument",
-    message: "the key would have no rights",
-    reason: "neither --write nor --read names a prefix",
-    suggestions: ["add --write PREFIX or --read PREFIX; '*' is all keys"],
+    message: "the key would have no permissions",
+    reason: "neither --write nor --read was given",
+    suggestions: ["add --write PREFIX or --read PREFIX; '*' means all keys"],
   });
 
 const negativeError = (
@@ -400,13 +399,13 @@ function notCreatedError(name: string, kind: "exists" | "full"): OperatorError {
   const message = `cannot create the key "${name}"`;
   if (kind === "exists")
     return negativeError(
-      { code: "key-exists", message, reason: "this name is in use" },
+      { code: "key-exists", message, reason: "this name is already in use" },
       { purpose: "choose another name, or first", command: "cluster key revoke", args: [name] },
     );
-  const reason = `the cluster has the maximum of ${accessLimits.principalsMax} named keys`;
+  const reason = `the cluster has reached the limit of ${accessLimits.principalsMax} named keys`;
   return negativeError(
     { code: "too-many-named-keys", message, reason },
-    { purpose: "revoke those that have expired", command: "cluster key list" },
+    { purpose: "revoke expired keys", command: "cluster key list" },
   );
 }
 

@@ -20,9 +20,9 @@ const linesMax = 1_000_000;
 const pollMs = 100;
 
 export const logsCommand = command({
-  description: "Print the logs of the nodes.",
+  description: "Print the nodes' logs.",
   args: {
-    node: optionalArgument("Id of a node; default: all nodes", nodeName),
+    node: optionalArgument("Node id (default: all nodes)", nodeName),
     follow: flag("Print new lines until interrupted", { alias: "f" }),
     lines: option("Maximum number of lines per node", countIn({ min: 0, max: linesMax }), {
       default: "100",
@@ -30,7 +30,7 @@ export const logsCommand = command({
   },
   examples: {
     "rusty-boat cluster logs": "the last lines of every node",
-    "rusty-boat cluster logs 3 -f": "follow the log of node3",
+    "rusty-boat cluster logs 3 -f": "follow node3's log",
   },
   async run({ args, context }) {
     const dataFolder = resolve(args.data);

@@ -59,12 +59,12 @@ export const addCommand = command({
   description:
     "Start a new node and add it to the cluster. It becomes a voter once it has caught up.",
   args: {
-    learner: flag("Keep the node a learner until `cluster promote`"),
+    learner: flag("Keep the node as a learner until `cluster promote`"),
     ...startArgs,
   },
   examples: {
     "rusty-boat cluster add": "add a voter",
-    "rusty-boat cluster add --learner": "add a replica without a vote",
+    "rusty-boat cluster add --learner": "add a non-voting replica",
   },
   async run(input) {
     const call = startChange(input);
@@ -79,7 +79,7 @@ export const addCommand = command({
 });
 
 export const replaceCommand = command({
-  description: "Start a new node that replaces a lost one, once it has caught up.",
+  description: "Start a new node that replaces a lost node once it has caught up.",
   args: { node: nodeArg, ...startArgs },
   examples: {
     "rusty-boat cluster replace 3": "start a new node and remove node3",
@@ -122,7 +122,7 @@ export const removeCommand = command({
 });
 
 export const promoteCommand = command({
-  description: "Make a learner a voter.",
+  description: "Promote a learner to a voter.",
   args: { node: nodeArg, ...memberArgs },
   examples: {
     "rusty-boat cluster promote 4": "after cluster add --learner",
@@ -137,7 +137,7 @@ export const promoteCommand = command({
 });
 
 export const transferCommand = command({
-  description: "Transfer the leadership to a node. Writes pause for a moment.",
+  description: "Transfer leadership to a node. Writes pause briefly.",
   args: { node: nodeArg, ...memberArgs },
   examples: {
     "rusty-boat cluster transfer 2": "make node2 the leader",
@@ -221,11 +221,11 @@ function checkHasSupervisor(data: string, replaces: NodeId | null): void {
   throw new OperatorError({
     // The two commands use different error codes, and scripts depend on both.
     code: replaces === null ? "no-supervisor" : "no-cluster",
-    message: `\`cluster ${replaces === null ? "add" : "replace"}\` needs a cluster that \`cluster up\` runs`,
+    message: `\`cluster ${replaces === null ? "add" : "replace"}\` needs a cluster that is managed by \`cluster up\``,
     reason: `no \`cluster up\` is running in ${dataFolder}, and --nodes cannot select another cluster for this command`,
     suggestions: [
       { purpose: "start the new node yourself", command: "node", flags: joinFlags(replaces) },
-      "if `cluster up` has created the cluster, start it again, or select its folder: --data FOLDER",
+      "if the cluster was created by `cluster up`, start it again, or select its folder: --data FOLDER",
     ],
     exitCode: exitCodes.unreachable,
     effect: "nothing was done",
@@ -262,7 +262,7 @@ async function waitForMember(
     reported = line;
     return false;
   };
-  const advice = `wait: node${node} continues to join, and the same command would start another node`;
+  const advice = `wait: node${node} is still joining, and running the command again would start another node`;
   return pollStatusUntil(call, hasJoined, advice);
 }
 
@@ -284,7 +284,7 @@ async function checkIsRunning(call: MemberCall, node: NodeId): Promise<void> {
   throw new OperatorError({
     code: "join-failed",
     message: `node${node} did not join the cluster`,
-    reason: "its process has ended",
+    reason: "its process has exited",
     suggestions: [{ command: `cluster logs ${node}` }],
     exitCode: exitCodes.negative,
   });
@@ -369,7 +369,7 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
   if (outcome.kind === "timed-out") throw timeoutError(args.timeout, outcome.reason, retryAdvice);
   throw new OperatorError({
     code: outcome.reason,
-    message: "the cluster refused the change",
+    message: "the cluster rejected the change",
     reason: refusalMessages[outcome.reason],
     suggestions: [{ command: "cluster status" }],
     exitCode: exitCodes.negative,
@@ -378,12 +378,12 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
 
 const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
   started: "the change has started",
-  "transferring-leadership": "the leader transfers its leadership",
+  "transferring-leadership": "the leader is transferring its leadership",
   "change-in-progress": "waiting for another membership change",
   "no-commit-in-term": "waiting for the new leader to commit its first entry",
   "not-caught-up": "waiting for the node to catch up",
-  "would-lose-quorum": "too few of the future voters respond",
-  "address-not-confirmed": "the node does not respond at its new address yet",
+  "would-lose-quorum": "too few of the future voters are responding",
+  "address-not-confirmed": "the node is not responding at its new address yet",
   "level-not-confirmed": "waiting for all members to confirm that they support the level",
 };
 

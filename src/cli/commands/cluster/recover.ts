@@ -46,15 +46,16 @@ import { pluralize, shellQuote } from "../../output/format-values.ts";
 import { exitCodeWithoutLog } from "./convert.ts";
 
 export const recoverCommand = command({
-  description: "Create a new cluster from the log of one node, if a majority of the nodes is lost.",
+  description:
+    "Create a new cluster from one node's log after a majority of the nodes has been lost.",
   args: {
     "dry-run": flag("Print which logs are readable and which writes may be lost"),
-    out: option("Data folder of the new cluster", filePath("folder")),
-    from: option("Node whose log to use; --dry-run prints the best one", nodeName),
+    out: option("Data folder for the new cluster", filePath("folder")),
+    from: option("Node whose log to use; --dry-run recommends one", nodeName),
     // The flag is not called `--nodes` because it would pick up RUSTY_BOAT_NODES, which holds
     // addresses for clients.
     size: option(
-      "Number of nodes of the new cluster; default: as before",
+      "Number of nodes in the new cluster (default: same as before)",
       countIn({ min: 1, max: nodeLimits.nodesMax, example: 3 }),
     ),
   },
@@ -129,7 +130,7 @@ function planRecoveredCluster(args: RecoverFlags, source: ReadableCandidate): Cl
     throw usageError({
       code: out === undefined ? "missing-flag" : "not-empty",
       message: out === undefined ? "`cluster recover` needs --out FOLDER" : `${out} is not empty`,
-      reason: "the files of the new cluster are written to another, empty folder",
+      reason: "the new cluster's files must be written to a separate, empty folder",
       suggestions: ["--out recovered"],
     });
   }
@@ -247,11 +248,11 @@ function formatReport({
 }: RecoveryReport): readonly string[] {
   const { index, term } = source.last;
   const lines = candidates.map(formatCandidate);
-  lines.push(`using the log of node${source.node}: keeps entries up to ${index}, term ${term}`);
+  lines.push(`using node${source.node}'s log: keeping entries up to ${index}, term ${term}`);
   const isOutdated = isLessUpToDate(source.last, best.last);
   if (isOutdated) {
     lines.push(
-      `warning: the log of node${best.node} is more up to date; this log may lack any write after entry ${Math.min(index, source.commitIndex)}`,
+      `warning: node${best.node}'s log is more up to date; this log may lack any write after entry ${Math.min(index, source.commitIndex)}`,
     );
   }
   const isAlone =
@@ -265,9 +266,9 @@ function formatReport({
   const { dataFolder, file } = created;
   lines.push(
     `created cluster ${formatClusterId(file.clusterId)} with ${pluralize(file.nodes.length, "node")} in ${dataFolder}`,
-    "revisions and fencing tokens continue far above the old ones, which count as compacted",
+    "revisions and fencing tokens continue far above the old ones, which are treated as compacted",
     ...(hasRevokedKeys
-      ? ["all named keys are revoked, because a revocation may be lost: create them again"]
+      ? ["all named keys are revoked, because a revocation may have been lost; create them again"]
       : []),
     ...formatNextSteps(created),
   );
@@ -287,8 +288,8 @@ function formatNextSteps({ dataFolder, file }: ClusterPlan): readonly string[] {
   const peers = nodes.map(({ id, address }) => `${id}=${formatAddress(address)}`).join(",");
   return [
     secretFile === null
-      ? `to keep the old secret, first copy its file to ${secretPath(dataFolder)}; otherwise \`cluster up\` creates a new one, and clients with the old one are refused`
-      : `the secret remains the one in ${secretFile}`,
+      ? `to keep the old secret, first copy its file to ${secretPath(dataFolder)}; otherwise \`cluster up\` creates a new secret and rejects clients that use the old one`
+      : `the secret is still the one in ${secretFile}`,
     `next: rusty-boat cluster up ${data}`,
     ...(nodes.length === 1
       ? [`  or: rusty-boat node --id 1 ${node}`, `  or, in an application: open({ ${open} })`]
@@ -331,7 +332,7 @@ function formatLoss(
     lines.push("recovery is not necessary: `rusty-boat cluster up` can start these nodes");
   } else if (isAlone) {
     lines.push(
-      `lost: all writes after entry ${last}; the log names no other node that could have them`,
+      `lost: all writes after entry ${last}; the log lists no other node that could have them`,
     );
   } else {
     lines.push(
@@ -361,9 +362,9 @@ const noReadableLogError = (
     message: `${folder} does not contain a readable log`,
     reason:
       candidates.length === 0
-        ? "the folder does not contain any log"
+        ? "the folder contains no logs"
         : candidates.map(formatCandidate).join("; "),
-    suggestions: ["select the folder with the data of the nodes: --data FOLDER"],
+    suggestions: ["select the folder that contains the nodes' data: --data FOLDER"],
     exitCode: candidates.length === 0 ? exitCodeWithoutLog(folder) : exitCodes.dataDamaged,
     effect: "nothing was changed",
   });

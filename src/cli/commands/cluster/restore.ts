@@ -39,7 +39,7 @@ export function momentOf(word: string | undefined): Moment {
   const moment = parseMoment(word, { unixMs: Date.now() });
   if (moment.kind === "time") return moment;
   let { problem } = moment;
-  if (/^now$/i.test(word)) problem = "for the latest moment of the backup, leave out --at";
+  if (/^now$/i.test(word)) problem = "to restore the latest state in the backup, omit --at";
   if (parseDuration(word)) problem = `a duration needs a direction: '${word} ago'`;
   throw invalidValue({
     source: "--at",
@@ -60,29 +60,36 @@ function formatWithAge(timeMs: number): string {
 }
 
 const restoreArgs = {
-  target: argument("The folder or s3://BUCKET/PREFIX of `cluster backup`", targetType),
+  target: argument("The folder or s3://BUCKET/PREFIX that `cluster backup` wrote to", targetType),
   at: option(
-    "The revision or time to restore, like '10m ago' (default: the latest one)",
+    "The revision or time to restore, like '10m ago' (default: the latest)",
     text("revision|time"),
   ),
-  store: option("If the target has the backups of several stores: the one to restore", storeType),
+  store: option(
+    "The store to restore, if the target contains backups of several stores",
+    storeType,
+  ),
   prefix: option("Restore only the keys with this prefix; the cluster may be in use", keyType),
   overwrite: flag(
-    "Restore all keys although the cluster has keys; those that the backup lacks are deleted",
+    "Restore all keys even if the cluster is not empty; keys that are not in the backup are deleted",
   ),
-  "dry-run": flag("Print the keys that would be added, changed and deleted, and write nothing"),
-  verify: flag("Read and check all files, and print the moments that they have; needs no cluster"),
-  abandon: flag("End an unfinished restore, and use the keys that it has written; reads no file"),
+  "dry-run": flag(
+    "Print the keys that would be added, changed and deleted, without writing anything",
+  ),
+  verify: flag(
+    "Read and check all files, and print the restorable ranges; does not need a cluster",
+  ),
+  abandon: flag("Abandon an unfinished restore and keep the keys it has written; reads no files"),
   ...clientArgs,
 } as const;
 
 export const restoreCommand = command({
-  description: "Give a cluster exactly the keys of one moment of a backup.",
+  description: "Restore a cluster's keys to exactly their state at one point in a backup.",
   args: restoreArgs,
   examples: {
-    "rusty-boat cluster restore backups": "the latest moment, into a new cluster",
+    "rusty-boat cluster restore backups": "restore the latest state into a new cluster",
     "rusty-boat cluster restore backups --prefix user/ --at 2026-03-01T12:00:00Z --dry-run":
-      "what a restore of one prefix would change",
+      "preview the restore of one prefix",
     "rusty-boat cluster restore backups --verify": "check the backup",
   },
   async run(call) {
@@ -139,7 +146,7 @@ async function restore(scope: OperationScope, args: RestoreArgs, moment: Moment)
     text: () => {
       const summary = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
       const result = isDryRun ? "dry run" : output.colors.green("ok");
-      const auth = access?.isAuthEnabled ? "; authentication of etcd's API is on" : "";
+      const auth = access?.isAuthEnabled ? "; etcd authentication is enabled" : "";
       const also = access === null ? "" : `\nwith ${formatAccess(access)}${auth}`;
       return `${result}  revision ${revision} of ${time}: ${summary.join(", ")}  (${ms.toFixed(1)} ms)${also}`;
     },
@@ -153,7 +160,7 @@ async function abandon(scope: OperationScope): Promise<void> {
   if (mark !== null)
     await messages.printLine(`warning: ${explainRestore(mark)}, so keys are missing`);
   const result =
-    mark === null ? "the store has no unfinished restore" : "the store serves its clients again";
+    mark === null ? "the store has no unfinished restore" : "the store is serving clients again";
   await output.print({
     text: () => `${output.colors.green("ok")}  ${result}`,
     json: () => ({ ok: true, abandoned: mark !== null }),

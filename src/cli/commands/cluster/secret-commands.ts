@@ -44,13 +44,14 @@ import { execute } from "../client/run-operation.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
 
 export const clientSecretCommand = command({
-  description: "Print a key for clients, derived from the secret of the cluster.",
+  description: "Print a key for clients, derived from the cluster secret.",
   args: {
     role: {
       type: "enum",
       options: ["reader", "client", "operator"],
       default: "client",
-      description: "What the key permits: reads; also writes; also changes of members and leader",
+      description:
+        "What the key allows: reads (reader), also writes (client), or also membership and leader changes (operator)",
     },
     "secret-file": clusterSecretArg,
   },
@@ -70,17 +71,19 @@ export const clientSecretCommand = command({
 });
 
 export const rotateSecretCommand = command({
-  description: "Replace the secret of the cluster while it runs, or continue to do so.",
+  description: "Rotate the secret of a running cluster, or resume an unfinished rotation.",
   args: {
-    "keep-old": flag("Keep the old secret valid, until the command runs without this flag"),
-    yes: flag("On a terminal, do not ask before named keys end with the old secret"),
+    "keep-old": flag("Keep the old secret valid until the command is run without this flag"),
+    yes: flag(
+      "Do not ask for confirmation before named keys derived from the old secret become invalid",
+    ),
     timeout: option("Maximum time to wait for the nodes", duration, { default: "60s" }),
     ...targetArgs,
   },
   examples: {
     "rusty-boat cluster rotate-secret": "a cluster on this machine",
     "rusty-boat cluster rotate-secret --secret-file s --nodes 10.0.0.1:7101 --timeout 1h":
-      "the command says when to copy the file to the other machines",
+      "the command tells you when to copy the file to the other machines",
   },
   async run({ args, context }) {
     const path = await secretFileOf(args);
@@ -109,7 +112,7 @@ export const rotateSecretCommand = command({
     if (isAtRisk) await context.messages.printLine(describeEndingKeys(keys));
     if (old !== undefined) {
       if (args["keep-old"] === true)
-        return printOutcome("all nodes accept the new secret and the old one");
+        return printOutcome("all nodes accept both the new and the old secret");
       if (isAtRisk && canAsk(context) && args.yes !== true) {
         const askedAt = performance.now();
         if (!(await confirm("Remove the old secret now?"))) throw keptError();
@@ -121,9 +124,9 @@ export const rotateSecretCommand = command({
       goal: "to reject the old secret",
       isDone: (ids) => ids.join() === id,
     });
-    await printOutcome("all nodes use the new secret; the old one is not valid");
+    await printOutcome("all nodes use the new secret; the old one is no longer valid");
     await context.messages.printLine(
-      "programs with a key from `cluster client-secret` need one from the new secret",
+      "applications that use a key from `cluster client-secret` need a new key derived from the new secret",
     );
   },
 });
@@ -186,9 +189,9 @@ async function findKeysOfOldSecret(
 const describeEndingKeys = (names: readonly string[] | null): string =>
   [
     names === null
-      ? "warning: named keys end with the old secret, and the cluster does not answer which ones it has"
-      : `warning: the end of the old secret cuts off ${pluralize(names.length, "named key")}: ${names.join(", ")}`,
-    "  print each one again, and give it to its program: rusty-boat cluster key reissue NAME",
+      ? "warning: removing the old secret invalidates named keys, and the cluster did not report which ones it has"
+      : `warning: removing the old secret invalidates ${pluralize(names.length, "named key")}: ${names.join(", ")}`,
+    "  reissue each key and give it to its application: rusty-boat cluster key reissue NAME",
   ].join("\n");
 
 const keptError = (): OperatorError =>
@@ -196,9 +199,11 @@ const keptError = (): OperatorError =>
     code: "rotation-incomplete",
     message: "the old secret is still valid",
     reason: "its removal was not confirmed",
-    suggestions: [{ purpose: "when all programs have new keys", command: "cluster rotate-secret" }],
+    suggestions: [
+      { purpose: "once all applications have new keys", command: "cluster rotate-secret" },
+    ],
     exitCode: exitCodes.negative,
-    effect: "all nodes accept the new secret and the old one",
+    effect: "all nodes accept both the new and the old secret",
   });
 
 /**
@@ -257,7 +262,7 @@ async function waitForNodes(
     const names = others
       .map(({ id, address }) => (id === null ? formatAddress(address) : `node${id}`))
       .join(", ");
-    const hint = `copy ${path} to the machines of these nodes`;
+    const hint = `copy ${path} to these nodes' machines`;
     if (others.some(isSilent)) patience.onSilence();
     if (patience.isOver) throw incompleteError(`${names} ${goal}`, [hint, ...next]);
     const line = `waiting for ${names} ${goal}${others.every(({ id }) => sharesFile(id)) ? "" : `: ${hint}`}`;
@@ -270,9 +275,9 @@ async function waitForNodes(
 const incompleteError = (missing: string, suggestions: readonly Suggestion[]): OperatorError =>
   new OperatorError({
     code: "rotation-incomplete",
-    message: "the secret is not replaced on all nodes yet",
+    message: "the secret has not been replaced on all nodes yet",
     reason: `waited for ${missing}`,
     suggestions,
     exitCode: exitCodes.negative,
-    effect: "the cluster runs, and nothing is lost if you continue later",
+    effect: "the cluster is running, and you can safely continue later",
   });

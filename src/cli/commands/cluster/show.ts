@@ -34,17 +34,17 @@ const pollMs = 100;
 
 export const showCommand = command({
   description:
-    "Print the state of one node or of all as an s-expression. Exits with 3 if none of them responds.",
+    "Print the state of one node or all nodes as an s-expression. Exit 3 if none of them responds.",
   args: {
-    node: optionalArgument("Id of the node, or the word leader (default: all)", nodeOrLeader),
+    node: optionalArgument("Node id, or the word leader (default: all)", nodeOrLeader),
     full: flag("Print every field: addresses, limits, counters and more"),
-    follow: flag("Then print what changes", { alias: "f" }),
+    follow: flag("Keep running and print changes", { alias: "f" }),
     ...targetArgs,
     timeout: timeoutArg,
   },
   examples: {
     "rusty-boat cluster show": "role, term, log and store of each node",
-    "rusty-boat cluster show leader --full": "all that the leader knows",
+    "rusty-boat cluster show leader --full": "everything the leader knows",
     "rusty-boat cluster show --follow": "watch an election",
   },
   async run({ args, context }) {
@@ -89,7 +89,7 @@ function selectNode(
   const isAnyRunning = status.nodes.some((node) => node.status !== null);
   if (!isAnyRunning || status.nodes.some(({ id }) => id === name)) return name;
   const ids = status.nodes.flatMap(({ id }) => id ?? []);
-  const expected = `a node of the cluster: ${ids.join(", ")}`;
+  const expected = `a node in the cluster: ${ids.join(", ")}`;
   const example = { command: `cluster show ${ids[0]}` };
   throw invalidValue({ source: "NODE", value: `${name}`, expected, example });
 }

@@ -65,7 +65,7 @@ export const timeoutArg = option("Maximum time to wait for each node", duration,
 /** The command behind both `cluster status` and `client status`. */
 export const statusCommand = command({
   description:
-    "Show the leader and the state of each node. Exits with 4 without a quorum, with 3 if no node responds.",
+    "Show the leader and the state of each node. Exit 4 if there is no quorum, 3 if no node responds.",
   args: { ...targetArgs, timeout: timeoutArg },
   examples: {
     "rusty-boat cluster status": "a table",
@@ -98,7 +98,7 @@ export function throwIfDenied({ nodes }: ClusterStatus): void {
   if (denied === undefined || nodes.some(({ status }) => status !== null)) return;
   throw new OperatorError({
     code: "not-permitted",
-    message: "the nodes refuse the key",
+    message: "the nodes rejected the key",
     reason: `${denied.error}`,
     suggestions: ["pass another key: --secret-file FILE"],
     exitCode: exitCodes.negative,
@@ -125,10 +125,10 @@ export function throwWithoutQuorum(
     throw new OperatorError({
       code: "no-cluster",
       message: "no node responds",
-      reason: `tried the nodes of ${target.source}; ${errors.join(", ") || "the list is empty"}`,
+      reason: `tried the nodes from ${target.source}; ${errors.join(", ") || "the list is empty"}`,
       suggestions: embeddedAdvice(target) ?? [
         ...(target.isLocalCluster || target.isDefaultAddress ? [{ command: "cluster up" }] : []),
-        "pass the addresses of the nodes: --nodes HOST:PORT,…",
+        "pass the nodes' addresses: --nodes HOST:PORT,…",
       ],
       exitCode: exitCodes.unreachable,
     });
@@ -147,7 +147,7 @@ export function throwWithoutQuorum(
       ...(leader === null
         ? []
         : [
-            `if the others still follow node${leader} then, check the network from this machine to it`,
+            `if the other nodes are still following node${leader} by then, check the network between this machine and that node`,
           ]),
     ],
     exitCode: exitCodes.notApplied,
@@ -167,7 +167,7 @@ function formatWaitAdvice({ nodes }: ClusterStatus): string {
   );
   if (absent.size === 0) return "an election takes about a second: run the command again";
   const names = [...absent].map((id) => `node${id}`).join(", ");
-  return `start ${names}: the first start of a cluster needs all its members`;
+  return `start ${names}: all members must be running the first time a cluster starts`;
 }
 
 type StatusView = {
@@ -262,7 +262,7 @@ export function restoreLines(mark: string | null): readonly string[] {
   if (mark === null) return [];
   const target = shellQuote(parseRestoreMark(mark)?.target ?? "TARGET");
   return [
-    `The store serves no client and no backup: ${explainRestore(mark)}.`,
+    `The store is unavailable to clients and backups: ${explainRestore(mark)}.`,
     `If it has stopped, finish it: \`rusty-boat cluster restore ${target}\``,
   ].map((line) => escapeControl(line));
 }

@@ -24,7 +24,7 @@ const isOrigin = (site: string): boolean => URL.canParse(site) && new URL(site).
 const origins: ValueType<readonly string[]> = {
   valueHint: "url,…",
   parse: (list) => (list.split(",").every(isOrigin) ? list.split(",") : null),
-  expected: "sites with scheme and host, without a path or a final slash",
+  expected: "origins (scheme and host), without a path or a trailing slash",
   example: "https://app.example",
 };
 
@@ -46,39 +46,39 @@ const urlPath: ValueType<string> = {
 };
 
 export const tlsArgs = {
-  "http-cert": option("File with the certificate for --http, in PEM format", filePath()),
-  "http-key": option("File with the private key of the certificate", filePath()),
+  "http-cert": option("PEM file containing the certificate for --http", filePath()),
+  "http-key": option("File containing the certificate's private key", filePath()),
   "http-origin": option(
-    "Other sites whose pages may connect with the library, and the site of a reverse proxy",
+    "Other origins whose pages may connect with the library, and the origin of a reverse proxy",
     origins,
   ),
   "http-path": option(
-    "Also serve everything below this path, for a reverse proxy that does not remove it",
+    "Also serve everything under this path, for a reverse proxy that does not strip it",
     urlPath,
   ),
 } as const;
 
 export const etcdArgs = {
-  etcd: option("Serve etcd's API on this address (TCP)", address),
+  etcd: option("Serve the etcd API on this address (TCP)", address),
   "etcd-advertise": option(
-    "URLs at which etcd clients reach the server, for `member list`. Default: the address of --etcd; for 0.0.0.0, with the host of the node",
+    "URLs at which etcd clients reach the server, reported by `member list`. Default: the --etcd address, with the node's host in place of 0.0.0.0",
     clientUrlsType,
   ),
   "etcd-progress-interval": option(
-    "An etcd watch with progress notifications gets one after this time without a change. Default: 10m",
+    "Idle time after which an etcd watch that requested progress notifications receives one. Default: 10m",
     durationIn({ min: 100, max: 24 * 60 * 60 * 1000 }),
   ),
-  "etcd-cert": option("File with the certificate for --etcd, in PEM format", filePath()),
-  "etcd-key": option("File with the private key of the certificate", filePath()),
+  "etcd-cert": option("PEM file containing the certificate for --etcd", filePath()),
+  "etcd-key": option("File containing the certificate's private key", filePath()),
   "etcd-ca": option(
-    "File with the authority that signs the certificates of etcd clients; outside this machine, they need one",
+    "File containing the CA that signs etcd client certificates, which clients on other machines need",
     filePath(),
   ),
   "etcd-insecure": flag(
     "Serve --etcd to other machines without certificates: every client that reaches it can read and change all keys",
   ),
   "etcd-host": option(
-    "Other names under which the JSON API of --etcd is asked, such as that of a reverse proxy",
+    "Additional host names for the JSON API on --etcd, such as the name of a reverse proxy",
     hostNames,
   ),
 } as const;
@@ -144,7 +144,7 @@ export function readEtcdCertificates(args: EtcdFlags): Certificates | null {
   if (isEtcdOpen(args) && args["etcd-insecure"] !== true)
     throw new OperatorError({
       code: "certificate-missing",
-      message: "etcd's API is not served to other machines without certificates",
+      message: "the etcd API is not served to other machines without certificates",
       reason: "every client that reaches the port could read and change all keys",
       suggestions: [
         "--etcd-cert FILE --etcd-key FILE --etcd-ca FILE",

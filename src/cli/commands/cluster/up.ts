@@ -72,24 +72,29 @@ const httpAddress: ValueType<Address | "off"> = {
 
 const upArgs = {
   n: optionalArgument(
-    `Number of nodes; default: as in the existing data, else ${clusterDefaults.nodes}`,
+    `Number of nodes (default: same as in the existing data, otherwise ${clusterDefaults.nodes})`,
     countIn({ min: 1, max: nodeLimits.nodesMax, example: 5 }),
   ),
   "base-port": option(
-    `Port of node1; node i uses base port + i - 1. Default: as in the existing data, else ${clusterDefaults.basePort}`,
+    `Port for node1; node i uses base port + i - 1 (default: same as in the existing data, otherwise ${clusterDefaults.basePort})`,
     countIn({ min: 1, max: 65_535, example: clusterDefaults.basePort }),
     { valueHint: "port" },
   ),
-  fresh: flag("Delete the existing data of the cluster first"),
-  detach: flag("Run in the background; returns when there is a leader. `cluster down` stops it"),
-  "cluster-id": option("12 hex digits; default: as in the existing data, else random", clusterId),
+  fresh: flag("Delete the cluster's existing data first"),
+  detach: flag(
+    "Run in the background, and return once there is a leader. Stop it with `cluster down`",
+  ),
+  "cluster-id": option(
+    "12 hex digits (default: same as in the existing data, otherwise random)",
+    clusterId,
+  ),
   "secret-file": clusterSecretArg,
-  repair: flag("Nodes with a damaged journal fetch the lost entries from the others", {
+  repair: flag("Let nodes with a damaged journal fetch the lost entries from the other nodes", {
     default: true,
-    negativeDescription: "Nodes with a damaged journal do not start",
+    negativeDescription: "Do not start nodes with a damaged journal",
   }),
   http: option(
-    "Address of the live page and the metrics, on this machine; `off`: none. Default: the port below base port, or another one if that is in use",
+    "Local address for the web UI and metrics, or `off` to disable them. Default: base port - 1, or another port if that one is in use",
     httpAddress,
   ),
   ...etcdArgs,
@@ -400,7 +405,7 @@ function noLeaderYetError(pid: number): OperatorError {
   return new OperatorError({
     code: "no-quorum",
     message: "the cluster was started, but has no leader yet",
-    reason: `no leader was elected within ${detachTiming.readyMs / 1000} s; process ${pid} keeps running the nodes`,
+    reason: `no leader was elected within ${detachTiming.readyMs / 1000} s; process ${pid} is still running the nodes`,
     suggestions: [{ command: "cluster status" }, { command: "cluster down" }],
     exitCode: exitCodes.notApplied,
     applied: "yes",

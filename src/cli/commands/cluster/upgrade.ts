@@ -14,11 +14,11 @@ import { levelOf, throwWithoutQuorum } from "./status.ts";
 
 export const upgradeCommand = command({
   description:
-    "Raise the feature level, once all members run the new release. Afterwards, no node can go back to an older one.",
+    "Raise the feature level once all members run the new release. After that, no node can be downgraded.",
   args: memberArgs,
   examples: {
     "rusty-boat cluster upgrade --nodes 10.0.0.1:7101 --secret-file secret":
-      "after the last node has the new executable",
+      "after the last node has been upgraded",
   },
   async run(input) {
     const call = startChange(input);
@@ -35,7 +35,7 @@ export const upgradeCommand = command({
       text: () =>
         level > from
           ? `raised the feature level from ${from} to ${level}`
-          : `the feature level is ${level} already`,
+          : `the feature level is already ${level}`,
       json: () => ({ ok: true, action: "upgrade", from, level }),
     });
   },

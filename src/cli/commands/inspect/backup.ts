@@ -113,7 +113,7 @@ function formatVersion({ key, value, lease, expiresAt }: KeyVersion): string {
 const flagError = (): OperatorError =>
   usageError({
     code: "conflicting-flags",
-    message: "this flag cannot be used with a file of a backup",
-    reason: "such a file has keys and values, and no log entries",
+    message: "this flag cannot be used with a backup file",
+    reason: "a backup file contains keys and values, not log entries",
     suggestions: ["use --key, --summary or --verify, or no flag"],
   });

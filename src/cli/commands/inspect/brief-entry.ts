@@ -66,13 +66,13 @@ function simplify(value: Sexp): Sexp {
 /** Explanations for entries that users do not write themselves, keyed by command name. */
 const meanings: ReadonlyMap<string | null, string> = new Map([
   ["noop", "a new leader's first entry"],
-  ["level", "the features that all nodes have"],
+  ["level", "the features that all nodes support"],
   ["quota", "how large the store may grow"],
-  ["time", "the leader's time of day"],
+  ["time", "the leader's wall-clock time"],
   ["store-id", "the store gets its id"],
   ["register", "a client opens a session"],
-  ["expire", "the time of these leases is up"],
-  ["lease-revoke", "frees a lease or lock"],
+  ["expire", "these leases have expired"],
+  ["lease-revoke", "releases a lease or lock"],
 ]);
 
 /**
@@ -115,7 +115,7 @@ function purposeOfStep(step: Operation): Purpose | null {
   const [, lockKind, lock] = (step.kind === "put" && waiterKey.exec(key)) || [];
   if (lock !== undefined) {
     const what = lockKind === "elect" ? "leadership of" : lockKind;
-    return { text: `asks for the ${what} "${formatName(lock)}"`, isRoutine: false };
+    return { text: `requests the ${what} "${formatName(lock)}"`, isRoutine: false };
   }
   const queueKey = parseQueueKey(step.kind === "sweep" ? `${key}signal` : key);
   if (queueKey === null) return null;
@@ -135,7 +135,7 @@ function queueAction(step: Operation, kind: string): string | null {
   const isWrite = step.kind === "put" || step.kind === "schedule";
   if (step.kind === "sweep") return sweepActions[step.action];
   if (step.kind === "take")
-    return step.limit > 0 && queueOfTake(step) !== undefined ? "a worker asks for jobs" : null;
+    return step.limit > 0 && queueOfTake(step) !== undefined ? "a worker requests jobs" : null;
   if (!isWrite && step.kind !== "delete") return null;
   switch (kind) {
     case "waiting":
@@ -144,7 +144,7 @@ function queueAction(step: Operation, kind: string): string | null {
       return isWrite ? "adds a job" : "removes a waiting job";
     case "running":
     case "groupedRunning":
-      return isWrite ? null : "ends or renews a run";
+      return isWrite ? null : "finishes or renews a run";
     case "repeat":
       return isWrite ? "writes a schedule" : "removes a schedule";
     case "paused":

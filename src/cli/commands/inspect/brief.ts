@@ -62,7 +62,9 @@ export function withComment(text: string, comment: string | null, screen: Screen
 }
 
 export const formatShortenedHint = (index: number, { colors }: Screen): string =>
-  colors.dim(`; … marks a cut. To see a whole entry: --records --from ${index} --to ${index}`);
+  colors.dim(
+    `; … marks truncated text. To see a whole entry: --records --from ${index} --to ${index}`,
+  );
 
 export class BriefPrinter {
   readonly #output: Output;

@@ -117,7 +117,7 @@ function formatDiff(
 ): string {
   const equal =
     agree.to < agree.from
-      ? "the logs have no equal entries"
+      ? "the logs have no entries in common"
       : `entries ${agree.from} to ${agree.to} are equal`;
   if (difference === null) {
     const longer = logs.filter(({ last }) => last.index > agree.to);

@@ -17,7 +17,7 @@ export const fileNotFoundError = (path: string, existing: readonly string[]): Op
     message: `${path} does not exist`,
     reason:
       existing.length === 0
-        ? "the folder does not contain any log file"
+        ? "the folder contains no log files"
         : "the folder contains other log files",
     suggestions:
       existing.length === 0
@@ -36,7 +36,7 @@ export const isDirectoryError = (path: string, logs: readonly string[]): Operato
     message: `${path} is a folder`,
     reason:
       logs.length === 0
-        ? "`inspect` reads files, and the folder does not contain any log file"
+        ? "`inspect` reads files, and the folder contains no log files"
         : "`inspect` reads files",
     suggestions: [{ command: "inspect", args: logs.length === 0 ? [`${path}/node1.log`] : logs }],
     exitCode: exitCodes.usage,
@@ -54,7 +54,7 @@ export const notRegularFileError = (path: string): OperatorError =>
 export const notJournalError = (path: string, size: number): OperatorError =>
   inspectError({
     code: "not-a-journal",
-    message: `${path} is not a log file of a node`,
+    message: `${path} is not a node's log file`,
     reason: size === 0 ? "the file is empty" : "the file does not start with a valid header",
     suggestions: [{ purpose: "pass a log file", command: "inspect data/node1.log" }],
     exitCode: exitCodes.dataDamaged,
@@ -70,7 +70,7 @@ export const truncatedTailError = (
 ): OperatorError =>
   inspectError({
     code: "not-a-journal",
-    message: `${path} is only the end of a log file`,
+    message: `${path} is only the tail of a log file`,
     reason: `a node removed these bytes from ${origin.log}, from byte ${origin.offset}`,
     suggestions: [
       `head -c ${origin.offset} ${origin.log} | cat - ${path} > whole.log; rusty-boat inspect whole.log`,
@@ -98,7 +98,7 @@ export const missingStartError = (path: string, firstIndex: number): OperatorErr
     reason: `the log begins with entry ${firstIndex}, and no earlier state is available`,
     suggestions: [
       `if the folder contains a snapshot, use a later index: --at ${firstIndex}`,
-      "copy the older files of the node (node*.log) and its snapshot to the same folder",
+      "copy the node's older files (node*.log) and its snapshot to the same folder",
     ],
     exitCode: exitCodes.dataDamaged,
   });
@@ -138,7 +138,7 @@ export const noCommonEntryError = (a: string, b: string): OperatorError =>
     code: "nothing-to-compare",
     message: `${a} and ${b} have no common index`,
     reason: "one log ends before the other one begins",
-    suggestions: ["copy the older files of the nodes (node*.log) to the same folders"],
+    suggestions: ["copy the nodes' older files (node*.log) to the same folders"],
     exitCode: exitCodes.negative,
   });
 
@@ -147,7 +147,7 @@ export const oneFileOnlyError = (flag: string, secondFile: string): OperatorErro
     code: "unexpected-argument",
     message: `inspect ${flag}: unexpected second file "${secondFile}"`,
     reason: `${flag} reads the log of one node`,
-    suggestions: ["pass one file; older files of the same node are found automatically"],
+    suggestions: ["pass one file; the same node's older files are found automatically"],
     exitCode: exitCodes.usage,
   });
 
@@ -155,7 +155,7 @@ export const notFollowableError = (path: string): OperatorError =>
   inspectError({
     code: "closed-segment",
     message: `cannot follow ${path}`,
-    reason: "the file is a closed segment: the node writes to another file",
+    reason: "the file is a closed segment, and the node is writing to another file",
     suggestions: [{ command: "inspect --follow", args: [path.replace(/\.\d{15}\.log$/, ".log")] }],
     exitCode: exitCodes.usage,
   });
@@ -164,7 +164,7 @@ export const logReplacedError = (path: string): OperatorError =>
   inspectError({
     code: "log-replaced",
     message: `${path} was replaced by another log`,
-    reason: "the file was truncated, renamed or deleted while it was followed",
+    reason: "the file was truncated, renamed or deleted while it was being followed",
     suggestions: [{ command: "inspect --follow", args: [path] }],
     exitCode: exitCodes.negative,
   });
@@ -177,7 +177,7 @@ export const damagedSnapshotError = (
     code: "snapshot-damaged",
     message: `${path} is damaged at byte ${offset}`,
     reason: describeSnapshotProblem(reason),
-    suggestions: ["use the snapshot of another node with the same index: both files are identical"],
+    suggestions: ["use another node's snapshot with the same index; the two files are identical"],
     exitCode: exitCodes.dataDamaged,
   });
 
@@ -187,7 +187,7 @@ export const logOnlyFlagError = (flag: string): OperatorError =>
     message: `${flag} works on logs, not on snapshots`,
     reason: "a snapshot contains the state after one entry, not the entries",
     suggestions: [
-      "pass the log of the node: node1.log",
+      "pass the node's log: node1.log",
       "use --summary, --verify, or --at with the index of the snapshot",
     ],
     exitCode: exitCodes.usage,

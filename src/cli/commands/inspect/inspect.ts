@@ -56,7 +56,7 @@ const kindList: ValueType<ReadonlySet<string>> = {
 const inspectArgs = {
   brief: flag("Print terms, votes and a short line for each entry. The default in a terminal"),
   records: flag("Print every record in full, with offsets and sessions. The default in a pipe"),
-  verify: flag("Check whether a node could start with these files. Exits with 6 if not"),
+  verify: flag("Check whether a node could start from these files. Exit 6 if not"),
   summary: flag("Print the node, the range of entries, the terms and the size of the store"),
   from: option("Print entries from this index", logPosition(1)),
   to: option("Print entries up to this index", logPosition(1)),
@@ -66,28 +66,25 @@ const inspectArgs = {
     kindList,
   ),
   key: option(
-    'Print the history of a key and the outcome of each entry; bytes as #x"00ff"',
+    'Print the history of a key and the outcome of each entry; write bytes as #x"00ff"',
     keyType,
   ),
   at: option(
     "Print the state of the store after this entry; with --key, only that key",
     logPosition(0),
   ),
-  diff: option(
-    "Compare with the log of another node. Exits with 1 if they conflict",
-    filePath("other"),
-  ),
-  store: option("Of the files of a backup, read only those of this store", storeType),
+  diff: option("Compare with another node's log. Exit 1 if they conflict", filePath("other")),
+  store: option("When reading backup files, read only the files of this store", storeType),
   follow: flag("Print new records as they are written", { alias: "f" }),
 } as const;
 
 export const inspectCommand = command({
-  description: "Read the log of a node: records, history of a key, state at any index.",
+  description: "Read a node's log: its records, the history of a key, or the state at any index.",
   args: inspectArgs,
   rest: {
     name: "file",
     description:
-      "A log file such as data/node1.log, a snapshot, or a file of a backup. Older files of the same node are found automatically",
+      "A log file such as data/node1.log, a snapshot, or a backup file. The same node's older files are found automatically",
     min: 1,
     isPath: true,
   },
@@ -95,7 +92,7 @@ export const inspectCommand = command({
     "rusty-boat inspect data/node1.log": "terms, votes and entries",
     "rusty-boat inspect data/node*.log": "the logs of all nodes side by side",
     "rusty-boat inspect data/node1.log --from 40 --to 42 --records": "three entries in full",
-    "rusty-boat inspect data/node1.log --key color": "all writes of a key",
+    "rusty-boat inspect data/node1.log --key color": "all writes to a key",
     "rusty-boat inspect data/node1.log --at 42": "the state after entry 42",
     "rusty-boat inspect data/node1.log --diff data/node2.log": "compare two nodes",
     "rusty-boat inspect data/node*.log --verify": "check the files of all nodes",

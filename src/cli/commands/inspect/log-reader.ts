@@ -218,7 +218,7 @@ const pathOfFile = (log: LogFiles, name: string): string =>
 
 export const unfinishedWriteText = ({ file, offset, bytes }: UnreadablePart): string =>
   `${escapeControl(file)} ends with an unfinished write: ${bytes} bytes from byte ${offset}. ` +
-  "Either the node is writing now, or it has crashed and will remove these bytes when it starts.";
+  "Either the node is writing right now, or it crashed and will remove these bytes when it starts.";
 
 /** A journal record, together with its file, its offset and the entries that it replaces. */
 export type LogRecord = {

@@ -132,6 +132,6 @@ function formatVerdict({ log, result, unreadable, format }: LogScan, verdict: st
   const { file, offset, bytes } = unreadable;
   return (
     `${line}\n  ${escapeControl(file)} ends with an unfinished write of ${pluralize(bytes, "byte")} ` +
-    `from byte ${offset}, which the node removes when it starts`
+    `from byte ${offset}, which the node will remove when it starts`
   );
 }

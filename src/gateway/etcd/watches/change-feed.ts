@@ -302,7 +302,7 @@ export class FeedReader implements Disposable {
 function filterOf({ from, to }: KeyRange): KeyFilter {
   if (to === `${from}\0`) return { prefix: from, isExact: true };
   // `to` is exclusive, so decrement its last character before looking for the common prefix. For
-  // example, the range from "foo" to "fop" has the prefix "foo".
+  // example, the range ["foo", "fop") has the prefix "foo".
   const last = to.slice(0, -1) + String.fromCharCode(Math.max(0, to.charCodeAt(to.length - 1) - 1));
   const lengthMax = to === "" ? 0 : from.length;
   let length = 0;

@@ -53,7 +53,7 @@ export function checkDefaults(name: string, options: QueueOptions | undefined): 
   // Ignore non-objects, such as the index that `names.map(boat.queue)` passes.
   if (typeof options !== "object" || options === null) return {};
   if (fieldsOf(options)?.every((field) => field === "defaults") !== true) {
-    const text = `queue(${JSON.stringify(name)}, options) ignores all options but \`defaults\`: pass them in \`defaults\`, or to \`work\` or \`add\``;
+    const text = `queue(${JSON.stringify(name)}, options) ignores all options except \`defaults\`; pass them in \`defaults\`, or to \`work\` or \`add\``;
     warnOnce("queue-options", text);
   }
   const call = "queue";
@@ -143,7 +143,11 @@ function planCommits(producer: Producer, jobs: readonly NewJob[]): CheckedJob[][
 }
 
 const tooManyError = (limit: string): BoatError =>
-  argumentError(`one call can add at most ${limit}; use several`, "addMany", "request-too-large");
+  argumentError(
+    `one call can add at most ${limit}; split the jobs across several calls`,
+    "addMany",
+    "request-too-large",
+  );
 
 async function commitJobs(
   { host, keys }: Producer,

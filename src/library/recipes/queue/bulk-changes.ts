@@ -180,7 +180,7 @@ async function sumSteps(
   } catch (error) {
     if (!(error instanceof BoatError) || (count === 0 && error.applied !== "unknown")) throw error;
     // Wrap the error, because on its own it would claim that the whole call had no effect.
-    const text = `${call}: at least ${count} jobs are done, and a new call does the rest: ${error.message}`;
+    const text = `${call}: at least ${count} jobs were processed; call again to process the rest: ${error.message}`;
     throw new (error.constructor as typeof BoatError)(text, {
       code: error.code,
       applied: "unknown",

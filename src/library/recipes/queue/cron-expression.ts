@@ -51,7 +51,7 @@ export function toStandardCron(cron: string): string {
     warnOfMeaning(
       "cron-days",
       { text: cron, meaning: stepped.with(-3, "*").with(-1, "*").join(" ") },
-      'a day matches if either day field does, unless one is "*". To restrict the days by one field, write "*" in the other',
+      'a day matches if either day field matches, unless one of them is "*". To restrict the days by one field only, use "*" in the other',
     );
   return standard === given.join(" ") ? cron : standard;
 }
@@ -79,7 +79,8 @@ function withStandardSteps(
     if (Number(step) <= stepMax)
       return isWildcard || end !== undefined ? item : `${start}-${last}/${step}`;
     const meaning = isWildcard ? `${first}` : start;
-    const reason = "a step ends with its field. For such an interval, pass `everyMs`";
+    const reason =
+      "a step restarts at the end of its field's range. For a fixed interval, pass `everyMs`";
     warnOfMeaning("cron-step", { text: item, meaning }, reason);
     return meaning;
   };

@@ -95,7 +95,7 @@ export async function rescheduleJob(
   checkJobId(keys, id, call);
   checkOptions(options, [...timeOptions, ...callOptions], call);
   const { delayMs, runAt, ...limits } = options;
-  checkArgument((delayMs ?? runAt) !== undefined, "give `delayMs` or `runAt`", call);
+  checkArgument((delayMs ?? runAt) !== undefined, "pass `delayMs` or `runAt`", call);
   const time = checkJobTime(options, call);
   for (let pauses = 0; ; pauses++) {
     let isRunning = false;
@@ -152,7 +152,10 @@ async function changeJob(
     const [event, advice] =
       renewed === null
         ? ["starts or ends a run", "pause the queue first"]
-        : ["has its lease renewed", "raise `ttlMs` of its worker, or call from nearer the cluster"];
+        : [
+            "has its lease renewed",
+            "raise its worker's `ttlMs`, or call from a machine closer to the cluster",
+          ];
     const cause = `job ${JSON.stringify(id)} ${event} between each read and the change`;
     throw racesLostError(call, attempt, { cause, advice });
   }
@@ -170,7 +173,7 @@ export async function setPaused(
   const { group: _group, ...options } = selected;
   const group = checkSelectedGroup(selected, call);
   const isMissing = group === undefined && "group" in selected;
-  checkArgument(!isMissing, "`group` is undefined; leave it out to mean the whole queue", call);
+  checkArgument(!isMissing, "`group` is undefined; omit it to select the whole queue", call);
   const key = group === undefined ? keys.paused : keys.pausedGroup + formatGroup(group);
   const guard = group === undefined ? needsLevel3(keys) : needsLevel5(keys);
   // Workers watch the queue's pause key but not those of its groups, so resuming a group has to

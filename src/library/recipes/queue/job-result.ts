@@ -53,7 +53,7 @@ export async function awaitResult(
   checkOptions(options, callOptions, call);
   const host = anyStore.inOneStore({});
   const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-  const name = `job ${JSON.stringify(id)} of the queue ${JSON.stringify(keys.name)}`;
+  const name = `job ${JSON.stringify(id)} in queue ${JSON.stringify(keys.name)}`;
   const ended = new AbortController();
   const cancels = [
     callOnAbort([signal, host.closed], () => ended.abort()),
@@ -62,13 +62,13 @@ export async function awaitResult(
   try {
     const { job, revision } = await findJob(host.root, keys, id, options);
     if (job === null) {
-      const text = `${call}: there is no ${name}; it was never added, was cancelled, or is completed and no longer kept, which \`keepIdMs\` of \`add\` prevents`;
+      const text = `${call}: there is no ${name}; it was never added, was cancelled, or has completed and is no longer retained (pass \`keepIdMs\` to \`add\` to retain it)`;
       throw new BoatError(text, { code: "job-unknown", applied: "no" });
     }
     const wait = new JobWait(host, keys, { id, signal: ended.signal });
     const last = hasEnded(job) ? job : await host.wait(wait.untilEnd({ job, revision }));
     if (last === "gone") {
-      const text = `${call}: ${name} is gone: it was cancelled or deleted, or completed without being kept`;
+      const text = `${call}: ${name} is gone: it was cancelled or deleted, or it completed and was not retained`;
       throw new BoatError(text, { code: "job-cancelled", applied: "no" });
     }
     if (last !== null) return outcomeOf(keys, last, name);
@@ -78,7 +78,7 @@ export async function awaitResult(
   }
   if (host.closed.aborted) throw closedError(host.closed);
   if (signal?.aborted === true) throw abortError(signal);
-  const text = `${call}: ${name} has not ended within ${timeoutMs} ms. It stays in the queue`;
+  const text = `${call}: ${name} did not finish within ${timeoutMs} ms. It remains in the queue`;
   throw new TimeoutError(text, { code: "job-pending", applied: "no" });
 }
 
@@ -221,7 +221,7 @@ function outcomeOf(keys: QueueKeys, job: StoredJob, name: string): unknown {
   const { result, lostResult } = job.record;
   if (job.place === "completed") {
     if (lostResult === undefined) return result;
-    const text = `${call}: ${name} is completed, but its result is not kept: ${lostResult}`;
+    const text = `${call}: ${name} completed, but its result was not retained: ${lostResult}`;
     throw new BoatError(text, { code: "result-not-kept", applied: "no" });
   }
   const last = describeJob(keys, job, null).errors.at(-1);

@@ -65,14 +65,14 @@ export function checkSelector(selector: JobSelector, call: BulkCall): Selection 
   // Reject fields that are present but undefined, because ignoring them would select more jobs than
   // intended.
   const unset = selectorFields.find((name) => name in selector && selector[name] === undefined);
-  if (unset !== undefined) throw argumentError(`\`${unset}\` of the selector is undefined`, call);
+  if (unset !== undefined) throw argumentError(`\`${unset}\` in the selector is undefined`, call);
   const { state, olderThanMs, all } = selector;
   if (all !== undefined && all !== true)
     throw fieldError({ call, name: "all" }, `true, not ${describeValue(all)}`);
   const group = checkSelectedGroup(selector, call);
   checkArgument(
     (state ?? group ?? olderThanMs ?? all) !== undefined,
-    "give the id of a job, or a selector with `state`, `group`, `olderThanMs` or `all: true`",
+    "pass a job id, or a selector with `state`, `group`, `olderThanMs` or `all: true`",
     call,
   );
   const states = selectableStates[call];

@@ -253,7 +253,7 @@ export type DueTime = { readonly delayMs: number } | { readonly runAt: number };
 export function checkJobTime({ delayMs, runAt }: JobTime, call: string): DueTime {
   if (runAt === undefined)
     return { delayMs: checkDelay(delayMs === undefined ? 0 : delayMs, { call, name: "delayMs" }) };
-  checkArgument(delayMs === undefined, "give `delayMs` or `runAt`, not both", call);
+  checkArgument(delayMs === undefined, "pass either `delayMs` or `runAt`, not both", call);
   return { runAt: checkMoment(runAt, { call, name: "runAt" }) };
 }
 
@@ -307,7 +307,7 @@ export function checkGroup(
 export function checkJobData(keys: QueueKeys, data: unknown, call: string): string {
   const json = toJson(data, { call, name: "data" }, jobLimit);
   if (json.includes('{"type":"Buffer","data":[')) {
-    const text = `a job of the queue ${JSON.stringify(keys.name)} contains a Buffer. Jobs are JSON, so the handler gets { type: "Buffer", data: [numbers] }: pass buffer.toString("base64") instead`;
+    const text = `a job in queue ${JSON.stringify(keys.name)} contains a Buffer. Jobs are stored as JSON, so the handler will receive { type: "Buffer", data: [numbers] }; pass buffer.toString("base64") instead`;
     warnOnce("buffer-in-job", text);
   }
   return json;

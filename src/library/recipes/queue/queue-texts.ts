@@ -16,9 +16,9 @@ export type BlockReason = NonNullable<QueueSummary["blockedBy"]>;
  */
 export const blockTexts: Readonly<Record<BlockReason, Record<"label" | "reason", string>>> = {
   pause: { label: "paused", reason: "the queue is paused" },
-  rate: { label: "rate limit", reason: "the rate limit is reached" },
-  running: { label: "running limit", reason: "the running limit of the queue is reached" },
-  "no-worker": { label: "no worker", reason: "no worker takes jobs" },
+  rate: { label: "rate limit", reason: "the rate limit has been reached" },
+  running: { label: "running limit", reason: "the queue's limit on running jobs has been reached" },
+  "no-worker": { label: "no worker", reason: "no worker is taking jobs" },
 };
 
 /**
@@ -40,11 +40,11 @@ export function describeBlock({
   limits,
   running,
 }: QueueSummary): string | undefined {
-  if (blockedBy === "pause" && !isPaused) return "each group with waiting jobs is paused";
+  if (blockedBy === "pause" && !isPaused) return "every group with waiting jobs is paused";
   if (blockedBy === "running" && running < (limits?.running ?? Number.POSITIVE_INFINITY))
-    return "the running limit of each group with waiting jobs is reached";
+    return "every group with waiting jobs has reached its limit on running jobs";
   if (blockedBy === "rate" && limits?.rate === undefined)
-    return "the rate limit of a worker is reached";
+    return "a worker's rate limit has been reached";
   return blockedBy && blockTexts[blockedBy].reason;
 }
 
@@ -84,7 +84,7 @@ export function describeSelection(
 /** @internal */
 export function describeOverlap({ overlap, skipped = 0 }: Schedule): string | undefined {
   if (overlap === undefined) return undefined;
-  const rule = overlap === "skip" ? "skips a moment" : "delays its next job";
+  const rule = overlap === "skip" ? "skips a scheduled run" : "delays its next job";
   const count = skipped === 0 && overlap === "wait" ? "" : `; ${skipped} skipped`;
-  return `${rule} while a run is open${count}`;
+  return `${rule} while a run is unfinished${count}`;
 }

@@ -95,7 +95,7 @@ export class Queue<Data = unknown, Result = unknown> {
     ...surplus: unknown[]
   ): Promise<AddedJob> {
     if (mayBeNameAndData(data, options, surplus)) {
-      const text = `add(string, object) of the queue ${JSON.stringify(this.name)}: the string is the data of the job, and the object its options. Jobs have no name as in BullMQ: call add({ name, ...data })`;
+      const text = `add(string, object) on queue ${JSON.stringify(this.name)}: the string is treated as the job's data and the object as its options. Unlike in BullMQ, jobs have no name; call add({ name, ...data })`;
       warnOnce("job-name", text);
     }
     return await addJob(this.#producer, data, options === undefined ? {} : options);

@@ -36,7 +36,7 @@ export function checkTiming(
   const call = "repeat";
   checkArgument(
     (cron === undefined) !== (everyMs === undefined),
-    "give either `cron` or `everyMs`",
+    "pass either `cron` or `everyMs`",
     call,
   );
   if (cron === undefined) {
@@ -74,7 +74,7 @@ export function checkTiming(
       call,
     );
   }
-  checkArgument(next !== null, `\`cron\` ${quote(cron)} matches no day in the future`, call);
+  checkArgument(next !== null, `\`cron\` ${quote(cron)} does not match any future day`, call);
   warnOfAbbreviation(zone);
   return { cron: standard, timeZone: zone };
 }
@@ -106,7 +106,7 @@ function warnOfAbbreviation(timeZone: string): void {
   // to a regional name.
   const taken = resolved.includes("/") ? resolved : `${resolved} without daylight saving time`;
   const names = meantZones[abbreviation]!.map(quote).join(" or ");
-  const text = `repeat: \`timeZone\` ${quote(timeZone)} is ambiguous, and is taken for ${taken}. Write the name of the zone, such as ${names}`;
+  const text = `repeat: \`timeZone\` ${quote(timeZone)} is ambiguous and is interpreted as ${taken}. Use the full zone name, such as ${names}`;
   warnOnce("ambiguous-time-zone", text);
 }
 

@@ -184,8 +184,12 @@ function checkOverlap(
       { call, name: "overlap" },
       `"allow", "skip" or "wait", not ${describeValue(overlap)}`,
     );
-  const reason = "the runs of such a schedule are a group of their own";
-  checkArgument(group === undefined, `give \`group\` or \`overlap\`, not both: ${reason}`, call);
+  const reason = "the runs of such a schedule form their own group";
+  checkArgument(
+    group === undefined,
+    `pass either \`group\` or \`overlap\`, not both: ${reason}`,
+    call,
+  );
   checkGroup(name, { call, name: "name" }, groupOfSchedule);
   return overlap;
 }
@@ -249,7 +253,7 @@ async function writeWithRetries(
       await release?.();
     }
     if (mayRepeat(attempt)) continue;
-    const cause = `the schedule ${JSON.stringify(name)} changes between each read and the write`;
+    const cause = `schedule ${JSON.stringify(name)} changed between each read and the write`;
     throw racesLostError("repeat", attempt, {
       cause,
       advice: "allow more time, or remove the schedule first",
@@ -471,8 +475,8 @@ async function warnOfPileUp(
   warned.add(name);
   warn(
     "schedule-overlap",
-    `the schedule ${JSON.stringify(name)} of the queue ${JSON.stringify(keys.name)} has added a job while its previous one ` +
-      `${job.place === "running" ? "is still running" : "still waits"}, so its jobs can pile up or run beside each other. ` +
+    `schedule ${JSON.stringify(name)} in queue ${JSON.stringify(keys.name)} added a job while its previous job ` +
+      `${job.place === "running" ? "is still running" : "is still waiting"}, so its jobs may pile up or run concurrently. ` +
       'To prevent that, pass `overlap: "skip"` or `"wait"` to `repeat`',
   );
 }

@@ -178,7 +178,7 @@ export class TxJobs {
       const { keys, id, onDuplicate } = part;
       if (onDuplicate !== undefined) notify(() => onDuplicate(id));
       else {
-        const text = `tx.add has added no job to the queue ${JSON.stringify(keys.name)}, which knows the id. If that is intended, pass \`onDuplicate\``;
+        const text = `tx.add did not add a job, because queue ${JSON.stringify(keys.name)} already has one with this id. If that is intended, pass \`onDuplicate\``;
         warnOnce("job-not-added", text);
       }
     }

@@ -44,10 +44,10 @@ export function BulkActions(props: {
       const keys = keysOfQueue(queue);
       if (call !== "retry") {
         const count = await countSelected(root, keys, { call, selector });
-        if (count === 0) return "No job matches.";
+        if (count === 0) return "No jobs match.";
         const question = {
           title: `${upperFirst(call)} ${describeSelection(checkSelector(selector, call), count)}?`,
-          text: "This deletes the jobs with their data, and their ids can be added again.",
+          text: "This deletes the jobs and their data. Their ids can then be reused.",
           action: call === "cancel" ? "Cancel the jobs" : "Discard",
         };
         if (!(await askFirst(question))) return null;

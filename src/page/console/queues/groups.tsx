@@ -32,7 +32,7 @@ export function Groups({ queue }: { readonly queue: string }) {
         <span class="note">
           {groups.length > groupsMax
             ? `the ${groupsMax} largest backlogs`
-            : "the largest backlog first"}
+            : "largest backlog first"}
         </span>
       </header>
       <table class="grid queue-table group-table">
@@ -77,8 +77,8 @@ export function GroupPause({ queue, info }: { readonly queue: string; readonly i
     run(async () => {
       await setPaused(writingCalls(), keysOfQueue(queue), !isPaused, { group });
       return isPaused
-        ? "The group runs again."
-        : "The group is paused. Its running jobs go on to their end.";
+        ? "The group was resumed."
+        : "The group is paused. Its running jobs are allowed to finish.";
     });
   return canChange(queue) ? (
     <button type="button" disabled={isBusy} onClick={toggle}>

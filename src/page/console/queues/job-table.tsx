@@ -29,11 +29,11 @@ import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
 const jobsMax = 20;
 
 const orders: Readonly<Record<JobState, string>> = {
-  waiting: "By priority, and then group by group. When they start, the groups take turns.",
-  delayed: "The next one first.",
-  running: "Workers take some jobs ahead of their start.",
-  failed: "The newest first.",
-  completed: "The newest first, as long as they are kept.",
+  waiting: "Ordered by priority, then by group. Groups take turns when jobs start.",
+  delayed: "Ordered by due time.",
+  running: "Includes jobs that workers have prefetched but not started.",
+  failed: "Newest first.",
+  completed: "Newest first, for as long as they are retained.",
 };
 
 type Action = { readonly label: string; readonly perform: () => Promise<void> };
@@ -127,7 +127,7 @@ export function Jobs({
           <input
             key={id}
             type="search"
-            aria-label="Id of a job"
+            aria-label="Job id"
             placeholder="Find a job by its id"
             autocapitalize="off"
             spellcheck={false}
@@ -138,7 +138,7 @@ export function Jobs({
           <input
             key={group}
             type="search"
-            aria-label="Name of a group"
+            aria-label="Group name"
             placeholder="Show one group"
             autocapitalize="off"
             spellcheck={false}
@@ -154,7 +154,7 @@ export function Jobs({
         <p class="empty">
           {id === ""
             ? `No ${state} job${paging.from === "" ? "" : " on this page"}.`
-            : "The queue has no job with this id. A job is forgotten when it is cancelled, and some time after its completion."}
+            : "The queue has no job with this id. A job is deleted when it is cancelled, and some time after it completes."}
         </p>
       ) : null}
       <ul>
@@ -177,7 +177,7 @@ export function Jobs({
         <footer class="coverage">
           <span class="note">
             {state === "delayed" && group !== undefined
-              ? "By priority, and then the next one first."
+              ? "Ordered by priority, then by due time."
               : orders[state]}
           </span>
           <Pager paging={paging} first="" next={jobs.next ?? null} onChange={setPaging} />
@@ -198,7 +198,7 @@ function useJobActions(queue: string) {
   const resolve = async (call: "retry" | "discard", id: string): Promise<void> => {
     const question = {
       title: titleOf("Discard", id),
-      text: "This deletes the data of the job, and no worker tries it again.",
+      text: "This deletes the job's data, and it will not be retried.",
       action: "Discard",
     };
     if (call === "discard" && !(await askFirst(question))) return;
@@ -210,13 +210,13 @@ function useJobActions(queue: string) {
   const change = (text: string, call: () => Promise<boolean>): Promise<void> =>
     run(async () => {
       if (await call()) return text;
-      throw new Error("the job has left this state a moment ago");
+      throw new Error("the job is no longer in this state");
     });
   const cancel = async (id: string): Promise<void> => {
     const text =
-      "This deletes the job. If it runs, its handler gets the signal, and its writes are not committed.";
+      "This deletes the job. If it is running, its handler's signal is aborted and its writes are not committed.";
     if (await askFirst({ title: titleOf("Cancel", id), text, action: "Cancel the job" }))
-      await change("The job is cancelled.", () => cancelJob(writingCalls(), keys, id, {}));
+      await change("The job was cancelled.", () => cancelJob(writingCalls(), keys, id, {}));
   };
   const start = (id: string) =>
     change("The job is due now.", () => rescheduleJob(writingCalls(), keys, id, { delayMs: 0 }));

@@ -49,12 +49,12 @@ export function Limits({
       )}
       {reason === undefined ? null : (
         <p>
-          <strong>Jobs wait because {reason}.</strong>
+          <strong>Jobs are waiting because {reason}.</strong>
         </p>
       )}
       {space === null ? null : (
         <p class="note">
-          The queue takes {formatBytes(space.bytes)}, {space.content}.
+          The queue uses {formatBytes(space.bytes)}, {space.content}.
         </p>
       )}
     </section>
@@ -93,7 +93,7 @@ function LimitsForm(props: {
       const newRate = jobs === undefined ? {} : { rate: { jobs, windowMs: windowMs! } };
       await setLimits(writingCalls(), keysOfQueue(queue), { ...limits, ...newRate }, {});
       onClose();
-      return "The limits are set. A program that calls setLimits replaces them.";
+      return "The limits were saved. An application that calls setLimits will replace them.";
     });
   };
   return (

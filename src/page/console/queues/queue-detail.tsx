@@ -60,8 +60,8 @@ export function QueueDetail({ name }: { readonly name: string }) {
     run(async () => {
       await setPaused(writingCalls(), keysOfQueue(name), isPaused, {});
       return isPaused
-        ? "The queue is paused. Running jobs go on to their end."
-        : "The queue runs again.";
+        ? "The queue is paused. Running jobs are allowed to finish."
+        : "The queue was resumed.";
     });
   const remove = () =>
     run(async () => {
@@ -77,12 +77,12 @@ export function QueueDetail({ name }: { readonly name: string }) {
         </>
       );
       const text =
-        "This deletes its jobs, schedules, limits and pauses. A program that adds a job afterwards begins a new queue.";
+        "This deletes its jobs, schedules, limits and pauses. If an application adds a job afterwards, a new queue is created.";
       if (!(await askFirst({ title, text, action: "Remove the queue" }))) return null;
       const onProgress = (count: number): void =>
         report(`${formatCount(count, "job")} deleted so far …`);
       const count = await removeQueue(calls.root, keys, { onProgress });
-      return `The queue is removed with ${formatCount(count, "job")}.`;
+      return `Removed the queue and ${formatCount(count, "job")}.`;
     });
   const samples = countHistory().of(name);
   return (
@@ -105,7 +105,9 @@ export function QueueDetail({ name }: { readonly name: string }) {
       </header>
       <ReadingState loaded={loaded} />
       {summary === null ? null : !summary.exists ? (
-        <p class="empty">This queue does not exist. A queue appears with its first job.</p>
+        <p class="empty">
+          This queue does not exist. A queue is created when its first job is added.
+        </p>
       ) : (
         <div class="queue-parts">
           <div class="stack">
@@ -117,11 +119,11 @@ export function QueueDetail({ name }: { readonly name: string }) {
             <section class="panel charts" aria-label="Jobs over time">
               <header>
                 <h2>Jobs over time</h2>
-                <span class="note">while this page shows the queue</span>
+                <span class="note">since you opened this queue</span>
               </header>
               <p>
                 {summary.waiting === 0
-                  ? "No job waits."
+                  ? "No jobs are waiting."
                   : `The oldest waiting job has been due for ${formatSpan(summary.oldestWaitingMs)}.`}
               </p>
               <Chart
@@ -162,12 +164,12 @@ function Schedules({ queue }: { readonly queue: string }) {
         Remove schedule <Name name={toKey(name)} />?
       </>
     );
-    const text = "It adds no further jobs, until a program calls repeat with this name again.";
+    const text = "It will add no more jobs until an application calls repeat with this name again.";
     if (!(await askFirst({ title, text, action: "Remove the schedule" }))) return;
     await run(async () =>
       (await removeSchedule(writingCalls(), keys, name, {}))
-        ? "The schedule is removed."
-        : "The schedule was removed before.",
+        ? "The schedule was removed."
+        : "The schedule had already been removed.",
     );
   };
   return (
@@ -184,7 +186,7 @@ function Schedules({ queue }: { readonly queue: string }) {
       <ReadingState loaded={loaded} />
       {loaded.value?.length === 0 ? (
         <p class="note">
-          None. A program makes one with <code>queue.repeat(name, data, {"{ cron }"})</code>.
+          None. An application creates one with <code>queue.repeat(name, data, {"{ cron }"})</code>.
         </p>
       ) : null}
       <ul>
@@ -209,7 +211,7 @@ function Schedules({ queue }: { readonly queue: string }) {
               </p>
               <p class="note">
                 {nextAt === null ? (
-                  "No further run"
+                  "No more runs"
                 ) : (
                   <>
                     Next run <Moment at={nextAt} />

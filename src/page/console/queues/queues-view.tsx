@@ -53,8 +53,8 @@ function Overview() {
     <>
       <input
         type="search"
-        aria-label="Names that begin with"
-        placeholder="Queues whose names begin with"
+        aria-label="Names that start with"
+        placeholder="Filter queues by name prefix"
         autocapitalize="off"
         spellcheck={false}
         value={find}
@@ -86,11 +86,11 @@ function Overview() {
           </table>
         ) : find === "" && page.next === null ? (
           <p class="note">
-            There are no queues. One appears with its first job:{" "}
+            There are no queues. A queue is created when its first job is added:{" "}
             <code>boat.queue("mail").add(data)</code>.
           </p>
         ) : (
-          <p class="note">None on this page has such a name.</p>
+          <p class="note">No matching names on this page.</p>
         )}
       </section>
     </>

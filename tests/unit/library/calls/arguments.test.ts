@@ -221,11 +221,14 @@ test.each(
   [
     [keepLease, put({ keepLease: true, ifAbsent: true })],
     [keepLease, put({ keepLease: true, ttlMs: 1000 })],
-    ["put: `ifAbsent` and `ifRevision` exclude each other", put({ ifAbsent: true, ifRevision: 1 })],
-    ["put: `ttlMs` and `expiresAt` exclude each other", put({ ttlMs: 1000, expiresAt: 2e12 })],
-    ["put: `ttlMs` and `lease` exclude each other", put({ ttlMs: 1000, lease })],
     [
-      "txn: `do[0].expiresAt` and `do[0].lease` exclude each other",
+      "put: `ifAbsent` and `ifRevision` are mutually exclusive",
+      put({ ifAbsent: true, ifRevision: 1 }),
+    ],
+    ["put: `ttlMs` and `expiresAt` are mutually exclusive", put({ ttlMs: 1000, expiresAt: 2e12 })],
+    ["put: `ttlMs` and `lease` are mutually exclusive", put({ ttlMs: 1000, lease })],
+    [
+      "txn: `do[0].expiresAt` and `do[0].lease` are mutually exclusive",
       () => step({ put: "k", value: "", expiresAt: 2e12, lease }),
     ],
     [`put: \`lease\` ${noLease} an object with the field "id"`, put({ lease: { id: 0 } })],
@@ -241,7 +244,7 @@ test.each(
     [`delete: \`keys\` ${explicit} undefined`, () => boat.delete(undefined)],
     [`txn: \`do[0].delete\` ${explicit} an object`, () => step({ delete: {} })],
     [
-      "delete: `ifRevision` needs one key, not a range",
+      "delete: `ifRevision` needs a single key, not a range",
       () => boat.delete({ prefix: "" }, { ifRevision: 1 }),
     ],
     ["list: `to`, the end of a range, is empty", () => boat.list({ to: "" }), "key-empty"],
@@ -287,7 +290,7 @@ test.each(
       () => boat.mirror({ schema: { "~standard": {} } }),
     ],
     [
-      'createKey: `read` or `write` must name a prefix; "" is all keys',
+      'createKey: `read` or `write` must specify a prefix; "" means all keys',
       () => boat.createKey("a", {}),
     ],
     [
@@ -299,7 +302,7 @@ test.each(
     [`${quotaRule} ${2 ** 44 + 1}`, quota(2 ** 44 + 1)],
     ["childKey: `ttlMs` is required", () => boat.childKey({ read: "" })],
     [
-      "childKey: only a named key has children: connect with one from `cluster key create`",
+      "childKey: only a named key can have child keys; connect with a key from `cluster key create`",
       () => boat.childKey({ read: "", ttlMs: 1000 }),
       "not-permitted",
     ],
@@ -380,7 +383,7 @@ test("a named key keeps the limits it was created with, and a duplicate name is 
   expect(largest).toMatchObject({ read: ["r/"], write: ["w/"], quotaBytes: 2 ** 44 });
   expect(largest.expiresAt - largest.createdAt).toBe(60_000);
   expect(smallest).toMatchObject({ expiresAt: null, quotaBytes: 1, usedBytes: 0 });
-  const message = 'createKey: the key "largest" exists; revoke it first';
+  const message = 'createKey: the key "largest" already exists; revoke it first';
   await expectError(() => boat.createKey("largest", options), message, "key-exists");
   expect((await errorOf(boat.namedKeys({ signal: AbortSignal.abort() }))).code).toBe("aborted");
 });
@@ -388,6 +391,7 @@ test("a named key keeps the limits it was created with, and a duplicate name is 
 test("childKey rejects prefixes that are too long to fit in the credential", async () => {
   const parent = await cluster.connect({ secret: await boat.createKey("parent", { read: "" }) });
   const read = times(5, (at) => `${at}`.repeat(100));
-  const message = "childKey: the prefixes are too long: use about 350 bytes in all";
+  const message =
+    "childKey: the prefixes are too long; their total length is limited to about 350 bytes";
   await expectError(() => parent.childKey({ read, ttlMs: 1000 }), message);
 });

@@ -56,7 +56,7 @@ test.each([
     });
     const isUnknown = applied === "unknown";
     expect(formatError(error)).toBe(
-      `AddManyError busy ${overall}: addMany: the first ${doneCount} of 5 jobs are added${isUnknown ? ", and perhaps the next 2" : ""}: late`,
+      `AddManyError busy ${overall}: addMany: the first ${doneCount} of 5 jobs were added${isUnknown ? ", and possibly the next 2" : ""}: late`,
     );
     expect([error instanceof TimeoutError, error.unknownCount]).toEqual([true, isUnknown ? 2 : 0]);
     await error.settle();

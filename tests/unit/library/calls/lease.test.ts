@@ -10,7 +10,7 @@ describe("a lease", () => {
   const grant = (ms) => [ms, "lease-granted"];
   const renewal = (ms) => [ms, "lease-renewed"];
   const slow = (ms) =>
-    `BoatError lease-lost no: lease: the cluster needed ${ms} ms to answer, too long for a lease of 1000 ms`;
+    `BoatError lease-lost no: lease: the cluster took ${ms} ms to answer, which is too long for a lease of 1000 ms`;
 
   test.each([
     [[grant(500)], {}, [], "no error"],
@@ -31,7 +31,7 @@ describe("a lease", () => {
     },
   );
 
-  const ended = "BoatError lease-lost unknown: lease 7 may have ended";
+  const ended = "BoatError lease-lost unknown: lease 7 may have expired";
   test.each([
     ["its revocation", ({ lease }) => lease[Symbol.asyncDispose](), undefined, 1],
     ["a disposal", ({ holdings }) => holdings.releaseAll(), ended, 1],

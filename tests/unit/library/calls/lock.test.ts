@@ -6,7 +6,7 @@ import { closedText, play } from "./scripted-holdings.ts";
 import { formatError, listenerCount, refusalOf } from "./support.ts";
 
 afterEach(restoreStubs);
-const lostText = 'LockLostError lock-lost unknown: the lock "l" is lost';
+const lostText = 'LockLostError lock-lost unknown: the lock "l" was lost';
 const held = { key: "lock/l/1", token: 4 };
 
 describe("a lock", () => {
@@ -28,7 +28,12 @@ describe("a lock", () => {
       {},
       "BoatError level-too-low no",
     ],
-    ["lock", unanswered, { blockedMs: 1 }, `${late} the time ran out while the event loop`],
+    [
+      "lock",
+      unanswered,
+      { blockedMs: 1 },
+      `${late} the request timed out while this process's event loop`,
+    ],
     [
       "lock",
       unanswered,
@@ -113,7 +118,7 @@ describe("a lock", () => {
     [
       "a disposal",
       ({ holdings }) => holdings.releaseAll(),
-      lostText.replace(/lost$/, "given up, because its client is disposed of"),
+      lostText.replace(/lost$/, "released because its client was disposed of"),
     ],
   ])("aborts its signal after %s", async (_, end, text) => {
     const played = await hold();

@@ -29,7 +29,7 @@ const answering = (...answers) => ({
 const self = { kind: "self", name: "app", grants: prefixGrants({ read: ["r/"], write: ["w/"] }) };
 
 test.each([
-  ["a prefix is no pattern", ["a*", "a?", "{a}", "[a]", "^a", "a%"]],
+  ["a prefix is not a pattern", ["a*", "a?", "{a}", "[a]", "^a", "a%"]],
   ["it is not a list", ["a,b", "a;b", "a|b", "a b"]],
   ["the quotes are part of it", ['"a"', "'a'"]],
   [null, ["", "a/", "a^", "%a", "a's"]],
@@ -37,7 +37,7 @@ test.each([
   for (const prefix of prefixes)
     expect(findPrefixMistake(prefix)).toBe(
       mistake &&
-        `the prefix ${JSON.stringify(prefix)} covers only keys that begin with exactly these characters: ${mistake}`,
+        `the prefix ${JSON.stringify(prefix)} covers only keys that start with exactly these characters: ${mistake}`,
     );
 });
 
@@ -50,7 +50,7 @@ test("createKey accepts 64 prefixes or one long prefix, and warns about each lik
   ]) {
     const calls = answering({ kind: "issued" }, { kind: "full" });
     expect(await refusalOf(createKey({ calls, prefix: "" }, "a", options))).toBe(
-      `BoatError too-many-named-keys no: createKey: the cluster has the maximum of ${accessLimits.principalsMax} named keys`,
+      `BoatError too-many-named-keys no: createKey: the cluster has reached the limit of ${accessLimits.principalsMax} named keys`,
     );
     expect(new Set(calls.send.mock.calls[0][0].query.seed)).toEqual(new Set([7]));
   }

@@ -3,8 +3,8 @@ import { PendingReads } from "../../../../src/library/recipes/pending-reads.ts";
 import { errorOf } from "../recipe-support.ts";
 
 const cases = [
-  [{ call: "get", keys: ["k"] }, 500_000, "500000 unanswered reads"],
-  [{ call: "cancel", keys: [] }, 100_000, "100000 unanswered calls of `cancel`"],
+  [{ call: "get", keys: ["k"] }, 500_000, "500000 pending reads"],
+  [{ call: "cancel", keys: [] }, 100_000, "100000 pending `cancel` calls "],
   [{ call: "list", keys: ["k".repeat(1 << 20), undefined] }, 4096, "4294967296 characters"],
 ];
 

@@ -107,7 +107,7 @@ test("a delete with inParts that fails reports how many keys it deleted", async 
   const error = await failWith(timeout);
   expect(error).toBeInstanceOf(TimeoutError);
   expect(error).toMatchObject({
-    message: "delete: 2 keys were deleted, and a new call deletes the rest: late",
+    message: "delete: 2 keys were deleted; call again to delete the rest: late",
     code: "no-leader",
     applied: "unknown",
     cause: 1,
@@ -217,7 +217,7 @@ describe("a key's remaining TTL", () => {
     );
     const { message } = await errorOf(reads.remainingTtl(calls, "k", {}));
     expect([message, calls.sent.length]).toEqual([
-      "ttl: the key gets new TTLs too fast (attempts: 20): try again",
+      "ttl: the key's TTL is changing too fast to be read (attempts: 20): try again",
       40,
     ]);
   });

@@ -34,7 +34,7 @@ function find(options = {}, variables = {}) {
 }
 
 test.each([
-  ["the option nodes", { nodes }, { RUSTY_BOAT_URL: "/", RUSTY_BOAT_CLUSTER_ID: "ignored" }],
+  ["the nodes option", { nodes }, { RUSTY_BOAT_URL: "/", RUSTY_BOAT_CLUSTER_ID: "ignored" }],
   ["RUSTY_BOAT_URL", { nodes: null }, { RUSTY_BOAT_URL: nodes, RUSTY_BOAT_NODES: "/" }],
   ["RUSTY_BOAT_NODES", {}, { RUSTY_BOAT_NODES: nodes }],
 ])(
@@ -92,13 +92,13 @@ test.each([
   [
     { nodes: "/" },
     {},
-    'invalid-address no: "/" in the option nodes is not an address: use host:port',
+    'invalid-address no: "/" in the nodes option is not an address: use host:port',
   ],
-  [{ nodes, secret: "x" }, {}, "bad-secret no: the option secret is not a key"],
+  [{ nodes, secret: "x" }, {}, "bad-secret no: the secret option is not a valid key"],
   [
     { timeoutMs: 1 },
     {},
-    /unreachable no: there is no cluster in .*: RUSTY_BOAT_DATA names .*RUSTY_BOAT_URL$/,
+    /unreachable no: there is no cluster in .*: RUSTY_BOAT_DATA points to .*RUSTY_BOAT_URL$/,
   ],
   [{ nodes }, {}, /^BoatError unknown-host no: cannot connect to the cluster: .*:1$/],
 ])("connect rejects the options %j with the environment %j", async (options, variables, text) => {
@@ -127,8 +127,8 @@ test("the browser build has no UDP, environment variables or files, and its hint
     browser.findSecretFile(),
   ]).toEqual([false, {}, null, null, null]);
   expect(await refusalOf(browser.followSecretFile)).toMatch(
-    /secret-unreadable no: .* as the option secret$/,
+    /secret-unreadable no: .* as the secret option$/,
   );
-  expect(browser.noSecretHint).toEndWith("as the option secret");
+  expect(browser.noSecretHint).toEndWith("as the secret option");
   expect(browser.noConnectionHint).toContain("--http-origin");
 });

@@ -81,7 +81,7 @@ async function update(tx) {
   tx.put("k", "");
 }
 const never = () => gate().opened;
-const keyChanged = 'the key "n/k" has changed between its read and the commit';
+const keyChanged = 'the key "n/k" changed between the read and the commit';
 const timeout = (applied = "no", settle?) =>
   new TimeoutError("late", { code: "no-answer", applied, settle });
 
@@ -177,11 +177,11 @@ describe("a transact call", () => {
   });
 
   test.each([
-    [[30], "what the transaction has read has changed before its commit"],
+    [[30], "data that the transaction read changed before the commit"],
     [[10, 20], `${keyChanged} (conflicts: 1)`],
   ])("whose commits conflict after %j ms times out at its deadline", async (losses, text) => {
     expect(await refusalOf(play({ losses }).run(update, { timeoutMs: 30 }))).toBe(
-      `TimeoutError conflict no: transact: the time ran out; ${text}`,
+      `TimeoutError conflict no: transact: timed out; ${text}`,
     );
   });
 
@@ -190,9 +190,7 @@ describe("a transact call", () => {
     const result = refusalOf(run(never, { timeoutMs: 30 }));
     expect(clock.delays).toEqual([50]);
     await clock.advance(50);
-    expect(await result).toBe(
-      "TimeoutError no-answer no: transact: the time ran out before the commit",
-    );
+    expect(await result).toBe("TimeoutError no-answer no: transact: timed out before the commit");
     closing.abort();
     expect(await refusalOf(run(() => {}))).toStartWith("BoatError closed");
   });
@@ -208,7 +206,9 @@ describe("a transact call", () => {
       await run(update, { timeoutMs });
       expect(warnings).toEqual(
         counts.map((count) => [
-          expect.stringContaining(`has had ${count} conflicts, and continues: ${keyChanged}: let`),
+          expect.stringContaining(
+            `has had ${count} conflicts and is still retrying: ${keyChanged}: have`,
+          ),
           { type: "RustyBoatWarning", code: "transact-conflicts" },
         ]),
       );
@@ -353,7 +353,7 @@ describe("a transaction run", () => {
       for (let count = 0; count <= 4096; count++) tx.list({ prefix: key, from: 5 }).catch(() => {});
     });
     expect(await refusalOf(call)).toBe(
-      tooLarge("list", "4294967296 characters in the keys of its unanswered reads"),
+      tooLarge("list", "4294967296 characters in the keys of its pending reads"),
     );
   });
 
@@ -421,7 +421,7 @@ describe("a transaction run", () => {
     await errorOf(tx.get("k"));
     await tx.get("k");
     expect(await refusalOf(tx.get("k"))).toBe(
-      'BoatError conflict no: the key "n/k" has expired, so the transaction runs again',
+      'BoatError conflict no: the key "n/k" has expired, so the transaction will run again',
     );
     expect([tx.outdated, list.mock.calls.map(([, { at }]) => at)]).toEqual([
       { key: "n/k" },

@@ -15,14 +15,14 @@ test("a watch fails with a specific error if it is compacted, the store is repla
   const { filtersMax, watchersMax } = watcherLimits;
   const ends = ["compacted", "replaced", "full"].map((kind) => ({ kind, next: 5 }));
   const errors = [
-    ["the changes after revision 4 are not available any more", "compacted", "no"],
+    ["the changes after revision 4 are no longer available", "compacted", "no"],
     [
-      "the nodes have another store than that of revision 4: list the keys, and watch again",
+      "the nodes now have a different store than the one that revision 4 came from; list the keys and watch again",
       "replaced",
       "no",
     ],
     [
-      `every node that answers has reached its limit of ${filtersMax} watched keys and prefixes, of the memory for their names, or of ${watchersMax} subscriptions`,
+      `every responding node has reached its limit of ${filtersMax} watched keys and prefixes, its memory limit for their names, or its limit of ${watchersMax} subscriptions`,
       "too-many-watches",
       "no",
     ],
@@ -37,7 +37,7 @@ test("a watch validates its options and passes them to the stream", async () => 
   for (const [options, rule] of [
     [{ key: null }, "`key` must be a string, not null"],
     [{ prefix: null }, "`prefix` must be a string, not null"],
-    [{ key: "a", prefix: "" }, "`prefix` and `key` exclude each other"],
+    [{ key: "a", prefix: "" }, "`prefix` and `key` are mutually exclusive"],
     [{ previous: 1 }, "`previous` must be true or false, not 1"],
     [{ atLeader: 1 }, "`atLeader` must be true or false, not 1"],
     [{ signal: 1 }, "`signal` must be an AbortSignal, not 1"],
@@ -97,7 +97,7 @@ test("reading a previous value is retried only after a timeout", async () => {
   const unavailable = { kind: "revision-unavailable", revision: 4 };
   const compacted = scripted([put(5)], [unavailable]).watch({ previous: true });
   expect((await errorOf(compacted.next())).message).toBe(
-    "the changes after revision 4 are not available any more",
+    "the changes after revision 4 are no longer available",
   );
 });
 
@@ -129,9 +129,7 @@ test("a watch allows only one reader, yields copies of values, and yields nothin
   const [change] = (await batches.next()).value.changes;
   for (const entry of [change, change.previous]) entry.bytes.fill(0);
   expect(events.map(({ value }) => value)).toEqual(Array(3).fill(bytes("v")));
-  expect((await errorOf(watch.next())).message).toBe(
-    "watch: one watch can be read by one loop only",
-  );
+  expect((await errorOf(watch.next())).message).toBe("watch: a watch can be iterated only once");
   abort.abort();
   expect([
     await Array.fromAsync(batches),

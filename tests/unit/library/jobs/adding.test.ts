@@ -121,7 +121,7 @@ test.each([
       unknownCount: 0,
     });
     expect(error.message).toStartWith(
-      `addMany: the first ${doneCount} of 5 jobs are added: the request`,
+      `addMany: the first ${doneCount} of 5 jobs were added: the request`,
     );
     expect(error.ids).toEqual(["0", "1", "2", "3", "4"].with(doneCount, "x"));
     expect(await error.settle()).toEqual({ applied: doneCount > 0 });
@@ -138,7 +138,7 @@ test("after an `addMany` timeout, `settle` finds that the last commit added no j
   expect(error).toBeInstanceOf(TimeoutError);
   expect(error).toMatchObject({ applied: "unknown", doneCount: 2000, unknownCount: 3 });
   expect(error.message).toStartWith(
-    "addMany: the first 2000 of 2003 jobs are added, and perhaps the next 3: no",
+    "addMany: the first 2000 of 2003 jobs were added, and possibly the next 3: no",
   );
   t.cluster.heal();
   expect(await error.settle()).toEqual({ applied: true });

@@ -119,7 +119,7 @@ test.each(["a read has changed", "it is cancelled"])(
 );
 
 const cause =
-  /may run elsewhere: its lease of 1000 ms has ended while the event loop was blocked or the process was suspended, for at least 21\d\d ms\. Raise `ttlMs`, or compute in a worker thread$/;
+  /may be running elsewhere: its lease of 1000 ms expired while the event loop was blocked or the process was suspended for at least 21\d\d ms\. Raise `ttlMs`, or move the computation to a worker thread$/;
 
 test("if another worker has claimed the job, the warning names the blocked event loop as the cause", async () => {
   await workBlocking(t.boat);
@@ -130,7 +130,7 @@ test("if another worker has claimed the job, the warning names the blocked event
   expect([seen, await commits()]).toEqual([[0], undefined]);
   expect(warnings.map(({ code }) => code)).toEqual(["job-lost"]);
   expect(warnings[0].text).toMatch(cause);
-  expect(warnings[0].text).toStartWith('job "a" of the queue "q" has run, but is not completed');
+  expect(warnings[0].text).toStartWith('job "a" in queue "q" ran, but was not marked as completed');
 });
 
 test("a blocked handler that honors its signal causes a warning, and its next run gets a longer lease", async () => {
@@ -141,7 +141,7 @@ test("a blocked handler that honors its signal causes a warning, and its next ru
   expect([runs, await commits()]).toEqual([["a", "a"], "1"]);
   expect(warnings.map(({ code }) => code)).toEqual(["job-lost"]);
   expect(warnings[0].text).toMatch(cause);
-  expect(warnings[0].text).toStartWith('job "a" of the queue "q" is aborted, and runs again');
+  expect(warnings[0].text).toStartWith('job "a" in queue "q" was aborted and will run again');
 });
 
 test("two workers do not steal a blocking job from each other forever", async () => {

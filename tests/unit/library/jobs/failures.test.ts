@@ -76,7 +76,7 @@ test("a failed job records each attempt's stack and cause, and emits a warning i
       [1, "fetch 1"],
       [2, "fetch 2"],
     ],
-    [{ text: 'job "a" of the queue "q" has failed: AggregateError', detail: cause }],
+    [{ text: 'job "a" in queue "q" has failed: AggregateError', detail: cause }],
   ]);
 });
 

@@ -6,7 +6,7 @@ import { useWarnings } from "./support.ts";
 
 const t = useBench();
 const warnings = useWarnings();
-const name = 'job "a" of the queue "q"';
+const name = 'job "a" in queue "q"';
 
 test("a handler that hits a full store runs again after ten seconds without using up an attempt", async () => {
   const [q, attempts] = [t.boat.queue("q"), []];
@@ -18,7 +18,7 @@ test("a handler that hits a full store runs again after ten seconds without usin
   await t.cluster.advance(9900);
   expect([attempts, warnings.map(({ code, text }) => [code, text])]).toEqual([
     [1],
-    [["store-full", `${name} is delayed, and keeps its attempt: full`]],
+    [["store-full", `${name} was delayed without using up an attempt: full`]],
   ]);
   await t.cluster.advance(300);
   expect(attempts).toEqual([1, 1]);

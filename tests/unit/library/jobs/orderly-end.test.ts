@@ -39,7 +39,7 @@ test.each([
     expect(warnings).toMatchObject([
       {
         code: "job-lost",
-        text: 'job "a" of the queue "q" is cut off, and will run again: its worker has stopped before the job was completed. To wait longer, pass `timeoutMs` to `dispose` or `stop`',
+        text: 'job "a" in queue "q" was interrupted and will run again: its worker stopped before the job completed. To wait longer, pass `timeoutMs` to `dispose` or `stop`',
       },
     ]);
   },
@@ -117,7 +117,7 @@ test("a job that is waiting for space in the store is cut off immediately", asyn
   await t.other.put("filler", "x".repeat(190_000));
   await startJob(({ tx }) => tx.put("large", "x".repeat(150_000)));
   expect(await timed(() => t.boat.dispose({}))).toEqual([{ cutJobs }, 0]);
-  expect(warnings.at(-1)?.text).toEndWith("while the store had no room for its writes");
+  expect(warnings.at(-1)?.text).toEndWith("while the store had no space for its writes");
 });
 
 test("a worker cannot start while its client is being disposed of", async () => {

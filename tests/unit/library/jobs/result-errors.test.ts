@@ -6,13 +6,13 @@ import { errorOf, useBench } from "../recipe-support.ts";
 const t = useBench();
 const keys = keysOfQueue("q");
 const whole = ({ message, code, applied }) => [message, code, applied];
-const name = 'job "a" of the queue "q"';
+const name = 'job "a" in queue "q"';
 const record = { id: "a", failures: 1, expiries: 0, data: 1 };
 
 test("`result` rejects on an unknown job, a timeout, an abort, a closed client or a cancelled job", async () => {
   const q = t.boat.queue("q");
   expect(whole(await errorOf(q.result("a")))).toEqual([
-    `result: there is no ${name}; it was never added, was cancelled, or is completed and no longer kept, which \`keepIdMs\` of \`add\` prevents`,
+    `result: there is no ${name}; it was never added, was cancelled, or has completed and is no longer retained (pass \`keepIdMs\` to \`add\` to retain it)`,
     "job-unknown",
     "no",
   ]);
@@ -26,7 +26,7 @@ test("`result` rejects on an unknown job, a timeout, an abort, a closed client o
   ].map(errorOf);
   await t.cluster.advance(200);
   expect(whole(await late)).toEqual([
-    `result: ${name} has not ended within 100 ms. It stays in the queue`,
+    `result: ${name} did not finish within 100 ms. It remains in the queue`,
     "job-pending",
     "no",
   ]);
@@ -36,7 +36,7 @@ test("`result` rejects on an unknown job, a timeout, an abort, a closed client o
   expect((await closed).code).toBe("closed");
   await q.cancel("a");
   expect(whole(await gone)).toEqual([
-    `result: ${name} is gone: it was cancelled or deleted, or completed without being kept`,
+    `result: ${name} is gone: it was cancelled or deleted, or it completed and was not retained`,
     "job-cancelled",
     "no",
   ]);
@@ -46,7 +46,7 @@ test("`result` explains when a job's result or error was not retained", async ()
   const q = t.boat.queue("q");
   await t.boat.put(`${keys.id}a`, "");
   expect(whole(await errorOf(q.result("a")))).toEqual([
-    `result: ${name} is completed, but its result is not kept: its worker has an earlier release, or the store was full`,
+    `result: ${name} completed, but its result was not retained: its worker has an earlier release, or the store was full`,
     "result-not-kept",
     "no",
   ]);

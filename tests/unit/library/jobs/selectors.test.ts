@@ -198,9 +198,9 @@ describe("bulk changes", () => {
   });
 
   test.each([
-    [{}, "give the id of a job, or a selector"],
+    [{}, "pass a job id, or a selector"],
     [{ all: true, colour: "a" }, "`colour` is unknown"],
-    [{ all: true, group: undefined }, "`group` of the selector is undefined"],
+    [{ all: true, group: undefined }, "`group` in the selector is undefined"],
     [{ all: false }, "`all` must be true"],
     [{ group: "" }, "`group` must be a non-empty string"],
     [{ state: "paused" }, "`state` must be one of"],
@@ -237,7 +237,7 @@ test("waitingPerGroup rejects only new jobs for the group that is full", async (
   expect(await errorOf(queue.add(0, { group: odd }))).toMatchObject({
     code: "group-full",
     applied: "no",
-    message: expect.stringContaining(`the group "${odd}" of the queue "q" has reached the limit`),
+    message: expect.stringContaining(`group "${odd}" in queue "q" has reached its`),
   });
   const inTransaction = t.boat.transact((tx) => times(3, () => tx.add(queue, 0, { group: "b" })));
   expect((await errorOf(inTransaction)).code).toBe("group-full");

@@ -15,25 +15,25 @@ test("each call that is probably a mistake emits a specific warning", async () =
   for (const cron of ["7 3 * *", "7 3 1-31 * 2", "*/61 3 * * *"]) await q.repeat("s", 1, { cron });
   await q.repeat("s", 1, { cron: "7 3 * * *", timeZone: "est" });
   expect(warnings.map(({ code, text }) => `${code}: ${text}`)).toEqual([
-    'queue-options: queue("mistakes", options) ignores all options but `defaults`: pass them in `defaults`, or to `work` or `add`',
-    'job-name: add(string, object) of the queue "mistakes": the string is the data of the job, and the object its options. Jobs have no name as in BullMQ: call add({ name, ...data })',
-    'buffer-in-job: a job of the queue "mistakes" contains a Buffer. Jobs are JSON, so the handler gets { type: "Buffer", data: [numbers] }: pass buffer.toString("base64") instead',
+    'queue-options: queue("mistakes", options) ignores all options except `defaults`; pass them in `defaults`, or to `work` or `add`',
+    'job-name: add(string, object) on queue "mistakes": the string is treated as the job\'s data and the object as its options. Unlike in BullMQ, jobs have no name; call add({ name, ...data })',
+    'buffer-in-job: a job in queue "mistakes" contains a Buffer. Jobs are stored as JSON, so the handler will receive { type: "Buffer", data: [numbers] }; pass buffer.toString("base64") instead',
     expect.stringMatching(
       /^ignored-argument: get: the AbortSignal is ignored: the options must be/,
     ),
-    'job-not-added: tx.add has added no job to the queue "mistakes", which knows the id. If that is intended, pass `onDuplicate`',
+    'job-not-added: tx.add did not add a job, because queue "mistakes" already has one with this id. If that is intended, pass `onDuplicate`',
     'cron-fields: repeat: in `cron`, "7 3 * *" means "* 7 3 * *", because it has fewer than five fields',
-    'cron-days: repeat: in `cron`, "7 3 1-31 * 2" means "7 3 * * *", because a day matches if either day field does, unless one is "*". To restrict the days by one field, write "*" in the other',
-    'cron-step: repeat: in `cron`, "*/61" means "0", because a step ends with its field. For such an interval, pass `everyMs`',
+    'cron-days: repeat: in `cron`, "7 3 1-31 * 2" means "7 3 * * *", because a day matches if either day field matches, unless one of them is "*". To restrict the days by one field only, use "*" in the other',
+    'cron-step: repeat: in `cron`, "*/61" means "0", because a step restarts at the end of its field\'s range. For a fixed interval, pass `everyMs`',
     expect.stringMatching(
-      /^ambiguous-time-zone: repeat: `timeZone` "est" is ambiguous, and is taken for (America\/Panama|EST without daylight saving time)\. Write the name of the zone, such as "America\/New_York"$/,
+      /^ambiguous-time-zone: repeat: `timeZone` "est" is ambiguous and is interpreted as (America\/Panama|EST without daylight saving time)\. Use the full zone name, such as "America\/New_York"$/,
     ),
   ]);
 });
 
 test.each([
   [{}, "is still running"],
-  [{ isPaused: true }, "still waits"],
+  [{ isPaused: true }, "is still waiting"],
 ])("a schedule whose jobs pile up warns once: %j", async ({ isPaused }, state) => {
   const [q, done] = [t.boat.queue("q"), gate()];
   if (isPaused) await q.pause();
@@ -43,7 +43,7 @@ test.each([
   expect(warnings.map(({ code, text }) => [code, text])).toEqual([
     [
       "schedule-overlap",
-      `the schedule "s" of the queue "q" has added a job while its previous one ${state}, so its jobs can pile up or run beside each other. To prevent that, pass \`overlap: "skip"\` or \`"wait"\` to \`repeat\``,
+      `schedule "s" in queue "q" added a job while its previous job ${state}, so its jobs may pile up or run concurrently. To prevent that, pass \`overlap: "skip"\` or \`"wait"\` to \`repeat\``,
     ],
   ]);
   done.open();
@@ -59,7 +59,7 @@ test("an invalid return value from `backoffMs` causes a warning, and the default
   expect(warnings.map(({ code, text }) => [code, text])).toEqual([
     [
       "worker-error",
-      'a worker of the queue "q" continues after an error: work: `backoffMs()` must be a duration in milliseconds of at most 100 years, not "1"',
+      'a worker for queue "q" is continuing after an error: work: `backoffMs()` must be a duration in milliseconds of at most 100 years, not "1"',
     ],
   ]);
   await t.cluster.advance(200);

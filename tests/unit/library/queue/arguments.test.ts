@@ -179,7 +179,7 @@ const wrong = [
   [`queue: ${delayRule}`, () => makers.queue({ delayMs: "1" })],
   [`add: ${delayRule}`, () => q.add(1, { delayMs: "1" })],
   [`reschedule: ${delayRule}`, () => q.reschedule("a", { delayMs: "1" })],
-  ["add: give `delayMs` or `runAt`, not both", () => q.add(1, { delayMs: 0, runAt: 2e12 })],
+  ["add: pass either `delayMs` or `runAt`, not both", () => q.add(1, { delayMs: 0, runAt: 2e12 })],
   [
     "add: `runAt` must be a Date or a Unix timestamp in milliseconds, between the years 1974 and 3999, not 5",
     () => q.add(1, { runAt: 5 }),
@@ -190,11 +190,11 @@ const wrong = [
     () => q.repeat("s", "a".repeat(999_990), { everyMs: 100 }),
     "value-too-long",
   ],
-  ["reschedule: give `delayMs` or `runAt`", () => q.reschedule("a", {})],
+  ["reschedule: pass `delayMs` or `runAt`", () => q.reschedule("a", {})],
   ["addMany: `jobs` must be an array of `{ data, …options }`, not an object", () => q.addMany({})],
   [`addMany: jobs[0]: ${only("a job", `data, ${ofJob}`)}`, () => q.addMany([x])],
   [
-    "addMany: one call can add at most 100000 jobs; use several",
+    "addMany: one call can add at most 100000 jobs; split the jobs across several calls",
     () => q.addMany(new Array(100_001)),
     "request-too-large",
   ],
@@ -234,8 +234,8 @@ const wrong = [
     () => q.setLimits({ rate: { jobs: 1, windowMs: 99 } }),
     "ttl-out-of-range",
   ],
-  ["repeat: give either `cron` or `everyMs`", () => repeat({ cron: "* * * * *" })],
-  ["repeat: give either `cron` or `everyMs`", () => cron(undefined)],
+  ["repeat: pass either `cron` or `everyMs`", () => repeat({ cron: "* * * * *" })],
+  ["repeat: pass either `cron` or `everyMs`", () => cron(undefined)],
   [
     "setLimits: the limits must be an object with only these fields: running, runningPerGroup, waitingPerGroup, rate; received undefined",
     () => q.setLimits(),
@@ -263,14 +263,14 @@ const wrong = [
   [`${cronRule}, not 5`, () => cron(5)],
   [`${zoneRule}, not "Mars/Olympus"`, () => cron("* * * * *", "Mars/Olympus")],
   [`${zoneRule}, not an array`, () => cron("* * * * *", ["UTC"])],
-  ['repeat: `cron` "0 0 30 2 *" matches no day in the future', () => cron("0 0 30 2 *")],
+  ['repeat: `cron` "0 0 30 2 *" does not match any future day', () => cron("0 0 30 2 *")],
   ["repeat: `cron` is invalid: Invalid value for minute: 60", () => cron("60 * * * *")],
   [
     'repeat: `overlap` must be "allow", "skip" or "wait", not "no"',
     () => repeat({ overlap: "no" }),
   ],
   [
-    "repeat: give `group` or `overlap`, not both: the runs of such a schedule are a group of their own",
+    "repeat: pass either `group` or `overlap`, not both: the runs of such a schedule form their own group",
     () => repeat({ overlap: "wait", group: "g" }),
   ],
   [

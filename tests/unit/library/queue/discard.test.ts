@@ -51,7 +51,7 @@ test("`discard` counts each job once, and its error reports how many jobs were a
   ]) {
     const error = await errorOf(discard(["ab"], outcomes).result);
     expect([...whole(error), error.cause, error.constructor]).toEqual([
-      `discard: at least ${count} jobs are done, and a new call does the rest: late`,
+      `discard: at least ${count} jobs were processed; call again to process the rest: late`,
       "no-answer",
       "unknown",
       cause,

@@ -32,7 +32,7 @@ test.each([
   ["starts or ends a run", "pause the queue first", waiting, 20],
   [
     "has its lease renewed",
-    "raise `ttlMs` of its worker, or call from nearer the cluster",
+    "raise its worker's `ttlMs`, or call from a machine closer to the cluster",
     running,
     1,
   ],

@@ -30,7 +30,7 @@ const queue = () => new Queue(s.host, "q", undefined);
 const lookups = () => s.sent("list").filter(([{ from }]) => from === idKey).length;
 const deleted = { type: "delete", revision: 12 };
 
-const stillWaits = "still waits";
+const stillWaits = "is still waiting";
 const put = (one) => () => s.watchOf(one.key).emit({ type: "put", ...one });
 const emit =
   (key, item, ...entries) =>

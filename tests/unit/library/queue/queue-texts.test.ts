@@ -11,19 +11,19 @@ test.each([
   [{}, undefined, undefined],
   [{ isPaused: true }, "paused", undefined],
   [{ blockedBy: "pause", isPaused: true }, "paused", "the queue is paused"],
-  [{ blockedBy: "pause" }, "groups paused", "each group with waiting jobs is paused"],
-  [{ blockedBy: "no-worker" }, "no worker", "no worker takes jobs"],
-  [{ blockedBy: "rate" }, "rate limit", "the rate limit of a worker is reached"],
-  [{ blockedBy: "rate", limits: { rate: {} } }, "rate limit", "the rate limit is reached"],
+  [{ blockedBy: "pause" }, "groups paused", "every group with waiting jobs is paused"],
+  [{ blockedBy: "no-worker" }, "no worker", "no worker is taking jobs"],
+  [{ blockedBy: "rate" }, "rate limit", "a worker's rate limit has been reached"],
+  [{ blockedBy: "rate", limits: { rate: {} } }, "rate limit", "the rate limit has been reached"],
   [
     { blockedBy: "running", limits: { running: 2 } },
     "running limit",
-    "the running limit of the queue is reached",
+    "the queue's limit on running jobs has been reached",
   ],
   ...[{ running: 3 }, undefined].map((limits) => [
     { blockedBy: "running", limits },
     "running limit",
-    "the running limit of each group with waiting jobs is reached",
+    "every group with waiting jobs has reached its limit on running jobs",
   ]),
 ])("a queue summary with %j gets the right label and blocking reason", (fields, label, reason) => {
   const summary = { running: 2, ...fields };
@@ -46,8 +46,8 @@ test("limits and overlap settings are described in words", () => {
     ),
   ).toEqual([
     undefined,
-    "skips a moment while a run is open; 0 skipped",
-    "delays its next job while a run is open",
-    "delays its next job while a run is open; 2 skipped",
+    "skips a scheduled run while a run is unfinished; 0 skipped",
+    "delays its next job while a run is unfinished",
+    "delays its next job while a run is unfinished; 2 skipped",
   ]);
 });

@@ -138,7 +138,7 @@ test.each([
       { value: undefined },
     ]);
     expect(warned()).toEqual([
-      `store-full: ${jobName} and others that must write wait until the store has room: store-full`,
+      `store-full: ${jobName} and other jobs that need to write are waiting until the store has space: store-full`,
     ]);
   },
 );
@@ -192,24 +192,30 @@ test.each([
 );
 
 test.each([
-  ["has run, but is not completed", "its lease has ended, or", () => 1, 0, [false]],
-  ["has run, but is not completed", "its lease of 30000 ms", (_, taken) => block(taken), 1, []],
+  ["ran, but was not marked as completed", "its lease expired, or", () => 1, 0, [false]],
   [
-    "has run, but is not completed",
+    "ran, but was not marked as completed",
+    "its lease of 30000 ms",
+    (_, taken) => block(taken),
+    1,
+    [],
+  ],
+  [
+    "ran, but was not marked as completed",
     "its lease of 30000 ms",
     ({ signal }) => s.block(30_000) ?? signal.aborted,
     1,
     [],
   ],
   [
-    "has run, but is not completed",
+    "ran, but was not marked as completed",
     "its lease of 30000 ms",
     ({ signal }, taken) => block(taken) ?? signal.aborted,
     0,
     [],
   ],
   [
-    "is aborted, and runs again",
+    "was aborted and will run again",
     "its lease of 30000 ms",
     (_, taken) => block(taken) ?? fail(),
     0,
@@ -223,7 +229,7 @@ test.each([
     expect([warned(), s.sent("get").length, handled]).toEqual([
       [
         expect.stringContaining(
-          `job-lost: ${jobName} ${consequence}: job "a" may run elsewhere: ${reason}`,
+          `job-lost: ${jobName} ${consequence}: job "a" may be running elsewhere: ${reason}`,
         ),
       ],
       reads,
@@ -277,7 +283,7 @@ test.each([
   await end(taken);
   await settle();
   expect(writes()).toEqual(["put result", returned]);
-  expect(warned()[0]).toStartWith(`conflict: ${jobName} runs again after a conflict: `);
+  expect(warned()[0]).toStartWith(`conflict: ${jobName} will run again after a conflict: `);
 });
 
 test.each([

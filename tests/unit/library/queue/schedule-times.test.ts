@@ -150,7 +150,7 @@ test.each(
     Intl.DateTimeFormat = DateTimeFormat;
   }
   const [, names] = warnings[0].text.split(
-    "is taken for Asia/Dhaka. Write the name of the zone, such as ",
+    "is interpreted as Asia/Dhaka. Use the full zone name, such as ",
   );
   const offsetOf = (name: string) =>
     new DateTimeFormat("en", { timeZone: JSON.parse(name), timeZoneName: "shortOffset" })

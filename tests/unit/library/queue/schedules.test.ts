@@ -129,7 +129,7 @@ test("after two conflicts, `repeat` reserves the schedule based on its slowest a
   await s.answer("txn", refused());
   expect((await s.answer("txn", committed()))[0].do).toEqual([{ delete: reserved }]);
   expect(result.error.message).toBe(
-    'repeat: the schedule "s" changes between each read and the write (attempts: 3): allow more time, or remove the schedule first',
+    'repeat: schedule "s" changed between each read and the write (attempts: 3): allow more time, or remove the schedule first',
   );
 });
 

@@ -12,7 +12,7 @@ import { createMemoryStore } from "../memory-store.ts";
 
 export const keys = queueKeysOf("q");
 export const job = { id: "a", failures: 0, expiries: 0, data: 1 };
-export const jobName = 'job "a" of the queue "q"';
+export const jobName = 'job "a" in queue "q"';
 export const untilAnswered = { timeoutMs: Infinity };
 /** The wall-clock time at which the host's clock reads 0. */
 export const epoch = Date.parse("2030-01-01T00:00Z");

@@ -26,11 +26,11 @@ import {
 const s = useScriptedHost();
 const key = runningKey();
 const renewed = committed(1, { entries: [{ key: runningKey(1200) }] });
-const lost = (reason: string) => [`job "a" may run elsewhere: ${reason}`, "job-lost", "no"];
+const lost = (reason: string) => [`job "a" may be running elsewhere: ${reason}`, "job-lost", "no"];
 const late = lost("its lease was not renewed in time");
 const blocked = (ms: number) =>
   lost(
-    `its lease of 900 ms has ended while the event loop was blocked or the process was suspended, for at least ${ms} ms. Raise \`ttlMs\`, or compute in a worker thread`,
+    `its lease of 900 ms expired while the event loop was blocked or the process was suspended for at least ${ms} ms. Raise \`ttlMs\`, or move the computation to a worker thread`,
   );
 const take = (fields = {}) => new TakenJob(s.host, keys, entry(key, { ...job, ...fields }));
 
@@ -131,7 +131,7 @@ test.each([
 test.each([
   ["its lease could not be renewed", failure("forbidden")],
   ["its lease could not be renewed", Object.assign(new Error(), { applied: "unknown" })],
-  ["its lease has ended, or it was cancelled", refused()],
+  ["its lease expired, or it was cancelled", refused()],
 ])("a worker loses a job if %s (case %#)", async (reason, reply) => {
   const taken = hold();
   await s.advance(300);
@@ -254,7 +254,7 @@ test.each([
 });
 
 test.each([
-  ["it still waits", true, () => undefined],
+  ["it is still waiting", true, () => undefined],
   ["another worker has taken it", false, takeNext],
   ["its condition fails", false, writeK],
   [

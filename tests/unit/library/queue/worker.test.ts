@@ -143,7 +143,7 @@ test.each(
 
 test("an invalid handler and an unknown `stop` option are rejected", async () => {
   await expect(Worker.start(s.host, keys, 1, {})).rejects.toThrow(
-    "work: `handler` must be a function",
+    "work: `handler` must be a function, not 1",
   );
   await expect((await start()).worker.stop({ x: 1 })).rejects.toThrow("stop: `x` is unknown");
 });
@@ -206,7 +206,7 @@ test("when the store is replaced, a running job is aborted and sends nothing, an
   await give("a", 0);
   pinned.mock.calls[0][0].store = { isReplaced: true };
   await notify(s.replacedListeners);
-  expect(runs.a.signal.reason.message).toEndWith(": the nodes have another store now");
+  expect(runs.a.signal.reason.message).toEndWith(": the nodes now have a different store");
   pinned.mockClear();
   await runs.a.end();
   await give("", 0);
@@ -264,10 +264,10 @@ test("after a blocked event loop, lease renewals are sent before the next take a
 
 const cutOff = (reason: string) => ({
   code: "job-lost",
-  text: `${jobName} is cut off, and will run again: its worker has stopped ${reason}`,
+  text: `${jobName} was interrupted and will run again: its worker stopped ${reason}`,
 });
 const tooLate = cutOff(
-  "before the job was completed. To wait longer, pass `timeoutMs` to `dispose` or `stop`",
+  "before the job completed. To wait longer, pass `timeoutMs` to `dispose` or `stop`",
 );
 
 test.each([
@@ -327,7 +327,7 @@ test("`stop` immediately cuts off a job that is waiting for space, and reports t
   await worker.stop();
   expect([returnedIds(), warnings[1]]).toMatchObject([
     ["a"],
-    cutOff("while the store had no room for its writes"),
+    cutOff("while the store had no space for its writes"),
   ]);
 });
 

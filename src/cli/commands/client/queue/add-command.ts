@@ -41,7 +41,7 @@ const dataType: ValueType<{ readonly data: unknown }> = {
       return null;
     }
   },
-  expected: "JSON, with double quotes around texts and around numbers above 2^53",
+  expected: "JSON, with double quotes around strings and around numbers above 2^53",
   example: `'{"to":"ann"}'`,
 };
 
@@ -56,16 +56,23 @@ export const addCommand = command({
   description: "Add a job. The first job creates the queue.",
   args: {
     name,
-    value: argument("Data of the job, as JSON", dataType),
-    id: option("Add nothing if the queue knows this id (default: a random id)", text("id"), {
-      hasVariable: false,
-    }),
-    delay: option("Start no earlier than after this time", duration),
-    at: option("Start no earlier than at this time", moment),
-    priority: option("A lower number starts first (default: 0)", priorityType),
-    group: option("For whom the job runs; groups take turns", text("name")),
+    value: argument("Job data, as JSON", dataType),
+    id: option(
+      "Do nothing if the queue already has a job with this id (default: a random id)",
+      text("id"),
+      {
+        hasVariable: false,
+      },
+    ),
+    delay: option("Delay the job by this duration", duration),
+    at: option("Delay the job until this time", moment),
+    priority: option("Jobs with lower numbers start first (default: 0)", priorityType),
+    group: option(
+      "Group that the job belongs to, such as a tenant; groups take turns",
+      text("name"),
+    ),
     attempts: option(
-      "Number of attempts (default: that of the worker)",
+      "Maximum number of attempts (default: the worker's setting)",
       countIn({ min: 1, max: 1_000_000, example: 3 }),
     ),
     ...clientArgs,
@@ -90,7 +97,7 @@ export const addCommand = command({
         throw new OperatorError({ ...error.details, reason });
       });
       const added = (results[0] as Scheduled).entries.length > 0;
-      const done = added ? "added" : "not added: the queue knows this id";
+      const done = added ? "added" : "not added: the queue already has a job with this id";
       await printDone(call.context, `job ${escapeControl(id)} ${done}`, { name: queue, id, added });
     });
   },

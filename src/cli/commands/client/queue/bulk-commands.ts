@@ -39,22 +39,22 @@ import {
   withQueue,
 } from "./queue-calls.ts";
 
-const yes = flag("Delete without asking", onlyAsFlag);
+const yes = flag("Delete without asking for confirmation", onlyAsFlag);
 
 const pastTense = { cancel: "cancelled", retry: "retried", discard: "discarded" } as const;
 
 const selectorArgs = (call: BulkCall) => ({
   name,
-  job: optionalArgument("Id of one job"),
-  all: flag(call === "cancel" ? "All jobs that have not ended" : "All failed jobs of the queue"),
+  job: optionalArgument("Id of a single job"),
+  all: flag(call === "cancel" ? "All unfinished jobs" : "All failed jobs in the queue"),
   state: option(
     `Select the jobs in this state: ${selectableStates[call].join(", ")}`,
     stateTypeOf(selectableStates[call]),
     onlyAsFlag,
   ),
-  group: groupOption("Select the jobs of this group"),
+  group: groupOption("Select the jobs in this group"),
   "older-than": option(
-    `Select the jobs that ${call === "cancel" ? "were added" : "ended"} at least this long ago`,
+    `Select the jobs that ${call === "cancel" ? "were added" : "finished"} at least this long ago`,
     duration,
     onlyAsFlag,
   ),
@@ -86,8 +86,8 @@ function targetOf({ args, context }: SelectorCall, call: BulkCall): string | Job
   if (given.length > 0 !== (args.job !== undefined)) return args.job ?? Object.fromEntries(given);
   throw usageError({
     code: args.job === undefined ? "missing-argument" : "conflicting-flags",
-    message: `${call} needs either the id of a job or --all, --state, --group or --older-than`,
-    reason: args.job === undefined ? "neither is given" : "both are given",
+    message: `${call} needs either a job id or one of --all, --state, --group and --older-than`,
+    reason: args.job === undefined ? "neither was given" : "both were given",
     suggestions: [
       {
         command: `client queue ${call === "cancel" ? "show" : "failed"}`,
@@ -107,8 +107,10 @@ async function askToDelete(context: CommandContext, what: string): Promise<void>
   throw new OperatorError({
     code: "not-confirmed",
     message: `the command would delete ${what}`,
-    reason: canAsk(context) ? "that was not confirmed" : "there is no terminal to ask",
-    suggestions: ["repeat the command with --yes"],
+    reason: canAsk(context)
+      ? "the deletion was not confirmed"
+      : "there is no terminal to ask for confirmation",
+    suggestions: ["run the command again with --yes"],
     exitCode: exitCodes.negative,
     effect: "nothing was written",
   });
@@ -133,7 +135,7 @@ async function withProgress(
   } catch (error) {
     if (jobs > 0)
       await messages.printLine(
-        `${pluralize(jobs, "job")} ${done} before this error; the same command does the rest`,
+        `${pluralize(jobs, "job")} ${done} before this error; run the same command again to process the rest`,
       );
     throw error;
   }
@@ -162,12 +164,12 @@ async function changeSelected(
 
 const cancelCommand = command({
   description:
-    "Delete a job that has not ended, or all that the flags select. If a job runs, its handler gets the signal, and its writes are not committed.",
+    "Delete an unfinished job, or all jobs that the flags select. If a job is running, its handler's signal is aborted and its writes are not committed.",
   args: { ...selectorArgs("cancel"), yes, ...clientArgs },
   examples: {
     "rusty-boat client queue cancel mail reminder/7": "",
     "rusty-boat client queue cancel hooks --group acme --state waiting":
-      "shows the count, and asks",
+      "show the count and ask for confirmation",
   },
   run(call) {
     const target = targetOf(call, "cancel");
@@ -201,7 +203,7 @@ function resolve(
       throw new OperatorError({
         code: "no-such-job",
         message: `queue ${JSON.stringify(queue)} has no failed job ${JSON.stringify(target)}`,
-        reason: "the job does not exist, or has attempts left",
+        reason: "the job does not exist, or still has attempts left",
         suggestions: [{ command: "client queue failed", args: [queue], flags: [] }],
         exitCode: exitCodes.negative,
         effect: "nothing was written",
@@ -212,7 +214,7 @@ function resolve(
 }
 
 const retryCommand = command({
-  description: "Put failed jobs at the end of their queue, with all their attempts.",
+  description: "Move failed jobs to the back of their queue and reset their attempts.",
   args: { ...selectorArgs("retry"), ...clientArgs },
   examples: {
     "rusty-boat client queue retry mail welcome/7": "",
@@ -223,7 +225,7 @@ const retryCommand = command({
 });
 
 const discardCommand = command({
-  description: "Delete failed jobs, or completed ones that are still kept.",
+  description: "Delete failed jobs, or completed jobs that are still retained.",
   args: { ...selectorArgs("discard"), yes, ...clientArgs },
   examples: {
     "rusty-boat client queue discard mail welcome/7": "",
@@ -237,7 +239,7 @@ const removeCommand = command({
   description:
     "Delete a queue with all its jobs, schedules, limits and pauses, even while it is in use.",
   args: { name, yes, ...clientArgs },
-  examples: { "rusty-boat client queue remove mail": "shows the count, and asks" },
+  examples: { "rusty-boat client queue remove mail": "show the count and ask for confirmation" },
   run: (call) =>
     withQueue(call, async (calls, keys) => {
       const { args, context } = call;

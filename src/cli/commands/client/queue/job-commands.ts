@@ -37,7 +37,7 @@ import {
 } from "./format-jobs.ts";
 import { groupOption, movingJobError, name, printDone, withQueue } from "./queue-calls.ts";
 
-const job = argument("Id of the job");
+const job = argument("Job id");
 
 const selectedGroup = ({ group }: { readonly group?: string | undefined }) =>
   group === undefined ? {} : { group };
@@ -65,10 +65,10 @@ const noSuchJob = (
         : `job ${JSON.stringify(id)} of queue ${JSON.stringify(queue)} is ${found}`,
     reason:
       found === undefined
-        ? "a job is forgotten when it is cancelled or discarded, and some time after its completion"
+        ? "a job is deleted when it is cancelled or discarded, and some time after it completes"
         : found === "failed"
-          ? "a failed job is deleted by `discard`, and run again by `retry`"
-          : "the command is not for a job in this state",
+          ? "use `discard` to delete a failed job, or `retry` to run it again"
+          : "the command does not apply to a job in this state",
     suggestions: [
       ...(found === "failed" ? ["discard", "retry"] : []).map((verb) => ({
         command: `client queue ${verb}`,
@@ -97,19 +97,19 @@ export async function explainUnchanged(
   const found = (await getJob(calls, keys, id, {}))?.state;
   return found !== undefined && states.includes(found)
     ? movingJobError(
-        `job ${JSON.stringify(id)} is ${found} now, but was not a moment ago`,
-        "run `client queue pause`, repeat the command, and run `client queue resume`",
+        `job ${JSON.stringify(id)} is ${found} now, but was in a different state a moment ago`,
+        "run `client queue pause`, then this command again, then `client queue resume`",
       )
     : noSuchJob(keys.name, { id, found });
 }
 
 const showCommand = command({
   description:
-    "Show the state, the limits and the size of a queue, or one group, or one job with its data, progress, result and errors.",
+    "Show a queue's state, limits and size, a single group, or a single job with its data, progress, result and errors.",
   args: {
     name,
     job: optionalArgument("Id of a job"),
-    group: groupOption("Show the numbers of this group"),
+    group: groupOption("Show the job counts for this group"),
     ...clientArgs,
   },
   examples: {
@@ -124,7 +124,7 @@ const showCommand = command({
       if (group !== undefined && id !== undefined)
         throw usageError({
           code: "conflicting-flags",
-          message: "show takes either the id of a job or --group",
+          message: "show takes either a job id or --group",
           reason: "both are given",
           suggestions: [{ command: "client queue show", args: [queue, id], flags: [] }],
         });
@@ -154,20 +154,20 @@ const showCommand = command({
 
 const jobsCommand = command({
   description:
-    "List the jobs in one state. Waiting jobs come by priority and then group by group, delayed ones the next first, failed and completed ones the newest first.",
+    "List the jobs in one state. Waiting jobs are ordered by priority and then by group, delayed jobs by due time, and failed and completed jobs newest first.",
   args: {
     name,
     state: argument(`One of ${jobStates.join(", ")}`, stateTypeOf(jobStates)),
-    group: groupOption("Only the jobs of this group"),
+    group: groupOption("List only the jobs in this group"),
     limit: option("Maximum number of jobs", countIn({ min: 1, max: 1000, example: 1000 }), {
       default: "100",
     }),
-    after: option("Continue at the position that the last call has printed", text("position")),
+    after: option("Continue from the position printed by the previous call", text("position")),
     ...clientArgs,
   },
   examples: {
     "rusty-boat client queue jobs mail delayed": "",
-    "rusty-boat client queue jobs mail failed --json": "with data and stacks",
+    "rusty-boat client queue jobs mail failed --json": "include data and stack traces",
   },
   run: (call) =>
     withQueue(call, async (calls, keys) => {
@@ -195,7 +195,7 @@ const jobsCommand = command({
 
 const rescheduleCommand = command({
   description: "Change the time at which a waiting or delayed job is due.",
-  args: { name, job, delay: option("Time from now", duration, { default: "0s" }), ...clientArgs },
+  args: { name, job, delay: option("Delay from now", duration, { default: "0s" }), ...clientArgs },
   examples: {
     "rusty-boat client queue reschedule mail reminder/7": "run it now",
     "rusty-boat client queue reschedule mail reminder/7 --delay 2h": "",
@@ -237,7 +237,7 @@ const pauseCommand = (verb: "pause" | "resume", description: string) =>
   });
 
 const schedulesCommand = command({
-  description: "List the schedules of a queue, with their next and last run, and skipped moments.",
+  description: "List the schedules of a queue, with their next, last and skipped runs.",
   args: { name, ...clientArgs },
   examples: { "rusty-boat client queue schedules mail": "" },
   run: (call) =>
@@ -254,7 +254,7 @@ const schedulesCommand = command({
 });
 
 const unscheduleCommand = command({
-  description: "Remove a schedule. Jobs that it has added stay.",
+  description: "Remove a schedule. Jobs that it has already added are kept.",
   args: { name, schedule: argument("Name of the schedule"), ...clientArgs },
   examples: { "rusty-boat client queue unschedule mail digest": "" },
   run: (call) =>
@@ -265,7 +265,7 @@ const unscheduleCommand = command({
       throw new OperatorError({
         code: "no-such-schedule",
         message: `queue ${JSON.stringify(queue)} has no schedule ${JSON.stringify(schedule)}`,
-        reason: "it was removed, or no program has called `repeat` with this name",
+        reason: "it was removed, or no application has called `repeat` with this name",
         suggestions: [{ command: "client queue schedules", args: [queue], flags: [] }],
         exitCode: exitCodes.negative,
         effect: "nothing was written",
@@ -280,9 +280,9 @@ export const jobCommands = {
   pause: async () =>
     pauseCommand(
       "pause",
-      "Let no worker start a job of the queue, or of one group. Running jobs go on to their end.",
+      "Stop workers from starting jobs in a queue or in one group. Running jobs are allowed to finish.",
     ),
-  resume: async () => pauseCommand("resume", "End the pause of a queue, or of one group."),
+  resume: async () => pauseCommand("resume", "Resume a paused queue or group."),
   schedules: async () => schedulesCommand,
   unschedule: async () => unscheduleCommand,
 };

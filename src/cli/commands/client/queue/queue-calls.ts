@@ -47,13 +47,13 @@ export function withKeyCalls(
       if (error instanceof OutpacedError)
         throw new OperatorError({
           code,
-          message: "the queue is not removed",
+          message: "the queue was not removed",
           reason,
-          suggestions: ["stop the producers, and repeat the command"],
+          suggestions: ["stop the producers, then run the command again"],
           exitCode: exitCodes.negative,
-          effect: "a part of its jobs is deleted",
+          effect: "some of its jobs were deleted",
         });
-      if (code === "conflict") throw movingJobError(reason, "then repeat the command");
+      if (code === "conflict") throw movingJobError(reason, "then run the command again");
       if (code !== "revision-unavailable")
         throw usageError({
           code: "bad-value",
@@ -61,12 +61,12 @@ export function withKeyCalls(
           reason,
           suggestions: [listSuggestion],
         });
-      const message = "the jobs change too fast to be read at one revision";
+      const message = "the jobs are changing too fast to be read at one revision";
       throw new OperatorError({
         code,
         message,
         reason,
-        suggestions: ["repeat the command"],
+        suggestions: ["run the command again"],
         exitCode: exitCodes.negative,
         effect: "nothing to show",
       });
@@ -88,7 +88,7 @@ export const printDone = (
 export const movingJobError = (reason: string, suggestion: string): OperatorError =>
   new OperatorError({
     code: "conflict",
-    message: "the job has changed during the command",
+    message: "the job changed while the command was running",
     reason,
     suggestions: [suggestion],
     exitCode: exitCodes.negative,
@@ -116,7 +116,7 @@ async function explainMissing(boat: KeyCalls, queue: string) {
   const others = page.names.map((one) => JSON.stringify(one)).join(", ");
   const reason =
     others === ""
-      ? "a queue exists from its first job on"
+      ? "a queue is created when its first job is added"
       : `the store has ${others}${page.next === null ? "" : " and others"}`;
   const suggestions = [listSuggestion];
   return { message: `queue ${JSON.stringify(queue)} does not exist`, reason, suggestions };

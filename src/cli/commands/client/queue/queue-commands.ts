@@ -23,8 +23,12 @@ import { name, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
 const partQueuesMax = 50;
 
 const listCommand = command({
-  description: "List the queues with their numbers of jobs, and why waiting jobs do not start.",
-  args: { prefix: optionalArgument("Only queues whose names begin with it"), ...clientArgs },
+  description:
+    "List the queues with their job counts, and the reason if waiting jobs are not starting.",
+  args: {
+    prefix: optionalArgument("List only queues whose names start with this prefix"),
+    ...clientArgs,
+  },
   examples: { "rusty-boat client queue ls": "", "rusty-boat client queue ls billing/ --json": "" },
   run: (call) =>
     withKeyCalls(call, async (boat, reads) => {
@@ -72,18 +76,18 @@ const formatJob = ({ id, attempts, error, data }: FailedJob): string =>
     .join("  ");
 
 const failedCommand = command({
-  description: "List the jobs of a queue that have no attempt left, ordered by id.",
+  description: "List the jobs in a queue that have no attempts left, ordered by id.",
   args: {
     name,
     limit: option("Maximum number of jobs", countIn({ min: 1, max: 1_000_000, example: 1000 }), {
       default: "100",
     }),
-    after: option("Begin after the job with this id", text("id")),
+    after: option("Start after the job with this id", text("id")),
     ...clientArgs,
   },
   examples: {
     "rusty-boat client queue failed mail": "",
-    "rusty-boat client queue failed mail --json": "with the whole data",
+    "rusty-boat client queue failed mail --json": "include the full data",
   },
   run: (call) =>
     withKeyCalls(call, async (boat) => {
@@ -108,13 +112,12 @@ const failedCommand = command({
 });
 
 export const queueGroup = group({
-  description:
-    "Show the job queues of the library and their jobs; add, pause, limit, cancel and retry.",
+  description: "Inspect and manage job queues: list, add, pause, limit, cancel and retry jobs.",
   examples: {
-    "rusty-boat client queue": "list the queues with their numbers of jobs",
+    "rusty-boat client queue": "list the queues with their job counts",
     "rusty-boat client queue show mail welcome/7": "show a job with its data and errors",
     "rusty-boat client queue groups hooks": "find the group with the largest backlog",
-    "rusty-boat client queue failed mail": "list the failed jobs of the queue mail",
+    "rusty-boat client queue failed mail": "list the failed jobs in the queue mail",
     "rusty-boat client queue retry mail --all": "run them again",
     "rusty-boat client queue discard mail welcome/7": "delete one of them",
   },

@@ -42,7 +42,7 @@ export class Reports {
     this.#report(error, undefined, () =>
       this.#warn(
         "worker-error",
-        `a worker of the queue ${JSON.stringify(this.#keys.name)} continues after an error: ${message}`,
+        `a worker for queue ${JSON.stringify(this.#keys.name)} is continuing after an error: ${message}`,
       ),
     );
   };
@@ -83,9 +83,9 @@ export class Reports {
 
   onSuspect(job: TakenJob): void {
     const { maxCrashes } = this.#settings;
-    const text = `its worker died or lost the lease ${pluralize(job.record.expiries, "time")}, so it may be crashing its process. It is failed after ${maxCrashes} (\`maxCrashes\`), unless it is cancelled`;
+    const text = `its worker died or lost the lease ${pluralize(job.record.expiries, "time")}, so the job may be crashing its process. Unless it is cancelled, it will be marked as failed after ${maxCrashes} (\`maxCrashes\`)`;
     const error = new BoatError(text, { code: "job-suspect", applied: "no" });
-    this.onSetback(error, job, "runs apart from other suspects");
+    this.onSetback(error, job, "runs in isolation from other suspect jobs");
   }
 
   /**

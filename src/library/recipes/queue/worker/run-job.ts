@@ -188,12 +188,12 @@ export class JobRun {
           taken.abortAttempt(error);
         };
         const abandon = (): void => {
-          const text = `its handler has not returned within ${abandonAfterMs} ms of the signal, and may still be running`;
+          const text = `its handler did not return within ${abandonAfterMs} ms of the abort signal and may still be running`;
           const code = taken.loss === "cancelled" ? "job-cancelled" : "job-lost";
           const error = new BoatError(text, { code, applied: "no" });
           // Only cancellations are reported here. `#onThrown` reports lost jobs.
           if (code === "job-cancelled" && !taken.isCut)
-            reports.onSetback(error, taken, "is cancelled, and gives up its slot");
+            reports.onSetback(error, taken, "was cancelled and is giving up its slot");
           reject(error);
         };
         cancels.push(callAfter(host, runTimeoutMs, onTimeout));
@@ -265,7 +265,7 @@ export class JobRun {
           reports.onSetback(
             error,
             taken,
-            "and others that must write wait until the store has room",
+            "and other jobs that need to write are waiting until the store has space",
           ),
         );
       return smaller;
@@ -283,7 +283,7 @@ export class JobRun {
       reports.onSetback(
         taken.blockError ?? taken.signal.reason,
         taken,
-        "has run, but is not completed",
+        "ran, but was not marked as completed",
       );
     return outcome !== "conflict";
   }
@@ -296,7 +296,7 @@ export class JobRun {
         code: error.code,
         applied: "no",
       });
-    reports.onSetback(error, taken, "runs again after a conflict");
+    reports.onSetback(error, taken, "will run again after a conflict");
     const ms = Math.min(conflictBackoff.firstMs * 2 ** (count - 1), conflictBackoff.maxMs);
     await host.wait(sleep(host, ms / 2 + host.random.below(ms / 2), { signal: taken.signal }));
     if (this.#hasRate) await this.#runner.rates.admit(taken.signal);
@@ -311,11 +311,11 @@ export class JobRun {
     if (taken.isCut) return await taken.giveBack();
     if (taken.loss === "lost") {
       if (taken.blockError === null) reports.onRetried(thrown, taken);
-      else reports.onSetback(taken.blockError, taken, "is aborted, and runs again");
+      else reports.onSetback(taken.blockError, taken, "was aborted and will run again");
       return await taken.giveBack();
     }
     if (isFullError(thrown)) {
-      reports.onSetback(thrown, taken, "is delayed, and keeps its attempt");
+      reports.onSetback(thrown, taken, "was delayed without using up an attempt");
       return await taken.retryAfter(fullStoreDelayMs);
     }
     const { failures } = taken.record;

@@ -107,7 +107,7 @@ export class TakenJob {
   }
 
   get name(): string {
-    return `job ${JSON.stringify(this.record.id)} of the queue ${JSON.stringify(this.#keys.name)}`;
+    return `job ${JSON.stringify(this.record.id)} in queue ${JSON.stringify(this.#keys.name)}`;
   }
 
   isLastAttempt(workerAttempts: number): boolean {
@@ -200,7 +200,7 @@ export class TakenJob {
     const blockedMs = Math.round(now - this.#timerAt);
     if (blockedMs < ttlMs * blockedFractionMin) return this.abort(lateText);
     longLeases.onBlocked(this.record, { blockedMs, ttlMs });
-    const reason = `its lease of ${ttlMs} ms has ended while the event loop was blocked or the process was suspended, for at least ${blockedMs} ms. Raise \`ttlMs\`, or compute in a worker thread`;
+    const reason = `its lease of ${ttlMs} ms expired while the event loop was blocked or the process was suspended for at least ${blockedMs} ms. Raise \`ttlMs\`, or move the computation to a worker thread`;
     this.blockError ??= this.#lostError(reason);
     this.abort(reason);
   }
@@ -211,7 +211,7 @@ export class TakenJob {
   }
 
   #lostError(reason: string): BoatError {
-    const text = `job ${JSON.stringify(this.record.id)} may run elsewhere: ${reason}`;
+    const text = `job ${JSON.stringify(this.record.id)} may be running elsewhere: ${reason}`;
     return new BoatError(text, { code: "job-lost", applied: "no" });
   }
 
@@ -392,7 +392,7 @@ export class TakenJob {
       if (this.#entry === null) return "left";
       if ((reply.results[0] as Entry | null | undefined)?.revision === revision) return "conflict";
       this.abortIfLate();
-      this.abort("its lease has ended, or it was cancelled");
+      this.abort("its lease expired, or it was cancelled");
       this.drop();
       return "left";
     };

@@ -8,7 +8,7 @@
 import { unreachable } from "../../../../base/assert.ts";
 import type { StorePin } from "../../../../client/known-store.ts";
 import { deferred } from "../../../../platform/deferred.ts";
-import { checkArgument, checkOptions } from "../../../arguments.ts";
+import { checkOptions, checkValue } from "../../../arguments.ts";
 import { type CallOptions, callOptions } from "../../../calls.ts";
 import { BoatError, closedError } from "../../../errors.ts";
 import { Alarm } from "../../alarm.ts";
@@ -139,7 +139,7 @@ export class Worker {
     handler: JobHandler,
     options: WorkOptions,
   ): Promise<Worker> {
-    checkArgument(typeof handler === "function", "`handler` must be a function", "work");
+    checkValue(handler, typeof handler === "function", "`handler` must be a function", "work");
     const { settings, limits } = checkWorkOptions(options);
     // Probe the cluster with a request that writes nothing. It fails if the cluster is unreachable,
     // its feature level is too low, or this client has read-only access.
@@ -222,11 +222,11 @@ export class Worker {
       !taken.isCompleted && taken.loss !== "cancelled";
     const report = (job: HeldJob, text: string): CutJob => {
       const error = new BoatError(text, { code: "job-lost", applied: "no" });
-      job.runner.reports.onSetback(error, job.taken, "is cut off, and will run again");
+      job.runner.reports.onSetback(error, job.taken, "was interrupted and will run again");
       return { queue: this.#keys.name, id: job.id };
     };
-    const lateText = `its worker has stopped before the job was completed. To wait longer, pass \`timeoutMs\` to \`dispose\` or \`stop\``;
-    const fullText = "its worker has stopped while the store had no room for its writes";
+    const lateText = `its worker stopped before the job completed. To wait longer, pass \`timeoutMs\` to \`dispose\` or \`stop\``;
+    const fullText = "its worker stopped while the store had no space for its writes";
     return [
       ...withoutSpace.filter(isOpen).map((job) => report(job, fullText)),
       ...unfinished.filter(isOpen).map((job) => report(job, lateText)),
@@ -306,7 +306,7 @@ export class Worker {
         effect.job.taken.onCancelled();
         break;
       case "abandon":
-        effect.job.taken.abort("the nodes have another store now");
+        effect.job.taken.abort("the nodes now have a different store");
         effect.job.taken.drop();
         break;
       case "stopped":
