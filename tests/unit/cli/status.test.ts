@@ -262,7 +262,7 @@ describe("a voter that responds but does not count toward the quorum", () => {
     expect(json().quorumProblems).toEqual([{ node: 2, reason: expect.stringContaining(reason) }]);
   });
 
-  test("is not reported for nodes that are down, non-voters, or followers during an election", () => {
+  test("is not confused with a node that is down, a non-voter, or a follower during an election", () => {
     const outsider = report(4, "(role follower) (term 7) (leader none)");
     for (const answers of [
       [deafLeader, refused, follower(3, 1), outsider],

@@ -1,4 +1,7 @@
-/** Parsing of durations, sizes, counts and node ids; suggestions for misspelled words. */
+/**
+ * Tests the parsing of durations, sizes, counts and node IDs, and the suggestions for misspelled
+ * words.
+ */
 import { expect, test } from "bun:test";
 import { formatDuration, parseDuration } from "../../../src/base/duration.ts";
 import {
@@ -98,14 +101,14 @@ test("formatted durations and sizes are parsed back exactly", () => {
   );
 });
 
-test("a count has only digits and is a safe integer", () => {
+test("a count must consist of digits only and be a safe integer", () => {
   expect(parseCount("42")).toBe(42);
   for (const text of ["", "-1", "1.0", "0x10", "1e3", " 1", "99999999999999999999"]) {
     expect(parseCount(text)).toBeNull();
   }
 });
 
-test("a node id is written 3 or node3", () => {
+test("a node ID can be written as 3 or node3", () => {
   expect(parseNodeName("3")).toBe(parseNodeName("node3"));
   expect(parseNodeName("3") as number).toBe(3);
   for (const text of ["0", "03", "node", "node0", "Node3", "3 ", "65536", "-1", ""]) {
@@ -119,7 +122,7 @@ test("a list of nodes must not contain duplicates", () => {
   expect(parseNodeList("1,,2")).toBeNull();
 });
 
-test("a misspelled word is corrected; an unrelated word has no suggestion", () => {
+test("a misspelled word gets a suggestion, but an unrelated word does not", () => {
   const known = ["status", "stop", "restart", "partition"];
   expect(closestMatch("statsu", known)).toBe("status");
   expect(closestMatch("part", known)).toBe("partition");
@@ -127,7 +130,7 @@ test("a misspelled word is corrected; an unrelated word has no suggestion", () =
   expect(closestMatch("explode", known)).toBeNull();
 });
 
-test("swapping two adjacent letters has distance 1", () => {
+test("swapping two adjacent characters has an edit distance of 1", () => {
   expect(editDistance("ab", "ba")).toBe(1);
   expect(editDistance("kitten", "sitting")).toBe(3);
   expect(editDistance("", "abc")).toBe(3);
@@ -144,7 +147,7 @@ test.each([
   ["1,5s", "a comma could be a thousands separator or a decimal mark; omit"],
   ["1:30", "a colon is ambiguous; use"],
   ["soon", "expected a duration"],
-])("a flag refuses the duration %p: %s", (value, cause) => {
+])("a flag rejects the duration %p: %s", (value, cause) => {
   for (const type of [duration, durationIn({ min: 1, max: 1000 })])
     expect(() => parseValue(type, { source: "--ttl", value })).toThrow(`(${cause}`);
 });
@@ -153,6 +156,6 @@ test.each([
   ["10m", "it is a duration"],
   ["2040-02-30 12:00Z", "there is no such day"],
   ["1970-01-02 12:00Z", "expected a date and time from 1974 to 3999"],
-])("a flag refuses the moment %p: %s", (value, cause) => {
+])("a flag rejects the timestamp %p: %s", (value, cause) => {
   expect(() => parseValue(moment, { source: "--expires-at", value })).toThrow(`(${cause}`);
 });

@@ -1,4 +1,7 @@
-/** The time of day of a cluster, as programs see it: after downtime, with wrong clocks, and in tests that skip weeks. */
+/**
+ * Tests the cluster's wall-clock time as applications see it: after downtime, with wrong clocks,
+ * and in tests that skip weeks.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
@@ -27,13 +30,19 @@ async function start(nodes: number, skews: Record<number, number> = {}): Promise
 const schedule = (when: { delayMs?: number; runAt?: Date | number }, prefix = "due/") =>
   bench.boat.txn({ do: [{ schedule: prefix, value: "", ...when }] });
 
-/** By the clock of the test, so that the result does not depend on when it is asked. */
+/**
+ * Returns when the next key under `prefix` is due, on the test's clock, so that the result does not
+ * depend on when this is called.
+ */
 async function dueAt(prefix = "due/"): Promise<number> {
   const { results } = await bench.boat.txn({ do: [{ take: prefix, into: "taken/", limit: 0 }] });
   return bench.cluster.now + (results[0] as Scheduled).nextMs!;
 }
 
-/** A request takes a few milliseconds. */
+/**
+ * Expects `actual` to be between 2 ms before and `lateMs` after `expected`. The tolerance allows
+ * for request latency.
+ */
 function expectNear(actual: number, expected: number, lateMs = 30): void {
   expect(actual - expected).toBeGreaterThanOrEqual(-2);
   expect(actual - expected).toBeLessThanOrEqual(lateMs);
@@ -56,7 +65,7 @@ const expectRightTime = async (): Promise<void> =>
   expectNear(await bench.boat.now().then((now) => bench.cluster.timeOfDay - now), 0);
 
 describe.each([1, 3])("with %d nodes", (nodes) => {
-  test("a delay counts downtime, and a lock does not", async () => {
+  test("downtime counts toward a delay, but not toward a lock's TTL", async () => {
     await start(nodes);
     const lock = await bench.other.lock("a", { ttlMs: 10_000 });
     const expected = await delay(60_000);
@@ -69,7 +78,7 @@ describe.each([1, 3])("with %d nodes", (nodes) => {
     await lock.release();
   });
 
-  test("a delay that begins right after a stall of the leader is complete", async () => {
+  test("a delay that starts right after a leader stall lasts its full length", async () => {
     await start(nodes);
     await bench.boat.put("session", "");
     const leader = await bench.cluster.leader();
@@ -84,7 +93,7 @@ describe.each([1, 3])("with %d nodes", (nodes) => {
     expectNear(await dueAt(), expected);
   });
 
-  test("durations keep running after the clocks are set back, and after they are corrected", async () => {
+  test("delays are unaffected when the clocks are set back and then corrected", async () => {
     await start(nodes);
     const first = await delay(hourMs);
     await bench.cluster.setTimeOfDay(bench.cluster.timeOfDay - yearMs);
@@ -110,50 +119,60 @@ describe.each([1, 3])("with %d nodes", (nodes) => {
   });
 });
 
-describe.each([yearMs, -yearMs, 5000, -5000])("one clock of three is off by %d ms", (skewMs) => {
-  test.each([1, 2, 3])("node %d, from the start", async (id) => {
-    await start(3, { [id]: skewMs });
-    const expected = await delay(hourMs);
-    await expectRightTime();
-    await stopAll(10_000);
-    bench.cluster.restart();
-    expectNear(await dueAt(), expected);
-  });
+describe.each([yearMs, -yearMs, 5000, -5000])(
+  "when one of three clocks is off by %d ms",
+  (skewMs) => {
+    test.each([1, 2, 3])(
+      "the time and delays are correct if node %d is off from the start",
+      async (id) => {
+        await start(3, { [id]: skewMs });
+        const expected = await delay(hourMs);
+        await expectRightTime();
+        await stopAll(10_000);
+        bench.cluster.restart();
+        expectNear(await dueAt(), expected);
+      },
+    );
 
-  test.each([0, 1])("later, %d nodes after the leader", async (distance) => {
-    await start(3);
-    const expected = await delay(hourMs);
-    servers[1 + (((await bench.cluster.leader()) - 1 + distance) % 3)]!.skewMs = skewMs;
-    await bench.cluster.advance(1000);
-    await expectRightTime();
-    await bench.cluster.killLeader();
-    expectNear(await dueAt(), expected, 5000);
-  });
+    test.each([0, 1])(
+      "the time and delays are correct if the clock goes wrong later, on the leader + %d",
+      async (distance) => {
+        await start(3);
+        const expected = await delay(hourMs);
+        servers[1 + (((await bench.cluster.leader()) - 1 + distance) % 3)]!.skewMs = skewMs;
+        await bench.cluster.advance(1000);
+        await expectRightTime();
+        await bench.cluster.killLeader();
+        expectNear(await dueAt(), expected, 5000);
+      },
+    );
 
-  test("while another node is down, nothing ends early, also when that one returns", async () => {
-    await start(3);
-    const first = await delay(hourMs);
-    await stopAll(20_000);
-    servers[1]!.skewMs = skewMs;
-    for (const id of [1, 2]) bench.cluster.restart(id);
-    const second = await delay(hourMs, "second/");
-    bench.cluster.restart(3);
-    await bench.cluster.advance(2000);
-    await expectRightTime();
-    // Two clocks do not tell how long the cluster was down, if the wrong one is behind.
-    expectNear(await dueAt(), first, skewMs > 0 ? 30 : 25_000);
-    expectNear(await dueAt("second/"), second);
-  });
-});
+    test("no delay ends early while another node is down, or when that node returns", async () => {
+      await start(3);
+      const first = await delay(hourMs);
+      await stopAll(20_000);
+      servers[1]!.skewMs = skewMs;
+      for (const id of [1, 2]) bench.cluster.restart(id);
+      const second = await delay(hourMs, "second/");
+      bench.cluster.restart(3);
+      await bench.cluster.advance(2000);
+      await expectRightTime();
+      // If the wrong clock is behind, two clocks are not enough to tell how long the cluster was
+      // down.
+      expectNear(await dueAt(), first, skewMs > 0 ? 30 : 25_000);
+      expectNear(await dueAt("second/"), second);
+    });
+  },
+);
 
-test("a single node trusts its machine", async () => {
+test("a single node trusts its own machine's clock", async () => {
   await start(1);
   const expected = await delay(2 * dayMs);
   servers[1]!.skewMs = dayMs;
   expectNear(await dueAt(), expected - dayMs);
 });
 
-test("a step accepts a moment, and writes no clock key", async () => {
+test("a schedule step accepts `runAt`, and writes no clock key", async () => {
   const { cluster, boat } = bench;
   const expected = cluster.now + dayMs;
   await schedule({ runAt: new Date(cluster.timeOfDay + dayMs) });
@@ -163,7 +182,7 @@ test("a step accepts a moment, and writes no clock key", async () => {
   expect(inSeconds.message).toContain("a Unix timestamp in milliseconds");
 });
 
-test("a test skips weeks, and locks and watches go on", async () => {
+test("locks and watches keep working when a test skips weeks ahead", async () => {
   await start(3);
   const { cluster, boat, other } = bench;
   const lock = await boat.lock("a", { ttlMs: 5000 });
@@ -177,7 +196,7 @@ test("a test skips weeks, and locks and watches go on", async () => {
   expect(lock.signal.aborted).toBe(false);
 });
 
-test("doctor names the clocks that are wrong", async () => {
+test("doctor names the nodes whose clocks are wrong", async () => {
   await start(3, { 1: yearMs, 2: 300 });
   const diagnose = async () => {
     await bench.cluster.advance(3000);
@@ -199,7 +218,7 @@ test("doctor names the clocks that are wrong", async () => {
   expect((await diagnose()).state).toBe("well");
 });
 
-test.each([1, 3])("a jump of %d clocks leaves a line in the log and for doctor", async (nodes) => {
+test.each([1, 3])("a jump of %d clock(s) is logged and reported by doctor", async (nodes) => {
   await start(nodes);
   const { cluster, boat } = bench;
   const lines = () =>
@@ -236,7 +255,7 @@ test.each([1, 3])("a jump of %d clocks leaves a line in the log and for doctor",
 test.each([
   ["behind", -yearMs, hourMs],
   ["ahead", yearMs, yearMs + hourMs],
-])("`expiresAt` holds after clocks that were %s are corrected", async (_, errorMs, leftMs) => {
+])("`expiresAt` is honored after clocks that were %s are corrected", async (_, errorMs, leftMs) => {
   const { cluster, boat } = bench;
   const expiresAt = cluster.timeOfDay + leftMs;
   await boat.put("before", "", { expiresAt });
@@ -250,7 +269,7 @@ test.each([
   expect(await boat.count({ prefix: "" })).toBe(0);
 });
 
-test("until the feature level is raised, the store tells no time of day", async () => {
+test("`now` fails with level-too-low until the feature level is raised", async () => {
   const prepare = (server: SimServer): void => {
     if (server.id === 3) server.changeRelease(featureLevel(2));
   };
@@ -259,7 +278,7 @@ test("until the feature level is raised, the store tells no time of day", async 
   expect((await errorOf(bench.boat.now())).code).toBe("level-too-low");
 });
 
-test("entries, versions and changes say when they were made, also after a restart", async () => {
+test("entries, versions and changes report `changedAt`, even after a restart", async () => {
   const { cluster, boat } = bench;
   const { revision: after } = await boat.put("other", "");
   const moments: number[] = [];
@@ -288,7 +307,7 @@ test("entries, versions and changes say when they were made, also after a restar
     expect(entry!.changedAt).toBe(versions[2]!.changedAt!);
 });
 
-test("after a skip, a worker runs what has become due, and is idle again", async () => {
+test("after a skip, a worker runs the jobs that became due, and otherwise stays idle", async () => {
   const { cluster, boat } = bench;
   const seen: unknown[] = [];
   await boat.queue("q").add("later", { delayMs: 3 * dayMs });

@@ -1,4 +1,4 @@
-/** `transact`, on a simulated cluster. */
+/** Tests `transact` on a simulated cluster. */
 import { expect, test } from "bun:test";
 import type { Tx } from "../../../src/index.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
@@ -12,7 +12,10 @@ async function increment(tx: Tx, key = "n"): Promise<number> {
   return next;
 }
 
-/** How often a transaction runs if `change` happens between its first reads and its commit. */
+/**
+ * Returns how many times a transaction runs if `change` happens between its first reads and its
+ * commit.
+ */
 async function runsWith(
   read: (tx: Tx) => Promise<unknown>,
   change: () => Promise<unknown>,
@@ -26,7 +29,7 @@ async function runsWith(
   return runs;
 }
 
-test("callers of one client take turns: no commit fails, and a function runs at most twice", async () => {
+test("conflicting transactions on one client take turns, so no commit fails and each runs at most twice", async () => {
   let [runs, results] = [0, [] as number[]];
   const requests = await requestsOf(async () => {
     results = await Promise.all(
@@ -42,7 +45,7 @@ test("callers of one client take turns: no commit fails, and a function runs at 
   expect([requests.filter((name) => name === "txn").length, runs]).toEqual([60, 119]);
 });
 
-test("callers of two clients, with keys in any order, lose no update", async () => {
+test("transactions on two clients lose no updates, whatever order they access keys in", async () => {
   const both = (at: number) => async (tx: Tx) => {
     for (const key of at % 3 === 0 ? ["a", "b"] : ["b", "a"]) await increment(tx, key);
   };
@@ -50,7 +53,7 @@ test("callers of two clients, with keys in any order, lose no update", async () 
   expect((await t.boat.list()).map((entry) => entry.text())).toEqual(["30", "30"]);
 });
 
-test("all reads show one revision, and a transaction that only reads commits nothing", async () => {
+test("all reads see one revision, and a read-only transaction is not retried for later changes", async () => {
   await t.boat.put("b", "old");
   const seen = await t.boat.transact(async (tx) => {
     await tx.get("a");
@@ -65,7 +68,7 @@ test("all reads show one revision, and a transaction that only reads commits not
   expect(seen).toEqual(["old", 1]);
 });
 
-test("reads show the earlier writes of the transaction", async () => {
+test("reads see the transaction's own earlier writes", async () => {
   for (const key of ["k/a", "k/b", "k/c", "k/\uffff"]) await t.boat.put(key, "stored");
   await t.boat.transact(async (tx) => {
     tx.delete("k/a");
@@ -81,7 +84,7 @@ test("reads show the earlier writes of the transaction", async () => {
 });
 
 test.each([3, 300])(
-  "a key that enters, leaves or changes in a range of %d keys is a conflict",
+  "adding, deleting or changing a key in a listed range of %d keys causes a conflict",
   async (count) => {
     await t.boat.txn({ do: times(count, (at) => ({ put: `k/${at}`, value: "" })) });
     const list = (tx: Tx) => tx.list({ prefix: "k/" });
@@ -92,7 +95,7 @@ test.each([3, 300])(
   },
 );
 
-test("a limited list conflicts only up to its last key, and an absent key when it appears", async () => {
+test("a limited list conflicts only up to its last key, and a missing key conflicts only if it is created", async () => {
   for (const key of ["b", "d", "f"]) await t.boat.put(key, "");
   const list = (tx: Tx) => tx.list({ to: "g" }, { limit: 2 });
   expect(await runsWith(list, () => t.other.put("e", ""))).toBe(1);
@@ -112,7 +115,7 @@ test("a limited list conflicts only up to its last key, and an absent key when i
   ).toBe(1);
 });
 
-test("a compacted revision runs the function again, also if it catches the error", async () => {
+test("the callback is rerun if its revision is compacted, even if it catches the error", async () => {
   const read = async (tx: Tx) => {
     await tx.get("a");
     if (!(await t.boat.get("compacted")))
@@ -122,7 +125,7 @@ test("a compacted revision runs the function again, also if it catches the error
   expect(await runsWith(read, async () => undefined)).toBe(2);
 });
 
-test("a throw, an abort and a timeout write nothing, and `tx` ends with its function", async () => {
+test("nothing is written after a throw, an abort or a timeout, and `tx` is unusable after its callback", async () => {
   const [aborter, never] = [new AbortController(), gate()];
   let kept!: Tx;
   const writing = (then: () => unknown) => (tx: Tx) => {
@@ -148,7 +151,7 @@ test("a throw, an abort and a timeout write nothing, and `tx` ends with its func
   expect(await t.boat.count()).toBe(0);
 });
 
-test("a function has no turn before its first read, so it can wait for another transaction there", async () => {
+test("a callback holds no latch before its first read, so it can await another transaction until then", async () => {
   const startedAt = t.cluster.now;
   let runs = 0;
   await t.boat.transact(async (tx) => {
@@ -160,7 +163,7 @@ test("a function has no turn before its first read, so it can wait for another t
   expect(t.cluster.now - startedAt).toBeLessThan(1000);
 });
 
-test("handlers that end with a write of one key do their slow part at the same time", async () => {
+test("handlers that finish by updating the same key still do their slow work concurrently", async () => {
   const queue = t.boat.queue("q");
   await Promise.all(times(8, (at) => queue.add(at)));
   let slow = gate();
@@ -175,7 +178,7 @@ test("handlers that end with a write of one key do their slow part at the same t
   expect((await t.boat.get("n"))?.text()).toBe("8");
 });
 
-test("callers whose time runs out in the line are told of the conflicts", async () => {
+test("transactions that time out while waiting for their turn fail with the code conflict", async () => {
   const slow = (tx: Tx) => increment(tx).then(() => t.cluster.advance(30));
   const outcomes = await Promise.allSettled(
     times(20, () => t.boat.transact(slow, { timeoutMs: 100 })),
@@ -184,7 +187,7 @@ test("callers whose time runs out in the line are told of the conflicts", async 
   expect(new Set(codes)).toEqual(new Set(["conflict"]));
 });
 
-test("endless conflicts end as a conflict that names the key, in whichever request the time ends", async () => {
+test("endless conflicts end in a conflict error that names the key, whichever request times out", async () => {
   const app = t.boat.namespace("app/");
   const work = async (tx: Tx) => {
     await tx.get("quiet");
@@ -203,7 +206,7 @@ test.each([
   ["k/b", (key) => t.other.put(key, "changed")],
   ["k/b", (key) => t.other.delete(key)],
   ["k/c", (key) => t.other.delete(key)],
-])("a conflict in a range names %s", async (key, change) => {
+])("a conflict in a range names the changed key %s", async (key, change) => {
   for (const stored of ["k/a", "k/b", "k/c"]) await t.boat.put(stored, "");
   let runs = 0;
   const work = async (tx: Tx) => {
@@ -215,7 +218,7 @@ test.each([
   expect(error.message).toContain(`"${key}"`);
 });
 
-test("increments of one key do not conflict, also in jobs", async () => {
+test("increments of the same key do not conflict, in transactions or in jobs", async () => {
   let runs = 0;
   const work = async (tx: Tx) => {
     runs += 1;
@@ -230,7 +233,7 @@ test("increments of one key do not conflict, also in jobs", async () => {
   expect([runs, (await t.boat.get("n"))?.text()]).toEqual([40, "40"]);
 });
 
-test("an increment combines with the other writes and reads of its key", async () => {
+test("an increment combines with other writes and reads of the same key", async () => {
   await t.boat.txn({ do: ["a", "b", "c", "d"].map((put) => ({ put, value: "10" })) });
   const texts = (entries) => entries.map((entry) => entry.text());
   const seen = await t.boat.transact(async (tx) => {
@@ -256,7 +259,7 @@ test("an increment combines with the other writes and reads of its key", async (
   ]);
 });
 
-test("`tx` refuses the first write above its limits", async () => {
+test("`tx` rejects the first write that exceeds its limits", async () => {
   const acceptedOf = async (write: (tx: Tx, at: number) => void) => {
     let count = 0;
     const call = t.boat.transact((tx) => {
@@ -279,7 +282,7 @@ const slowReads = {
 };
 
 test.each(Object.keys(slowReads))(
-  "a slow transaction that reads a %s gets its turn against a quick client with a named key",
+  "a slow transaction is not starved by a fast client with a named key (reading: %s)",
   async (what) => {
     const secret = await t.boat.createKey("quick", { write: ["app/", "top"] });
     const quick = await t.cluster.connect({ secret });
@@ -304,7 +307,7 @@ test.each(Object.keys(slowReads))(
   },
 );
 
-test("a reservation names its holder, is named by those that wait, and ends after its process", async () => {
+test("a reservation records its holder, appears in waiters' errors, and expires after its process dies", async () => {
   let runs = 0;
   const reserved = gate();
   const slow = async (tx: Tx) => {
@@ -330,7 +333,7 @@ test("a reservation names its holder, is named by those that wait, and ends afte
   expect(await t.other.transact(increment, { timeoutMs: 2000 })).toBe(3);
 });
 
-test("a lock and a semaphore name their holder", async () => {
+test("locks and semaphores record their holder", async () => {
   await t.other.lock("l");
   await t.other.semaphore("s", 2);
   expect((await t.boat.list()).map((entry) => entry.text())).toEqual([
@@ -340,7 +343,7 @@ test("a lock and a semaphore name their holder", async () => {
 });
 
 test.each([false, true])(
-  "a commit without a reply is not repeated, and `settle` tells its outcome (conflict: %p)",
+  "a commit that gets no reply is not retried, and `settle` reports its outcome (conflict: %p)",
   async (hasConflict) => {
     await t.boat.put("session", "");
     let runs = 0;
@@ -363,7 +366,7 @@ test.each([false, true])(
   },
 );
 
-test("if the cluster stops answering, callers in line do not time out one after the other", async () => {
+test("if the cluster stops responding, queued transactions fail together instead of one timeout at a time", async () => {
   const calls = times(50, () => t.boat.transact(increment));
   await calls[2];
   t.cluster.kill(1);
@@ -372,7 +375,7 @@ test("if the cluster stops answering, callers in line do not time out one after 
   expect(t.cluster.now - killedAt).toBeLessThan(11_000);
 });
 
-test("a function that hangs in its turn does not block the others for ever", async () => {
+test("a callback that hangs while holding a latch does not block other transactions forever", async () => {
   let runs = 0;
   const first = t.boat.transact(increment);
   void t.boat.transact((tx) => increment(tx).then(() => ++runs === 2 && gate().opened));
@@ -381,7 +384,7 @@ test("a function that hangs in its turn does not block the others for ever", asy
   expect([await first, await third]).toEqual([1, 2]);
 });
 
-test("at feature level 1, transactions and mirrors work, and the rest says what it needs", async () => {
+test("at feature level 1, transactions and mirrors work, and newer features fail with level-too-low", async () => {
   await t.restart({ prepare: (server) => server.changeRelease(firstLevel) });
   await t.boat.txn({ do: times(200, (at) => ({ put: `k/${at}`, value: "" })) });
   expect(

@@ -1,11 +1,11 @@
-/** Warnings of the recipes: none is lost in silence, and none floods the output. */
+/** Tests that warnings from recipes are never dropped silently and never flood the output. */
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { limitedWarnings, warn, warnOnce } from "../../../src/library/recipes/warnings.ts";
 
 afterEach(() => mock.restore());
 const listen = () => spyOn(process, "emitWarning").mockImplementation(() => {}).mock.calls;
 
-test("a warning has the library's type, its code, and its detail if there is one", () => {
+test("a warning has the library's type, a code, and an optional detail", () => {
   const calls = listen();
   warn("a", "first", "stack");
   for (const text of ["second", "second", "third"]) warnOnce("b", text);
@@ -20,26 +20,34 @@ test.each([
   [3, "next"],
   [10, "next"],
   [11, "next (1 similar warnings were suppressed)"],
-])("after %d warnings of a code in a minute, the next minute begins with %j", (count, first) => {
-  const calls = listen();
-  let now = 500;
-  const limited = limitedWarnings({ now: () => now });
-  for (let at = 0; at < count; at++) {
-    limited("a", "text");
-    now = 60_499;
-  }
-  limited("b", "other");
-  now = 60_500;
-  limited("a", "next");
-  limited("a", "later");
-  const burst = [
-    ...Array(9).fill("text"),
-    "text (similar warnings are suppressed for a minute; `onError` receives all of them)",
-  ];
-  expect(calls.map(([text]) => text)).toEqual([...burst.slice(0, count), "other", first, "later"]);
-});
+])(
+  "after %d warnings with the same code in one minute, the next minute's first warning is %j",
+  (count, first) => {
+    const calls = listen();
+    let now = 500;
+    const limited = limitedWarnings({ now: () => now });
+    for (let at = 0; at < count; at++) {
+      limited("a", "text");
+      now = 60_499;
+    }
+    limited("b", "other");
+    now = 60_500;
+    limited("a", "next");
+    limited("a", "later");
+    const burst = [
+      ...Array(9).fill("text"),
+      "text (similar warnings are suppressed for a minute; `onError` receives all of them)",
+    ];
+    expect(calls.map(([text]) => text)).toEqual([
+      ...burst.slice(0, count),
+      "other",
+      first,
+      "later",
+    ]);
+  },
+);
 
-test("a browser gets warnings on its console", () => {
+test("in a browser, warnings go to the console", () => {
   const { calls } = spyOn(console, "warn").mockImplementation(() => {}).mock;
   const { process } = globalThis;
   try {

@@ -1,9 +1,9 @@
-/** The start of a WebSocket connection. */
+/** Tests opening a WebSocket connection. */
 import { expect, test } from "bun:test";
 import { connect } from "../../../src/index.ts";
 import { decodeFrame, WebSocketNetwork } from "../../../src/platform/websocket-network.ts";
 
-test("a server with another greeting is an error that says so", async () => {
+test("connecting to a server with an unexpected greeting fails with a 'not a gateway' error", async () => {
   for (const greeting of ["hello", "null", '{"nodes":["x"],"datagramBytesMax":1200}']) {
     using server = Bun.serve({
       ...{ hostname: "127.0.0.1", port: 0 },
@@ -18,7 +18,7 @@ test("a server with another greeting is an error that says so", async () => {
   }
 });
 
-test("a datagram that is sent before the connection is open arrives", async () => {
+test("a datagram sent before the connection opens is still delivered", async () => {
   const { promise: received, resolve } = Promise.withResolvers<Uint8Array>();
   using server = Bun.serve({
     ...{ hostname: "127.0.0.1", port: 0 },

@@ -1,4 +1,7 @@
-/** A node notices that its files are gone, and warns of a folder that a build deletes. */
+/**
+ * Tests that a node notices when its files disappear, and that it detects a data folder that a
+ * build would delete.
+ */
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -23,12 +26,12 @@ const losses: Record<string, (folder: string) => void> = {
 };
 
 test.each(Object.keys(losses))(
-  "a folder that is %s stops the node before it acknowledges a write, and otherwise within a second",
+  "if its folder is %s, the node stops before it acknowledges a write, or otherwise within a second",
   (name) => {
     const disk = new FileDisk(join(root, name), () => {});
     disk.create("node1.log", new Uint8Array(1));
     const check = guardFolder(disk, nodeId(1), () => false);
-    // A rotation is no loss.
+    // A segment rotation must not be mistaken for a lost file.
     disk.rename("node1.log", "closed");
     disk.create("node1.log", new Uint8Array(1));
     check(millis(0), synced);
@@ -43,17 +46,20 @@ test.each(Object.keys(losses))(
 test.each([
   [true, 50],
   [false, 1000],
-])("1,000 syncs in a second, with other voters: %p, take %p checks", (isReplicated, expected) => {
-  let checks = 0;
-  const check = guardFolder(
-    { folder: root, isInPlace: () => ++checks > 0 },
-    nodeId(1),
-    () => isReplicated,
-  );
-  checks = 0;
-  for (let ms = 0; ms < 1000; ms++) check(millis(ms), synced);
-  expect(checks).toBe(expected);
-});
+])(
+  "1,000 syncs in one second (other voters: %p) cause %p folder checks",
+  (isReplicated, expected) => {
+    let checks = 0;
+    const check = guardFolder(
+      { folder: root, isInPlace: () => ++checks > 0 },
+      nodeId(1),
+      () => isReplicated,
+    );
+    checks = 0;
+    for (let ms = 0; ms < 1000; ms++) check(millis(ms), synced);
+    expect(checks).toBe(expected);
+  },
+);
 
 test.each([
   ["app/.next/standalone/state", "app/.next"],
@@ -61,14 +67,14 @@ test.each([
   ["app/dist/state", "app/dist"],
   ["build/app/state", null],
   ["app/state", null],
-])("%s lies in the output %p", (folder, output) => {
+])("the build output folder that contains %s is %p", (folder, output) => {
   mkdirSync(join(root, "app"), { recursive: true });
   writeFileSync(join(root, "app", "package.json"), "{}");
   expect(findBuildOutput(join(root, folder))).toBe(output && join(root, output));
 });
 
 for (const [name, lose] of Object.entries(losses))
-  test(`a node that sleeps is woken when its folder is ${name}`, async () => {
+  test(`an idle node is woken when its folder is ${name}`, async () => {
     const folder = join(root, `sleeping-${name}`);
     mkdirSync(folder);
     writeFileSync(join(folder, "node1.log"), "");

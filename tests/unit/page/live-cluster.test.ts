@@ -1,4 +1,4 @@
-/** How the web UI recovers when its feed or its leader goes away. `fetch` is a fake. */
+/** Tests how the web UI recovers when it loses its event feed or the leader. `fetch` is stubbed. */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { BoatError } from "../../../src/library/errors.ts";
 import { LiveCluster } from "../../../src/page/live/live-cluster.ts";
@@ -19,7 +19,7 @@ function connect(requests = {}) {
   return new LiveCluster({ key: "key", self, requests, nodes: null }, { onUpdate() {} });
 }
 
-test("the feed reconnects after each failure, and then no longer reports a problem", async () => {
+test("the feed reconnects after each failure, and then clears the reported problem", async () => {
   const time = stubTime();
   let feed: ReadableStreamDefaultController;
   let isDown = true;
@@ -33,7 +33,7 @@ test("the feed reconnects after each failure, and then no longer reports a probl
   isDown = false;
   for (const node of [1, 2]) {
     await time.advance(1000);
-    // A line can arrive in two parts.
+    // A line can be split across two chunks.
     const line = `${JSON.stringify({ ...feedMessage(node, 5), activity: null })}\n`;
     for (const part of [line.slice(0, 9), line.slice(9)]) feed.enqueue(Buffer.from(part));
     await settle();
@@ -44,7 +44,7 @@ test("the feed reconnects after each failure, and then no longer reports a probl
   }
 });
 
-test("reads are stale only while the leader does not answer", async () => {
+test("reads are stale only while the leader is not responding", async () => {
   const time = stubTime();
   stub(globalThis, "fetch", () => new Promise(() => {}));
   let hasLeader = true;
