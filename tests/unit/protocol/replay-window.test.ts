@@ -1,9 +1,9 @@
-/** The replay window compared with a set of all numbers. */
+/** Checks the replay window against a simple model: a set of every datagram number seen so far. */
 import { expect, test } from "bun:test";
 import { ReplayWindow, replayWindowSize } from "../../../src/protocol/replay-window.ts";
 import { fc } from "../../harness/properties.ts";
 
-test("a number is new once, and only within the window", () => {
+test("a datagram number is accepted only once, and only if it is not older than the window", () => {
   const step = fc.oneof(fc.integer({ min: -100, max: 100 }), fc.integer({ min: -2100, max: 5000 }));
   fc.assert(
     fc.property(fc.array(step, { maxLength: 300 }), (steps) => {
@@ -24,7 +24,7 @@ test("a number is new once, and only within the window", () => {
   );
 });
 
-test("after thousands of numbers, those that arrived stay repeated, and those that are late are new", () => {
+test("after thousands of datagrams, the window still rejects duplicates and accepts late arrivals", () => {
   const window = new ReplayWindow();
   const isLate = (number: number): boolean => number > 3000 && number % 2 === 1;
   for (let number = 1; number <= 10_000; number++) {
@@ -39,7 +39,7 @@ test("after thousands of numbers, those that arrived stay repeated, and those th
   }
 });
 
-test("numbers up to 2^32 - 1 are possible", () => {
+test("datagram numbers up to 2^32 - 1 are supported", () => {
   const window = new ReplayWindow();
   const last = 2 ** 32 - 1;
   for (const number of [last - 5, last]) {

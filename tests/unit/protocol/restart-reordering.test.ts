@@ -1,4 +1,7 @@
-/** Chunks and acks of a process that has ended arrive between those of the process that replaced it. */
+/**
+ * Tests chunked transfers across a restart, when the old process's chunks and acks are interleaved
+ * with the new process's.
+ */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -11,7 +14,10 @@ const startProcess = (seed: number) =>
 const drain = (endpoint: ReliableTransfer<number>) =>
   endpoint.drainDatagrams(now).map(({ kind, body }) => ({ kind, body: body.slice() }));
 
-/** A new process whose first message has the same kind and length as that of any other. */
+/**
+ * Starts a sender and queues its first message. Every sender's message has the same kind and
+ * length.
+ */
 function startSender(seed: number) {
   const sender = startProcess(seed);
   const body = new Uint8Array(3000).fill(seed);
@@ -19,7 +25,7 @@ function startSender(seed: number) {
   return { sender, body, chunks: drain(sender) };
 }
 
-test("the messages of both processes arrive once and intact, in any order of their chunks", () => {
+test("messages from the old and new process each arrive once and intact, however their chunks are interleaved", () => {
   const [old, restarted] = [startSender(1), startSender(2)];
   const twice = [old, restarted, old, restarted].flatMap(({ chunks }) => chunks);
   fc.assert(
@@ -34,7 +40,7 @@ test("the messages of both processes arrive once and intact, in any order of the
   );
 });
 
-test("late acks for the old process do not end the transfer of the new one", () => {
+test("late acks for the old process do not complete the new process's transfer", () => {
   const [old, restarted] = [startSender(1), startSender(2)];
   const receiver = startProcess(3);
   for (const chunk of old.chunks) receiver.receive(1, chunk, now);

@@ -1,4 +1,7 @@
-/** Generated and damaged bodies, datagrams, packets and chunks: a sample of `bun run verify fuzz`. */
+/**
+ * Feeds random and corrupted message bodies, datagrams, packets and chunks to the protocol code.
+ * This is a short version of `bun run verify fuzz`.
+ */
 
 import { expect, test } from "bun:test";
 import { decodeCommand, encodeCommand } from "../../../src/store/operations/encoding.ts";
@@ -9,7 +12,7 @@ import { put, samples } from "./samples.ts";
 
 testTargets([messagepack, 500], [messages, 1500], [datagrams, 100], [streams, 150], [chunks, 100]);
 
-test("truncated bodies, and bodies with an extra byte, are rejected", () => {
+test("a message body is rejected if it is truncated or has an extra byte", () => {
   const bodies = samples.map(({ kind, body }) => ({
     decode: (bytes: Uint8Array) => codecOf(kind).decode(bytes),
     body,

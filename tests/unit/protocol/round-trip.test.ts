@@ -1,4 +1,7 @@
-/** Every message is decoded as it was encoded, and the result does not refer to the received bytes. */
+/**
+ * Tests that every message survives an encode/decode round trip, and that the decoded value does
+ * not share memory with the receive buffer.
+ */
 
 import { expect, test } from "bun:test";
 import { logIndex, nodeId, revision, term } from "../../../src/base/ids.ts";
@@ -43,7 +46,10 @@ import {
 const decodeRequestBatch = (body: Uint8Array) => storeCodec.decodeRequests(body);
 const decodeResponseBatch = (body: Uint8Array) => storeCodec.decodeResponses(body);
 
-/** Decodes from a Uint8Array and from a Buffer, and then overwrites the bytes, as a socket does. */
+/**
+ * Decodes `bytes` from both a Uint8Array and a Buffer, and returns both results. Overwrites each
+ * input afterward, as a socket does when it reuses its buffer.
+ */
 function decodedAndOverwritten<Value>(
   bytes: Uint8Array,
   decode: (bytes: Uint8Array) => Value,
@@ -74,7 +80,7 @@ function expectSchema<Value>(schema: Schema<Value>, value: Value): void {
   );
 }
 
-test("a Raft message is decoded as it was encoded", () => {
+test("a Raft message survives an encode/decode round trip", () => {
   fc.assert(
     fc.property(anyMessage, (message) => {
       const { kind } = message;
@@ -85,7 +91,7 @@ test("a Raft message is decoded as it was encoded", () => {
   );
 });
 
-test("entriesBytesMax is an upper bound", () => {
+test("entriesBytesMax never overestimates how many bytes of entries fit in an append", () => {
   fc.assert(
     fc.property(anyMessage, (message) => {
       if (message.kind !== "append-request") return;
@@ -95,14 +101,14 @@ test("entriesBytesMax is an upper bound", () => {
   );
 });
 
-test("a command is decoded as it was encoded", () => {
+test("a command survives an encode/decode round trip", () => {
   fc.assert(
     fc.property(anyCommand, (command) => expectRoundTrip(command, encodeCommand, decodeCommand)),
     { numRuns: 2000 },
   );
 });
 
-test("a reply is decoded as it was encoded", () => {
+test("a reply survives an encode/decode round trip", () => {
   fc.assert(
     fc.property(anyReply, (reply) => expectSchema(replySchema, reply)),
     { numRuns: 2000 },
@@ -112,7 +118,7 @@ test("a reply is decoded as it was encoded", () => {
 const requests = fc.array(anyRequest, { minLength: 1, maxLength: 20 });
 const responses = fc.array(anyResponse, { minLength: 1, maxLength: 20 });
 
-test("a batch of requests is decoded as it was encoded", () => {
+test("a request batch survives an encode/decode round trip", () => {
   fc.assert(
     fc.property(requests, (batch) =>
       expectRoundTrip<typeof batch | ReturnType<typeof decodeRequestBatch>>(
@@ -125,7 +131,7 @@ test("a batch of requests is decoded as it was encoded", () => {
   );
 });
 
-test("a batch of responses is decoded as it was encoded", () => {
+test("a response batch survives an encode/decode round trip", () => {
   fc.assert(
     fc.property(responses, (batch) =>
       expectRoundTrip<typeof batch | ReturnType<typeof decodeResponseBatch>>(
@@ -138,7 +144,10 @@ test("a batch of responses is decoded as it was encoded", () => {
   );
 });
 
-/** No element is lost or reordered, and a body exceeds the limit only if it contains a single element. */
+/**
+ * Checks that packing did not lose or reorder any element, and that only single-element bodies
+ * exceed the size limit.
+ */
 function expectPacked<Element>(
   elements: readonly Element[],
   bodies: readonly Uint8Array[],
@@ -152,7 +161,7 @@ function expectPacked<Element>(
   }
 }
 
-test("requests and responses are packed into bodies within the limit", () => {
+test("requests and responses are packed into batches that respect the size limit", () => {
   fc.assert(
     fc.property(
       requests,
@@ -172,7 +181,7 @@ test("requests and responses are packed into bodies within the limit", () => {
   );
 });
 
-test("thousands of small responses are packed into bodies that can be decoded", () => {
+test("thousands of small responses are packed into batches that the decoder accepts", () => {
   const responses = Array.from({ length: 10_000 }, (_, id) => ({
     ...{ id: 1 + id, outcome: { kind: "busy" } as const },
   }));
@@ -180,7 +189,7 @@ test("thousands of small responses are packed into bodies that can be decoded", 
   expectPacked(responses, packed, 60_000, decodeResponseBatch);
 });
 
-test("status requests and responses are decoded as they were encoded", () => {
+test("status requests and responses survive an encode/decode round trip", () => {
   fc.assert(
     fc.property(count, fc.string({ unit: "grapheme" }), (id, text) => {
       expectSchema(statusRequestSchema, { id });
@@ -189,7 +198,7 @@ test("status requests and responses are decoded as they were encoded", () => {
   );
 });
 
-test("admin requests and responses are decoded as they were encoded", () => {
+test("admin requests and responses survive an encode/decode round trip", () => {
   fc.assert(
     fc.property(count, anyAdminCommand, anyAdminOutcome, (id, command, outcome) => {
       expectSchema(adminRequestSchema, { id, command });
@@ -198,7 +207,7 @@ test("admin requests and responses are decoded as they were encoded", () => {
   );
 });
 
-test("a new server without an incarnation or an address is rejected (P16)", () => {
+test("a request to add a server is rejected if it has no incarnation or no address (P16)", () => {
   const address = { host: "127.0.0.1", port: 7104 };
   const add = (member: MemberInfo): AdminRequest => ({
     id: 1,
@@ -211,9 +220,9 @@ test("a new server without an incarnation or an address is rejected (P16)", () =
   expect(decoded({ id: nodeId(4), incarnation: 7, address: null })).toBeNull();
 });
 
-// Lengths around the limits at which the header of the command gets longer: 256 and 65,536 bytes.
+// These value lengths put the command near 256 and 65,536 bytes, where its length header grows.
 for (const length of [0, 230, 231, 65_509, 65_510, 300_000]) {
-  test(`a put with a value of ${length} bytes is encoded identically inside a batch`, () => {
+  test(`a put with a ${length}-byte value encodes to the same batch on the fast path and the general path`, () => {
     const request = { kind: "request", session: 1, sequence: 2 ** 32, acknowledged: 300 } as const;
     const value = new Uint8Array(length).fill(7);
     const put = { ...request, operation: putOperation("color", value) };
@@ -227,7 +236,7 @@ for (const length of [0, 230, 231, 65_509, 65_510, 300_000]) {
 
 const tooLong = "k".repeat(storeLimits.keyBytesMax + 1);
 
-test("the short form of a list keeps its fields and limits, and other lists do not use it", () => {
+test("the compact encoding of list requests preserves all fields and limits, and is not used for other variants", () => {
   const page = { ...listAllKeys, prefix: "p", from: "pa", to: "pz", limit: 7, includeValues: true };
   const batch = (
     fields: Partial<typeof page>,
@@ -240,7 +249,7 @@ test("the short form of a list keeps its fields and limits, and other lists do n
     expect(storeCodec.decodeRequests(encodeRequestBatch(batch(fields)))).toBeNull();
 });
 
-test("the short form of a page keeps its fields and limits, and other pages do not use it", () => {
+test("the compact encoding of list replies preserves all fields and limits, and is not used for other variants", () => {
   const value = Uint8Array.of(1) as Uint8Array | null;
   const item = {
     key: "k",

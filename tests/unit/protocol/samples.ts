@@ -1,4 +1,7 @@
-/** One message of every kind. Every field has a different value, so that its position in the bytes is visible. */
+/**
+ * One sample message of every kind. The fields have distinct values, so that each one is easy to
+ * find in the encoded bytes.
+ */
 
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import {

@@ -1,4 +1,8 @@
-/** A process that listens on all addresses responds from the one that its kernel chooses. */
+/**
+ * Tests servers with more than one address. If a process listens on all interfaces, the kernel
+ * picks the source address of its responses, which may differ from the address that the request was
+ * sent to.
+ */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { keysOf } from "../../../src/protocol/encryption.ts";
@@ -9,7 +13,7 @@ test.each([
   ["client", undefined, "request-batch", "response-batch"],
   ["server", 2, "heartbeat", "heartbeat-response"],
 ] as const)(
-  "a %s gets its responses from the address that it has asked",
+  "a %s sees responses as coming from the address that it sent the request to",
   (_, node, ask, answer) => {
     const wire = new Wire();
     const server = wire.start(1, { node: 1, hasStreams: true });
@@ -26,7 +30,7 @@ test.each([
   },
 );
 
-test("another secret is reported for the address that was asked", () => {
+test("a secret mismatch is reported for the address that the request was sent to", () => {
   const wire = new Wire();
   const server = wire.start(1, { node: 1 });
   const dropped: unknown[] = [];

@@ -1,4 +1,7 @@
-/** Channels between processes: handshake, replay, restarts, new addresses, and what a key permits. */
+/**
+ * Tests the encrypted channels between processes: the handshake, replay protection, restarts,
+ * address changes and the permissions of each key.
+ */
 import { describe, expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import {
@@ -23,13 +26,13 @@ import {
   Wire,
 } from "./wire.ts";
 
-/** n1 at host 1 and n2 at host 2. */
+/** Starts n1 on host 1 and n2 on host 2. */
 function twoServers(): { wire: Wire; one: Process; two: Process } {
   const wire = new Wire();
   return { wire, one: wire.start(1, { node: 1 }), two: wire.start(2, { node: 2 }) };
 }
 
-/** n1 at host 1 and a client at host 9, which has sent a request. */
+/** Starts n1 on host 1 and a client on host 9, and delivers one request from the client. */
 function clientAndServer(clientKeys = keys): { wire: Wire; server: Process; client: Process } {
   const wire = new Wire();
   const server = wire.start(1, { node: 1 });
@@ -43,7 +46,7 @@ const bytesOf = (sent: readonly Sent[]): number =>
   sent.reduce((sum, { bytes }) => sum + bytes.length, 0);
 
 describe("a message to another server", () => {
-  test("arrives with the identity of its sender, after one round trip", () => {
+  test("arrives with its sender's identity after a one-round-trip handshake", () => {
     const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat", 5);
     wire.deliver();
@@ -56,7 +59,7 @@ describe("a message to another server", () => {
     expect(wire.recorded.map(({ from }) => from.host.at(-1)).join("")).toBe("12112");
   });
 
-  test("needs no further handshake, in both directions", () => {
+  test("needs no further handshake in either direction once the channel is open", () => {
     const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver();
@@ -68,7 +71,7 @@ describe("a message to another server", () => {
     expect([one.contents, two.contents]).toEqual([[3], [1, 2]]);
   });
 
-  test("arrives if both start at the same time", () => {
+  test("arrives even if both servers start a handshake at the same time", () => {
     const { wire, one, two } = twoServers();
     for (let round = 1; round <= 3; round++) {
       one.send(addressOf(2), 2, "heartbeat", round);
@@ -81,7 +84,7 @@ describe("a message to another server", () => {
     ]);
   });
 
-  test("is not sent to another node at the address, or to a node of another cluster", () => {
+  test("is not sent if the address belongs to the wrong node or to another cluster", () => {
     const { wire, one } = twoServers();
     const other = wire.start(3, { node: 2, cluster: 5 });
     one.send(addressOf(2), 3, "heartbeat");
@@ -91,7 +94,7 @@ describe("a message to another server", () => {
     expect(one.dropped).toEqual(["wrong-receiver", "wrong-cluster"]);
   });
 
-  test("does not show its body", () => {
+  test("does not expose its body on the network", () => {
     const { wire, one } = twoServers();
     const text = new TextEncoder().encode("a secret value of a customer");
     one.channel.send(wire.now, [
@@ -103,7 +106,7 @@ describe("a message to another server", () => {
     expect(wire.recorded.map(({ bytes }) => kindOfDatagram(bytes))).toContain("append-request");
   });
 
-  test("fills a datagram of the configured size exactly", () => {
+  test("with the largest allowed body exactly fills a datagram of the configured size", () => {
     for (const size of [1200, 60_000, datagramLimits.datagramBytesMax]) {
       const { wire, one } = twoServers();
       const body = new Uint8Array(bodyBytesMax(size));
@@ -117,7 +120,7 @@ describe("a message to another server", () => {
 });
 
 describe("the handshake", () => {
-  test("answers with fewer bytes than it got, and keeps no state, until the address is proven", () => {
+  test("replies with fewer bytes than it received, and keeps no state, until the sender's address is verified", () => {
     const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     const [hello] = wire.sent;
@@ -126,7 +129,7 @@ describe("the handshake", () => {
       two.receive({ ...hello!, from: { host: "10.6.6.6", port } });
     expect(bytesOf(wire.sent)).toBeLessThan(100 * hello!.bytes.length);
     expect(wire.sent).toHaveLength(100);
-    // The cookie is for another address.
+    // This challenge contains a cookie that was issued for a different address.
     const [challenge] = wire.sent;
     wire.sent = [];
     one.receive({ ...challenge!, from: addressOf(2) });
@@ -135,7 +138,7 @@ describe("the handshake", () => {
     expect(two.received).toEqual([]);
   });
 
-  test("continues with the next message if any of its datagrams is lost", () => {
+  test("recovers from the loss of any one datagram when the next message is sent", () => {
     for (let lost = 0; lost < 5; lost++) {
       const { wire, one, two } = twoServers();
       let count = 0;
@@ -149,7 +152,7 @@ describe("the handshake", () => {
     }
   });
 
-  test("fails without the key of the role", () => {
+  test("fails if the two sides have different secrets", () => {
     const { wire, one } = twoServers();
     const withOtherSecret = wire.start(3, { node: 3, keys: keysOf(secretOf(0)) });
     withOtherSecret.send(addressOf(1), 1, "heartbeat");
@@ -159,7 +162,7 @@ describe("the handshake", () => {
     expect([one.dropped, withOtherSecret.dropped]).toEqual([["wrong-key"], ["wrong-key"]]);
   });
 
-  test("starts again if the responder restarts before it ends", () => {
+  test("starts over if the responder restarts partway through", () => {
     const { wire, one } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver(({ bytes }) => bytes[3] === 0xf2);
@@ -172,7 +175,7 @@ describe("the handshake", () => {
     expect(restarted.contents).toContain(2);
   });
 
-  test("keeps the last messages for a destination that does not answer, and for a second", () => {
+  test("buffers the most recent messages for an unresponsive destination for up to a second", () => {
     const { wire, one } = twoServers();
     for (let content = 1; content <= 100; content++)
       one.send(addressOf(3), 3, "heartbeat", content);
@@ -194,7 +197,7 @@ describe("the handshake", () => {
   });
 });
 
-test("a channel whose numbers are used up is replaced, in both directions", () => {
+test("a channel that runs out of datagram numbers is replaced, and traffic continues in both directions", () => {
   const wire = new Wire();
   const server = wire.start(1, { node: 1, datagramsMax: 20 });
   const client = wire.start(9);
@@ -211,7 +214,7 @@ test("a channel whose numbers are used up is replaced, in both directions", () =
 });
 
 describe("after a restart", () => {
-  test("the other side notices with the first datagram, and starts a new channel", () => {
+  test("the other side detects the restart after one datagram and opens a new channel", () => {
     const { wire, one } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver();
@@ -224,7 +227,7 @@ describe("after a restart", () => {
     expect(restarted.dropped).toEqual(["unknown-channel"]);
   });
 
-  test("a client that starts at the address of another one gets its own responses", () => {
+  test("a new client that reuses an earlier client's address receives its own responses", () => {
     const { wire, server } = clientAndServer();
     const next = wire.start(9);
     next.send(addressOf(1), 0, "request-batch", 2);
@@ -235,8 +238,8 @@ describe("after a restart", () => {
   });
 });
 
-describe("recorded datagrams", () => {
-  test("have no effect, at any time, in any order and from any address", () => {
+describe("replayed datagrams", () => {
+  test("have no effect, regardless of their timing, order or source address", () => {
     const { wire, one, two } = twoServers();
     const client = wire.start(9);
     for (let round = 0; round < 50; round++) {
@@ -269,7 +272,7 @@ describe("recorded datagrams", () => {
     expect([two.contents.at(-1), one.contents.at(-1)]).toEqual([99, 98]);
   });
 
-  test("have no effect on a process that was started again", () => {
+  test("have no effect on a restarted process", () => {
     const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     two.send(addressOf(1), 1, "heartbeat");
@@ -279,7 +282,7 @@ describe("recorded datagrams", () => {
     expect(restarted.received).toEqual([]);
   });
 
-  test("do not start the same channel again when the table of channels is full", () => {
+  test("cannot reopen a channel that was evicted from the full channel table", () => {
     const wire = new Wire();
     const server = wire.start(1, { node: 1 });
     const active = wire.start(8);
@@ -304,21 +307,21 @@ describe("recorded datagrams", () => {
     wire.start(7).send(addressOf(1), 0, "request-batch", 5);
     wire.deliver();
     expect(server.contents.slice(before)).toEqual([4, 5]);
-    // The server has also forgotten the address of the client whose channel it has removed.
+    // The server has also forgotten the address of the client whose channel was evicted.
     server.send(addressOf(9), 0, "response-batch");
     expect(server.dropped.at(-1)).toBe("unsent-no-channel");
     for (const { from, bytes } of recorded) server.receive({ from, bytes });
-    // The channel that was unused for the longest time has made room, not the oldest one.
+    // The server evicted the least recently used channel, not the oldest one.
     active.send(addressOf(1), 0, "request-batch", 6);
     wire.deliver();
     expect(server.contents.slice(before)).toEqual([4, 5, 6]);
-    // Hosts 7, 8, and 10 to 109.
+    // Links remain for hosts 7, 8, and 10 to 109.
     expect(server.channel.linkCount).toBe(102);
   });
 });
 
 describe("after a process has moved to another address,", () => {
-  test("its channel continues, and responses follow it", () => {
+  test("its channel stays open, and responses go to the new address", () => {
     const { wire, server, client } = clientAndServer();
     wire.move(client, 8);
     client.send(addressOf(1), 0, "request-batch", 2);
@@ -330,7 +333,7 @@ describe("after a process has moved to another address,", () => {
     expect(server.dropped).toEqual([]);
   });
 
-  test("a datagram that was held back, and arrives from the address of another client, does not cut that one off", () => {
+  test("a delayed datagram that arrives from another client's address does not disconnect that client", () => {
     const { wire, server, client } = clientAndServer();
     const other = wire.start(8);
     other.send(addressOf(1), 0, "request-batch", 2);
@@ -347,7 +350,7 @@ describe("after a process has moved to another address,", () => {
     expect(other.contents).toEqual([4, 5]);
   });
 
-  test("the other server reaches it with its next datagram", () => {
+  test("the other server can reach it there without a new handshake", () => {
     const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver();
@@ -362,10 +365,10 @@ describe("after a process has moved to another address,", () => {
   });
 });
 
-describe("the key of a client", () => {
+describe("a client key", () => {
   const clientKeys = keysOfRole("client");
 
-  test("does not permit messages of servers", () => {
+  test("cannot be used to send server-to-server messages", () => {
     const { wire, server, client } = clientAndServer(clientKeys);
     for (const kind of datagramKinds) client.send(addressOf(1), 0, kind);
     wire.deliver();
@@ -376,7 +379,7 @@ describe("the key of a client", () => {
     expect(server.dropped).toEqual(forbidden.map(() => "wrong-sender"));
   });
 
-  test("names its role to the server, which is that of the key", () => {
+  test("identifies the client's role to the server, and cannot claim a different role", () => {
     for (const role of ["operator", "client", "reader"] as const) {
       const { server } = clientAndServer(keysOfRole(role));
       expect(server.received[0]?.sender.role).toBe(role);
@@ -389,20 +392,20 @@ describe("the key of a client", () => {
   });
 });
 
-describe("while the secret is replaced,", () => {
+describe("during a secret rotation,", () => {
   const oldSecret = secretOf(1);
   const newSecret = secretOf(2);
-  /** What a secret file contains, step by step. */
+  /** The keys in the secret file at each step of the rotation. */
   const steps = [keysOf(oldSecret), keysOf(newSecret, oldSecret), keysOf(newSecret)] as const;
 
-  /** A server that follows its secret file. */
+  /** Starts a server that always uses the current keys in its simulated secret file. */
   function follower(wire: Wire, node: number) {
     const file = { keys: steps[0] as RoleKeys };
     const process = wire.start(node, { node, keys: { of: (role) => file.keys.of(role) } });
     return { file, process };
   }
 
-  test("servers reach each other after every step, whichever is first", () => {
+  test("servers can reach each other after every step, no matter which one is updated first", () => {
     for (const first of [0, 1]) {
       const wire = new Wire();
       const servers = [follower(wire, 1), follower(wire, 2)] as const;
@@ -411,7 +414,7 @@ describe("while the secret is replaced,", () => {
         for (const next of [first, 1 - first]) {
           servers[next]!.file.keys = step;
           wire.wait(channelLimits.keysMs);
-          // The first datagram in a closed channel is lost, and the next one starts a handshake.
+          // The first datagram on a closed channel is lost, and the second one starts a handshake.
           for (let round = 0; round < 2; round++) {
             content += 1;
             servers[0].process.send(addressOf(2), 2, "heartbeat", content);
@@ -424,7 +427,7 @@ describe("while the secret is replaced,", () => {
     }
   });
 
-  test("an open channel ends when its key is not accepted any more, also for a client", () => {
+  test("a client's open channel is closed once its key is no longer accepted", () => {
     const wire = new Wire();
     const { file, process: server } = follower(wire, 1);
     file.keys = steps[1];
@@ -441,7 +444,7 @@ describe("while the secret is replaced,", () => {
     expect(client.dropped).toContain("wrong-key");
   });
 
-  test("a handshake that was recorded before has no effect if the old secret is accepted again", () => {
+  test("a replayed handshake has no effect even if the old secret is reinstated", () => {
     const wire = new Wire();
     const { file, process: server } = follower(wire, 1);
     const client = wire.start(9, { keys: keysOfRole("client", oldSecret) });
@@ -456,7 +459,7 @@ describe("while the secret is replaced,", () => {
   });
 });
 
-test("a flood of handshakes from one host does not delay open channels, or other hosts", () => {
+test("a flood of handshakes from one host does not block open channels or other hosts", () => {
   const { wire, server, client } = clientAndServer();
   const [hello] = wire.recorded;
   wire.sent = [];
@@ -477,8 +480,8 @@ test("a flood of handshakes from one host does not delay open channels, or other
   expect(server.contents.at(-1)).toBe(4);
 });
 
-describe("hostile bytes", () => {
-  test("are dropped without an exception, whatever they are", () => {
+describe("corrupted and random datagrams", () => {
+  test("are always dropped and never cause an exception", () => {
     const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver();
@@ -499,9 +502,10 @@ describe("hostile bytes", () => {
       .map(([code, rest]) => new Uint8Array([0x52, 0x42, 1, code, ...rest]));
     const hostile = fc.oneof(changed, headed, fc.uint8Array({ maxLength: 120 }));
     fc.assert(
-      // From the address of a server, a changed `open` has a valid cookie.
+      // Host 1 is a server's address, so a corrupted `open` from there still has a valid cookie.
       fc.property(hostile, fc.constantFrom(1, 3), (bytes, host) => {
-        // So slowly that the cookies stay valid, and fast enough for the limit of handshakes per host.
+        // Advance the clock slowly enough that cookies stay valid, but fast enough to stay under
+        // the per-host handshake limit.
         wire.wait(0.2);
         for (const process of [one, two]) process.receive({ from: addressOf(host), bytes });
         expect(bytesOf(wire.sent)).toBeLessThan(2 * bytes.length + 1);

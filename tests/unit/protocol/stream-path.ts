@@ -1,4 +1,7 @@
-/** Two processes with streams, on a simulated path with delay, loss and a bottleneck. */
+/**
+ * Runs processes with streams over a simulated network path that has latency, packet loss and a
+ * bandwidth bottleneck.
+ */
 import { formatAddress } from "../../../src/base/address.ts";
 import { noDeadline, nodeId } from "../../../src/base/ids.ts";
 import { splitSegments } from "../../../src/base/network.ts";
@@ -14,7 +17,7 @@ export type PathOptions = {
   roundTripMs?: number;
   loss?: number;
   duplicates?: number;
-  /** Added to the delay of each datagram, at random, so that they overtake each other. */
+  /** The maximum random delay that is added to each datagram, so that datagrams get reordered. */
   jitterMs?: number;
   bottleneck?: Partial<Bottleneck>;
   seed?: number;
@@ -52,19 +55,22 @@ export class Path {
     };
   }
 
-  /** Node 0 is a client. */
+  /** Starts a process on `host`. If `node` is 0, the process is a client. */
   start(host: number, { node = host, hasStreams = true } = {}) {
     return new End(this, { host, node, hasStreams, random: this.#random });
   }
 
-  /** n1 and n2 with an open channel. */
+  /** Starts n1 and n2, and opens a channel between them. */
   servers(): [End, End] {
     const [one, two] = [this.start(1), this.start(2)];
     one.connect(two);
     return [one, two];
   }
 
-  /** Returns the milliseconds until `isDone`. Throws after a simulated minute. */
+  /**
+   * Advances the clock until `isDone` returns true, and returns the elapsed milliseconds. Throws
+   * after one simulated minute.
+   */
   runUntil(isDone: () => boolean): number {
     const startedAt = this.clock.now();
     while (!isDone()) {
@@ -79,13 +85,16 @@ export class End {
   readonly address;
   readonly node;
   readonly channels: SecureChannels;
-  /** The messages of streams, and the others with the time of their arrival. */
+  /**
+   * The messages received through streams, with their arrival times. All other messages are in
+   * `datagrams`.
+   */
   readonly streamed = [];
   readonly datagrams = [];
   readonly dropped = [];
-  /** What was given to the network: a buffer can hold several datagrams. */
+  /** Statistics on the outgoing traffic. One buffer can contain several datagrams. */
   readonly sent = { bytes: 0, datagrams: 0, buffers: 0, largest: 0 };
-  /** Encrypted packets of the stream. */
+  /** The number of encrypted stream packets that were sent. */
   packetCount = 0;
   readonly #path: Path;
   readonly #socket;
@@ -154,7 +163,7 @@ export class End {
     return this.channels.streamTo(other.address, this.#receiver(other));
   }
 
-  /** A small message outside the stream. */
+  /** Sends a small message that bypasses the stream. */
   ping(other: End): void {
     const kind = this.#kind(other, ["heartbeat", "status-request", "status-response"]);
     this.#send([
@@ -178,7 +187,10 @@ export class End {
     this.#send(bodies.map((body) => ({ ...envelope, body })));
   }
 
-  /** Keeps 4 MiB in the stream until this much has arrived. Returns the milliseconds. */
+  /**
+   * Sends `mebibytes` MiB to `other`, keeping up to 4 MiB queued in the stream. Returns the elapsed
+   * milliseconds.
+   */
   transfer(other: End, mebibytes: number, eachMs = () => {}): number {
     const end = other.streamed.length + 4 * mebibytes;
     let next = other.streamed.length;
@@ -198,7 +210,7 @@ export class End {
 
 const quarter = new Uint8Array(1 << 18);
 
-/** Each byte depends on its position and on `tag`. */
+/** Returns a message body in which each byte is derived from its position and from `tag`. */
 export function bodyOf(length: number, tag = 0): Uint8Array {
   const body = new Uint8Array(length);
   for (let at = 0; at < length; at++) body[at] = at + (at >> 8) * 7 + tag;

@@ -1,4 +1,7 @@
-/** What docs/reference/security.md promises holds for streams and joined datagrams too. Also: who gets a stream. */
+/**
+ * Tests that the guarantees in docs/reference/security.md also hold for streams and for datagrams
+ * that the kernel has coalesced. Also tests how the two ends of a channel negotiate a stream.
+ */
 import { describe, expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
 import { millis } from "../../../src/base/ids.ts";
@@ -21,7 +24,7 @@ function connect({ client: hasStreams = true, server: serverHasStreams = true } 
   client.send(addressOf(1), 0, "status-request");
   wire.deliver();
   server.received.length = 0;
-  /** Returns the datagrams of a message instead of delivering them. */
+  /** Sends a message on the stream and returns its datagrams without delivering them. */
   const capture = (body: Uint8Array, kind = "request-batch") => {
     client.stream(addressOf(1), 0, kind, body);
     return wire.sent.splice(0);
@@ -31,30 +34,33 @@ function connect({ client: hasStreams = true, server: serverHasStreams = true } 
 
 const body = bodyOf(3000);
 
-describe("a channel has a stream", () => {
+describe("stream negotiation", () => {
   test.each([
     [true, true],
     [true, false],
     [false, true],
-  ])("only if both ends announce it (client %p, server %p)", (ofClient, ofServer) => {
-    const { wire, server, client, capture } = connect({ client: ofClient, server: ofServer });
-    const hasStream = ofClient && ofServer;
-    // A release without streams knows only the first code of the challenge.
-    expect(wire.recorded[1].bytes[3]).toBe(hasStream ? 0xf5 : 0xf1);
-    const expected = hasStream ? expect.objectContaining({ keepsOrder: true }) : "first-release";
-    expect(client.channel.streamTo(addressOf(1), 0)).toEqual(expected);
-    expect(server.channel.streamTo(addressOf(9), 0)).toEqual(expected);
-    expect(server.channel.streamTo(addressOf(8), 0)).toBeNull();
-    expect(capture(body).length > 0).toBe(hasStream);
-    client.send(addressOf(1), 0, "request-batch", 7);
-    wire.deliver();
-    expect(server.contents).toEqual([7]);
-  });
+  ])(
+    "creates a stream only if both ends announce support (client %p, server %p)",
+    (ofClient, ofServer) => {
+      const { wire, server, client, capture } = connect({ client: ofClient, server: ofServer });
+      const hasStream = ofClient && ofServer;
+      // A release without streams only understands the original challenge code, 0xf1.
+      expect(wire.recorded[1].bytes[3]).toBe(hasStream ? 0xf5 : 0xf1);
+      const expected = hasStream ? expect.objectContaining({ keepsOrder: true }) : "first-release";
+      expect(client.channel.streamTo(addressOf(1), 0)).toEqual(expected);
+      expect(server.channel.streamTo(addressOf(9), 0)).toEqual(expected);
+      expect(server.channel.streamTo(addressOf(8), 0)).toBeNull();
+      expect(capture(body).length > 0).toBe(hasStream);
+      client.send(addressOf(1), 0, "request-batch", 7);
+      wire.deliver();
+      expect(server.contents).toEqual([7]);
+    },
+  );
 
   test.each([
     ["challenge", 0xf5, 3, 0xf1],
     ["open", 0xf2, 10, 0],
-  ])("and a changed announcement in the %s is detected", (_, code, at, changed) => {
+  ])("detects a tampered announcement in the %s message", (_, code, at, changed) => {
     const wire = new Wire();
     const server = wire.start(1, { node: 1, hasStreams: true });
     const client = wire.start(9, { hasStreams: true });
@@ -69,13 +75,13 @@ describe("a channel has a stream", () => {
 });
 
 describe("a burst", () => {
-  test("shows neither the kind nor the body of its messages", () => {
+  test("does not expose the kind or body of its messages", () => {
     const burst = connect().capture(new Uint8Array(3000).fill(0x41));
     expect(burst.map(({ bytes }) => kindOfDatagram(bytes))).toEqual(["stream", "stream", "stream"]);
     for (const { bytes } of burst) expect(Buffer.from(bytes).includes("AAAAAA")).toBe(false);
   });
 
-  test("is accepted once, and a recorded one does not redirect the responses", () => {
+  test("is accepted only once, and replaying it from another address does not redirect responses", () => {
     const { wire, server, capture } = connect();
     const burst = capture(body);
     for (const sent of [burst[2], burst[0], burst[0], burst[1]]) server.receive(sent);
@@ -86,7 +92,7 @@ describe("a burst", () => {
     expect(new Set(wire.sent.map(({ to }) => to.host))).toEqual(new Set([addressOf(9).host]));
   });
 
-  test("is lost if a bit of a header, a part or the tag is changed", () => {
+  test("is dropped if a bit is flipped in a header, the payload or the authentication tag", () => {
     for (const part of [0, 1]) {
       for (const at of [...Array(21).keys(), -17, -1]) {
         const { server, capture } = connect();
@@ -100,14 +106,14 @@ describe("a burst", () => {
     }
   });
 
-  test("of a client cannot carry a message of Raft", () => {
+  test("from a client cannot carry a Raft message", () => {
     const { server, capture } = connect();
     for (const sent of capture(body, "append-request")) server.receive(sent);
     expect(server.received).toEqual([]);
     expect(server.dropped).toEqual(["wrong-sender"]);
   });
 
-  test("for an unknown channel gets one short answer", () => {
+  test("for an unknown channel triggers only one short reply", () => {
     const { wire, capture } = connect();
     const burst = capture(body);
     const restarted = wire.start(1, { node: 1, hasStreams: true });
@@ -116,7 +122,7 @@ describe("a burst", () => {
   });
 });
 
-test("a channel that was closed cannot be revived by its recorded handshake", () => {
+test("a closed channel cannot be reopened by replaying its handshake", () => {
   const { wire, server, client, capture } = connect();
   const handshake = [...wire.recorded].filter(({ to }) => to.host === addressOf(1).host);
   // The end of the message never arrives.
@@ -130,7 +136,7 @@ test("a channel that was closed cannot be revived by its recorded handshake", ()
   expect(server.received).toEqual([]);
 });
 
-test("a cookie is valid for two intervals at most, whenever its key is replaced", () => {
+test("a cookie expires after two intervals at the latest, no matter when the cookie key is rotated", () => {
   const wire = new Wire();
   const server = wire.start(1, { node: 1 });
   wire.start(9).send(addressOf(1), 0, "status-request");
@@ -144,13 +150,13 @@ test("a cookie is valid for two intervals at most, whenever its key is replaced"
   expect(server.dropped).toEqual(["wrong-cookie"]);
 });
 
-describe("datagrams that the kernel has joined", () => {
+describe("datagrams that the kernel has coalesced", () => {
   const join = (datagrams) => ({
     from: datagrams[0].from,
     bytes: concat(datagrams.map(({ bytes }) => bytes)),
   });
 
-  test("are separated: a burst with a short datagram after it", () => {
+  test("are split correctly when a short datagram follows a burst", () => {
     const { wire, server, client, capture } = connect();
     const full = bodyOf(3 * 1181 - 32);
     const burst = capture(full);
@@ -159,7 +165,7 @@ describe("datagrams that the kernel has joined", () => {
     expect(server.received.map((message) => message.body)).toEqual([full, Uint8Array.of(7)]);
   });
 
-  test("are separated: those of a release without streams, and those of a handshake", () => {
+  test("are split correctly during a handshake and when the sender does not support streams", () => {
     const wire = new Wire();
     const server = wire.start(1, { node: 1, hasStreams: true });
     const client = wire.start(9);
@@ -168,7 +174,7 @@ describe("datagrams that the kernel has joined", () => {
     client.send(addressOf(1), 0, "request-batch", 2);
     server.receive(join(wire.sent.splice(0)));
     client.receive(wire.sent.pop());
-    // Each of the two datagrams follows an `open`.
+    // Each of the two request datagrams is preceded by an `open` datagram.
     while (wire.sent[0]?.bytes[3] === 0xf2) server.receive(join(wire.sent.splice(0, 2)));
     wire.deliver();
     for (const content of [3, 4, 5]) client.send(addressOf(1), 0, "request-batch", content);
@@ -176,7 +182,7 @@ describe("datagrams that the kernel has joined", () => {
     expect(server.contents).toEqual([1, 2, 3, 4, 5]);
   });
 
-  test("get one answer, so that one forged datagram cannot draw many", () => {
+  test("trigger only one reply, which prevents amplification attacks", () => {
     const wire = new Wire();
     const server = wire.start(1, { node: 1, hasStreams: true });
     wire.start(9).send(addressOf(1), 0, "request-batch");
@@ -186,7 +192,7 @@ describe("datagrams that the kernel has joined", () => {
   });
 });
 
-describe("the holder of a key loses its channel, and costs no memory,", () => {
+describe("an authenticated client's channel is closed and its memory is freed", () => {
   const packetOf = (offset: number, content: Uint8Array) => {
     const packet = concat([new Uint8Array(11), content]);
     writePacketHeader(packet, { number: 1, offset, needsAckNow: false, isPadding: false });
@@ -204,7 +210,7 @@ describe("the holder of a key loses its channel, and costs no memory,", () => {
     ["an acknowledgement without a range", "onAck", new Uint8Array(10)],
     ["an acknowledgement of a packet that was not sent", "onAck", ackOf(0, 2)],
     ["an acknowledgement of bytes that were not sent", "onAck", ackOf(7, 1)],
-  ])("for %s", (_, method, bytes) => {
+  ])("if it sends %s", (_, method, bytes) => {
     const failed = [];
     const streams = new Streams({
       ...{ sizes: { base: 1200, max: 1200 }, sendPacket() {}, sendAck() {} },
@@ -219,7 +225,7 @@ describe("the holder of a key loses its channel, and costs no memory,", () => {
   });
 });
 
-test("a client that always begins a larger message cannot exceed twice the limit of all clients", () => {
+test("clients that keep starting larger messages cannot use more than twice the shared memory limit", () => {
   const failed = [];
   const streams = new Streams({
     ...{ sizes: { base: 1200, max: 1200 }, clientBytesMax: 1000, sendPacket() {}, sendAck() {} },
@@ -231,13 +237,14 @@ test("a client that always begins a larger message cannot exceed twice the limit
     streams.onPacket(millis(0), stream, packet, () => {});
   };
   const all = [1, 2, 3].map((channel) => streams.create(channel, "client"));
-  // The header of a message of one byte; then that byte, and the header of a message of 768.
+  // The first packet holds the header of a one-byte message. The second holds that byte, followed
+  // by the header of a 768-byte message.
   for (const stream of all) send(stream, 1, 0, [0x81, 1, 0, 0, 0]);
   for (const stream of all) send(stream, 2, 5, [7, 0x81, 0, 3, 0, 0]);
   expect(failed).toEqual([3]);
 });
 
-test("a process that ends acknowledges what has arrived", () => {
+test("a process that shuts down acknowledges the data that it has received", () => {
   const { wire, server, client } = connect();
   server.stream(addressOf(9), 0, "response-batch", body);
   wire.deliver();
@@ -246,7 +253,7 @@ test("a process that ends acknowledges what has arrived", () => {
   expect(server.channel.streamTo(addressOf(9), 0).pendingBytes).toBe(0);
 });
 
-test("after a server has moved, a late datagram from its old address does not divert its stream", () => {
+test("after a server has moved, a late datagram from its old address does not redirect its stream", () => {
   const wire = new Wire();
   const one = wire.start(1, { node: 1, hasStreams: true });
   const two = wire.start(2, { node: 2, hasStreams: true });
@@ -263,7 +270,7 @@ test("after a server has moved, a late datagram from its old address does not di
   expect(two.received.at(-1).body).toEqual(body);
 });
 
-test("after a server has moved, a datagram to its old address does not divert the acknowledgements of its stream", () => {
+test("after a server has moved, a datagram sent to its old address does not redirect its stream's acknowledgments", () => {
   const wire = new Wire();
   const one = wire.start(1, { node: 1, hasStreams: true });
   const two = wire.start(2, { node: 2, hasStreams: true });

@@ -1,4 +1,7 @@
-/** The stream of a channel on simulated paths: what arrives, how fast, and what it does to other traffic. */
+/**
+ * Tests a channel's stream on simulated network paths: delivery, throughput, and the effect on
+ * other traffic.
+ */
 import { describe, expect, spyOn, test } from "bun:test";
 import { noDeadline } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -11,7 +14,7 @@ const sumsOf = (bodies: readonly Uint8Array[]) =>
   bodies.map((body) => `${body.length} ${Bun.hash.crc32(body)}`);
 const arrivedAt = (end: End) => sumsOf(end.streamed.map(({ body }) => body));
 
-/** Two servers that have measured their round trip. */
+/** Starts two servers and streams one message, so that the round-trip time has been measured. */
 function start(options = {}) {
   const path = new Path(options);
   const [one, two] = path.servers();
@@ -21,9 +24,9 @@ function start(options = {}) {
   return { path, one, two };
 }
 
-describe("messages", () => {
+describe("message delivery", () => {
   test.each([1, 2, 3, 4, 5, 6])(
-    "arrive once, in order and unchanged in both directions, despite loss, copies and reordering (seed %d)",
+    "messages arrive once, in order and intact in both directions, despite loss, duplication and reordering (seed %d)",
     (seed) => {
       const random = seededRandom(seed);
       const { path, one, two } = start({ seed });
@@ -42,7 +45,7 @@ describe("messages", () => {
     },
   );
 
-  test("arrive wherever the ends of datagrams and packets fall in headers and tags", () => {
+  test("messages arrive intact even if a datagram or packet boundary splits a header or tag", () => {
     const { path, one, two } = start();
     const bodies = [];
     for (let length = 1140; length < 1190; length++) {
@@ -54,9 +57,9 @@ describe("messages", () => {
     expect(arrivedAt(two)).toEqual(sumsOf(bodies));
   });
 
-  test("a large one frees its encrypted and its decrypted copy, but not a packet that contains a whole message", () => {
+  test("the encrypted and decrypted packets of a large message are freed, except packets that hold a whole message", () => {
     const { path, one, two } = start();
-    // Packets grow while none is lost.
+    // Warm up the stream, because packets grow as long as none are lost.
     one.stream(two, [bodyOf(2 * mebibyte)]);
     path.runUntil(() => two.streamed.pop() !== undefined);
     const { transfer } = ArrayBuffer.prototype;
@@ -72,7 +75,7 @@ describe("messages", () => {
     expect(freedBytes / (2 * mebibyte)).toBeWithin(1.5, 2.01);
   });
 
-  test("the largest arrives; a larger one is dropped and counted", () => {
+  test("a message of the maximum size arrives, and a larger one is dropped and counted", () => {
     const { path, one, two } = start();
     const largest = bodyOf(streamLimits.messageBytesMax);
     one.stream(two, [new Uint8Array(largest.length + 1), largest]);
@@ -81,7 +84,7 @@ describe("messages", () => {
     expect(one.dropped).toEqual(["unsent-stream-full"]);
   });
 
-  test("a lost one at the end of the stream is sent again after little more than a round trip", () => {
+  test("if the last message is lost, it is retransmitted after little more than a round trip", () => {
     const { path, one, two } = start();
     for (let count = 0; count < 20; count++) {
       one.stream(two, [bodyOf(9)]);
@@ -93,7 +96,7 @@ describe("messages", () => {
     expect(path.runUntil(() => two.streamed.length === 21)).toBeLessThan(50);
   });
 
-  test("small ones share acknowledgements, and an idle stream has no timer", () => {
+  test("small messages share acknowledgments, and an idle stream has no timer running", () => {
     const { path, one, two } = start({ roundTripMs: 2 });
     const before = two.sent.datagrams;
     for (let count = 0; count < 100; count++) {
@@ -109,7 +112,7 @@ describe("messages", () => {
     expect(one.dropped).toEqual([]);
   });
 
-  test("the status names the oldest one that has not arrived, and those that were not begun can be cancelled", () => {
+  test("the status reports when the oldest pending message was queued, and unsent messages can be canceled", () => {
     const { path, one, two } = start();
     const firstAt = path.clock.now();
     one.stream(two, [bodyOf(mebibyte, 1)]);
@@ -123,24 +126,27 @@ describe("messages", () => {
   });
 });
 
-describe("speed", () => {
+describe("throughput and congestion control", () => {
   const link = { bytesPerMs: 25_000 };
   const shareOf = (mebibytes: number, ms: number, bytesPerMs: number) =>
     (mebibytes * mebibyte) / ms / bytesPerMs;
 
-  test("1 MiB between servers takes less than three round trips, also the first time", () => {
+  test("sending 1 MiB between servers takes less than three round trips, even the first time", () => {
     const { one, two } = start();
     expect(one.transfer(two, 1)).toBeLessThan(60);
   });
 
-  test.each([0, 0.01])("with a loss of %d, the stream fills the link and wastes little", (loss) => {
-    const { one, two } = start({ loss, bottleneck: link });
-    const ms = one.transfer(two, 10);
-    expect(shareOf(10, ms, link.bytesPerMs)).toBeGreaterThan(0.7);
-    expect(one.sent.bytes / (10 * mebibyte)).toBeLessThan(1.1);
-  });
+  test.each([0, 0.01])(
+    "at a loss rate of %d, the stream uses most of the link's bandwidth with little overhead",
+    (loss) => {
+      const { one, two } = start({ loss, bottleneck: link });
+      const ms = one.transfer(two, 10);
+      expect(shareOf(10, ms, link.bytesPerMs)).toBeGreaterThan(0.7);
+      expect(one.sent.bytes / (10 * mebibyte)).toBeLessThan(1.1);
+    },
+  );
 
-  test("bursts grow on a path without loss", () => {
+  test("bursts grow on a lossless path", () => {
     const { one, two } = start({ roundTripMs: 2 });
     one.transfer(two, 2);
     const before = two.sent.datagrams;
@@ -151,7 +157,7 @@ describe("speed", () => {
     expect(one.sent.buffers).toBeLessThan(one.sent.datagrams / 20);
   });
 
-  /** Sends heartbeats during a transfer. Returns their delays. */
+  /** Sends heartbeats during a transfer and returns the latency of each one. */
   function heartbeatDelays({ path, one, two }, mebibytes: number): number[] {
     const sentAt = [];
     two.datagrams.length = 0;
@@ -165,20 +171,20 @@ describe("speed", () => {
     return two.datagrams.map(({ at }, index) => at - sentAt[index]);
   }
 
-  test("behind a slow link with a long queue, heartbeats pass within an election timeout, and soon within a few round trips", () => {
+  test("on a slow link with a deep queue, heartbeat latency stays below an election timeout and soon drops to a few round trips", () => {
     const delays = heartbeatDelays(start({ bottleneck: { bytesPerMs: 1250 } }), 3);
     expect(Math.max(...delays)).toBeLessThan(500);
     expect(Math.max(...delays.slice(-15))).toBeLessThan(80);
   });
 
-  test("a short queue overflows little", () => {
+  test("a link with a shallow queue is well used and causes few retransmissions", () => {
     const { one, two } = start({ bottleneck: { bytesPerMs: 1250, queueBytes: 30_000 } });
     const ms = one.transfer(two, 3);
     expect(shareOf(3, ms, 1250)).toBeGreaterThan(0.8);
     expect(one.sent.bytes / (3 * mebibyte)).toBeLessThan(1.3);
   });
 
-  test("the rate follows a link that becomes slower, and faster again", () => {
+  test("the send rate adapts when the link slows down and when it speeds up again", () => {
     const ends = start({ bottleneck: { bytesPerMs: 5000 } });
     const { path, one, two } = ends;
     one.transfer(two, 2);
@@ -189,7 +195,7 @@ describe("speed", () => {
     expect(shareOf(2, one.transfer(two, 2), 5000)).toBeGreaterThan(0.7);
   });
 
-  test("after a pause, the window follows a round trip that has grown", () => {
+  test("after an idle period, the window adapts to a longer round-trip time", () => {
     const { path, one, two } = start({ roundTripMs: 1, bottleneck: { bytesPerMs: 5000 } });
     one.transfer(two, 2);
     path.clock.advance(2000);
@@ -198,14 +204,14 @@ describe("speed", () => {
   });
 });
 
-describe("the size of datagrams", () => {
+describe("datagram size discovery", () => {
   test.each([
     [1200, 1200],
     [1400, 1352],
     [1472, 1472],
     [9000, 8952],
   ])(
-    "on a path that silently drops more than %d bytes, it becomes %d",
+    "on a path that silently drops datagrams over %d bytes, the stream settles on %d bytes",
     (datagramBytesMax, found) => {
       const { one, two } = start({ bottleneck: { datagramBytesMax } });
       one.transfer(two, 1);
@@ -213,14 +219,14 @@ describe("the size of datagrams", () => {
     },
   );
 
-  test("if the path begins to drop them later, the stream returns to small ones and goes on", () => {
+  test("if the path later starts dropping large datagrams, the stream falls back to small ones and continues", () => {
     const { path, one, two } = start();
     one.transfer(two, 1);
     path.queues.bottleneck = { ...wideLink, datagramBytesMax: 1200 };
     expect(one.transfer(two, 1)).toBeLessThan(500);
   });
 
-  test("that is also noticed if all messages are smaller than the datagrams that worked before", () => {
+  test("a lower size limit is detected even if every message is smaller than the previous limit", () => {
     const { path, one, two } = start({ bottleneck: { datagramBytesMax: 9000 } });
     one.transfer(two, 1);
     path.clock.advance(100);
@@ -234,7 +240,7 @@ describe("the size of datagrams", () => {
 });
 
 describe("outages", () => {
-  test("a cancelled stream sends nothing until the other process is heard again", () => {
+  test("a canceled stream sends nothing until it hears from the other process again", () => {
     const { path, one, two } = start();
     path.options.loss = 1;
     one.stream(two, [bodyOf(100)]);
@@ -247,7 +253,7 @@ describe("outages", () => {
     expect(path.runUntil(() => two.streamed.length === 1)).toBeLessThan(50);
   });
 
-  test("after a partition, the stream continues as soon as any datagram arrives", () => {
+  test("after a partition, the stream resumes as soon as any datagram arrives", () => {
     const { path, one, two } = start();
     path.options.loss = 1;
     one.stream(two, [bodyOf(50_000)]);
@@ -258,7 +264,7 @@ describe("outages", () => {
     expect(path.runUntil(() => two.streamed.length === 1)).toBeLessThan(120);
   });
 
-  test("a silent channel is closed and frees its messages; the next one works", () => {
+  test("a silent channel is closed and its messages are discarded, and a new channel works", () => {
     const { path, one, two } = start();
     path.options.loss = 1;
     one.stream(two, [bodyOf(50_000)]);
@@ -272,7 +278,7 @@ describe("outages", () => {
     expect(arrivedAt(two)).toEqual(sumsOf([bodyOf(9)]));
   });
 
-  test("a restarted process does not get the messages for its predecessor", () => {
+  test("a restarted process does not receive messages that were sent to its predecessor", () => {
     const { path, one, two } = start();
     one.stream(two, [bodyOf(9)]);
     path.runUntil(() => two.streamed.length === 1);
@@ -287,7 +293,7 @@ describe("outages", () => {
 });
 
 describe("memory", () => {
-  /** A node with clients that have open channels. */
+  /** Starts a node and `count` clients, each with an open channel to the node. */
   function withClients(count: number) {
     const path = new Path({ roundTripMs: 2 });
     const node = path.start(1);
@@ -297,7 +303,7 @@ describe("memory", () => {
   }
   const large = new Uint8Array(mebibyte);
 
-  test("messages for clients that do not answer are limited, for each and for all; others get small ones at once, and large ones after a second", () => {
+  test("data queued for unresponsive clients is capped per client and in total, and delays only large messages to others, by a second", () => {
     const { path, node, clients } = withClients(10);
     path.options.loss = 1;
     for (const client of clients) node.stream(client, Array(10).fill(large));
@@ -316,7 +322,7 @@ describe("memory", () => {
     expect(late.streamed.map(({ body }) => body.length)).toEqual([3000, mebibyte]);
   });
 
-  test("clients that stop within a message keep another one waiting for a second at most", () => {
+  test("clients that stall in the middle of a message delay another client by only a second or two", () => {
     const { path, node, clients } = withClients(65);
     const [last, ...others] = clients;
     for (const client of others) {

@@ -1,4 +1,4 @@
-/** Messages of watches, and the store hash. */
+/** Tests the encoding of watch messages and of the store hash message. */
 
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -45,7 +45,7 @@ const anyBatch: fc.Arbitrary<WatchEvents> = fc
     return { id, ...ends, ageMs, events };
   });
 
-test("events are decoded as they were encoded, and are not larger than estimated", () => {
+test("watch events survive an encode/decode round trip and do not exceed their estimated size", () => {
   fc.assert(
     fc.property(anyBatch, (batch) => {
       const body = watchEventsSchema.encode(batch);
@@ -56,7 +56,7 @@ test("events are decoded as they were encoded, and are not larger than estimated
   );
 });
 
-test("a request is decoded as it was encoded", () => {
+test("a watch request survives an encode/decode round trip", () => {
   const request = {
     id: 7,
     next: revision(1),

@@ -1,4 +1,4 @@
-/** Processes with secure channels on a network that the test controls. */
+/** Runs processes with secure channels on a fake network that the test controls. */
 
 import { type Address, formatAddress } from "../../../src/base/address.ts";
 import { addMs, type Millis, millis, type NodeId, nodeId } from "../../../src/base/ids.ts";
@@ -14,13 +14,13 @@ import {
 import { type DropReason, SecureChannels } from "../../../src/protocol/secure-channels.ts";
 
 export const cluster = 0x0a0b0c0d0e0f;
-/** The secret of a cluster. */
+/** Returns a cluster secret in which every byte is `content`. */
 export const secretOf = (content: number): Secret => ({
   kind: "peer",
   bytes: new Uint8Array(32).fill(content),
 });
 export const keys = keysOf(secretOf(7));
-/** What a client has that was given only the key of this role. */
+/** Returns the keys of a client that was given only the key for `role`. */
 export const keysOfRole = (role: Exclude<Role, "peer">, secret = secretOf(7)): RoleKeys =>
   keysOf({ kind: role, bytes: deriveRoleKey(secret.bytes, role) });
 export const addressOf = (host: number): Address => ({ host: `10.0.0.${host}`, port: 7101 });
@@ -65,12 +65,12 @@ export class Process {
     });
   }
 
-  /** The body is one byte. */
+  /** Sends a datagram whose body is the single byte `content`. */
   send(to: Address, receiver: number, kind: DatagramKind, content = 1): void {
     const body = new Uint8Array([content]);
     const datagram = { to, receiver: receiver as NodeId | 0, kind, body };
     this.channel.send(this.#wire.now, [datagram]);
-    // A sender uses its buffer again.
+    // Overwrite the body, because a real sender reuses its buffer.
     body.fill(0);
   }
 
@@ -97,7 +97,7 @@ export class Wire {
   readonly #random = seededRandom(1);
   readonly #processes = new Map<string, Process>();
 
-  /** Starts a process at the address. It replaces the one that runs there. */
+  /** Starts a process on `host`, replacing any process that is already running there. */
   start(host: number, options: ProcessOptions = {}): Process {
     const address = addressOf(host);
     const process = new Process(this, { ...options, address, random: this.#random });
@@ -105,7 +105,9 @@ export class Wire {
     return process;
   }
 
-  /** The process also receives at this address. It still sends from its first one. */
+  /**
+   * Lets the process receive at an additional address. It still sends from its original address.
+   */
   addAddress(process: Process, host: number): void {
     this.#processes.set(formatAddress(addressOf(host)), process);
   }
@@ -116,7 +118,10 @@ export class Wire {
     this.#processes.set(formatAddress(process.address), process);
   }
 
-  /** Delivers all datagrams, and those that are sent in response. */
+  /**
+   * Delivers all pending datagrams, including any that are sent in response, unless `isLost` drops
+   * them.
+   */
   deliver(isLost: (sent: Sent) => boolean = () => false): void {
     while (this.sent.length > 0) {
       const sent = this.sent.shift()!;
