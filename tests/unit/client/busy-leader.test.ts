@@ -1,4 +1,4 @@
-/** A client does not flood a leader that refuses its large writes. */
+/** Tests that a client does not flood a leader that is rejecting its large writes as busy. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import { BusyLeader } from "../../../src/client/busy-leader.ts";
@@ -11,7 +11,7 @@ const write = (bytes = command.length) =>
     body: { kind: "write", command: command.subarray(0, bytes) },
   }) as unknown as PendingRequest;
 
-test("after a refusal, 2 MiB of large writes are in flight, for a second", () => {
+test("after a busy response, large writes in flight are limited to 2 MiB for one second", () => {
   const leader = new BusyLeader();
   const sent = (now: number, writes: PendingRequest[]) =>
     writes.filter((one) => leader.pace(one, false, millis(now)) === now).length;
@@ -23,7 +23,7 @@ test("after a refusal, 2 MiB of large writes are in flight, for a second", () =>
   expect([sent(2, writes.slice(2)), sent(1000, writes.slice(3))]).toEqual([1, 5]);
 });
 
-test("while the leader slows writes, they are sent at its rate, and a timeout has that reason", () => {
+test("while the leader throttles writes, they are paced at its rate and marked as delayed by a busy leader", () => {
   const leader = new BusyLeader();
   const second = write();
   expect(leader.pace(write(), true, millis(0))).toBe(millis(0));

@@ -1,5 +1,6 @@
 /**
- * ClientCore against a scripted cluster: which nodes get requests, and which results callers get.
+ * Tests ClientCore against a scripted cluster: which nodes it sends requests to, and which results
+ * it returns to callers.
  */
 
 import { expect, test } from "bun:test";
@@ -13,7 +14,7 @@ import { encodeResponseBatch } from "../../harness/batches.ts";
 import { FakeCluster } from "./fake-cluster.ts";
 import { get, outcome, put, summary } from "./support.ts";
 
-test("a first put and get find the leader from any node", () => {
+test("the first put and get find the leader, whichever node is tried first", () => {
   for (let seed = 1; seed <= 10; seed++) {
     const cluster = new FakeCluster({ size: 5, seed });
     cluster.elect(3);
@@ -46,7 +47,7 @@ test("if the leader crashes under load, every write is committed once and withou
       cluster.at(at, () => handles.push(cluster.submit({ operation: put(`${at}`) })));
     }
     cluster.at(50, () => {
-      // The other nodes still name the crashed leader until they have elected a new one.
+      // The other nodes keep redirecting to the crashed leader until they have elected a new one.
       cluster.node(1).behavior = { kind: "down", port: seed % 2 === 0 ? "silent" : "refusing" };
       cluster.elect(null, []);
     });
@@ -71,7 +72,7 @@ test("nodes that are down delay the first response by less than half a second", 
   }
 });
 
-test("after an ICMP refusal the client switches nodes immediately", () => {
+test("the client switches nodes immediately after an ICMP connection refusal", () => {
   for (let seed = 1; seed <= 10; seed++) {
     const cluster = new FakeCluster({ size: 3, seed });
     cluster.elect(3);
@@ -93,7 +94,7 @@ test("if no node responds, a write is rejected as unreachable, because it was ne
   expect(outcome(cluster, reading)).toBe("rejected unreachable");
 });
 
-test("without a leader, a write is rejected with a report of each node", () => {
+test("if there is no leader, a write is rejected with a report on each node's reachability", () => {
   const cluster = new FakeCluster({ size: 5, seed: 3 });
   cluster.elect(3);
   cluster.elect(null, [4]);
@@ -109,7 +110,7 @@ test("without a leader, a write is rejected with a report of each node", () => {
   expect(contacts).toEqual(["1 answered", "2 silent", "3 silent", "4 answered", "5 answered"]);
 });
 
-test("a write submitted during a known outage is never sent, so it is rejected and not unknown", () => {
+test("a write submitted during a known outage is never sent, so its outcome is rejected rather than unknown", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -125,7 +126,7 @@ test("a write submitted during a known outage is never sent, so it is rejected a
   expect(result?.kind === "rejected" && result.requestId).toBeNull();
 });
 
-test("after a redirect a write is rejected, because no copy of it can arrive later", () => {
+test("a write that was only ever redirected is rejected at its deadline and is never applied later", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -141,7 +142,7 @@ test("after a redirect a write is rejected, because no copy of it can arrive lat
   expect(cluster.applyCounts.has("v")).toBe(false);
 });
 
-test("one unanswered attempt makes the outcome unknown", () => {
+test("the outcome of a write is unknown if even one attempt goes unanswered", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -153,7 +154,7 @@ test("one unanswered attempt makes the outcome unknown", () => {
   expect(outcome(cluster, handle)).toBe("unknown deadline");
 });
 
-test("a read is never unknown, even if it goes through the log", () => {
+test("the outcome of a read is never unknown, even if the read goes through the log", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -166,7 +167,7 @@ test("a read is never unknown, even if it goes through the log", () => {
   expect(outcome(cluster, logged)).toBe("rejected unreachable");
 });
 
-test("requests to a busy node are retried with growing pauses and rejected as busy at the deadline", () => {
+test("a request to a busy node is retried with backoff and rejected as busy at its deadline", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.node(1).behavior = { kind: "responds", outcome: { kind: "busy" } };
@@ -176,7 +177,7 @@ test("requests to a busy node are retried with growing pauses and rejected as bu
   expect(cluster.requestCounts.get(cluster.node(1).id)).toBeLessThan(15);
 });
 
-test("a node that is busy for a short time delays a write but causes no error", () => {
+test("a node that is briefly busy delays a write but does not make it fail", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.node(1).behavior = { kind: "responds", outcome: { kind: "busy" } };
@@ -188,7 +189,7 @@ test("a node that is busy for a short time delays a write but causes no error", 
   expect(outcome(cluster, handle)).toBe("committed written");
 });
 
-test("a request refused as malformed is rejected without waiting for the deadline", () => {
+test("a request that the node considers malformed is rejected without waiting for the deadline", () => {
   const cluster = new FakeCluster({ size: 3 });
   for (const node of cluster.nodes) {
     node.behavior = { kind: "responds", outcome: { kind: "refused", reason: "malformed" } };
@@ -198,7 +199,7 @@ test("a request refused as malformed is rejected without waiting for the deadlin
   for (const handle of handles) expect(outcome(cluster, handle)).toBe("rejected refused");
 });
 
-test("a write that a later leader refuses is reported as rejected only if no earlier leader applied it", () => {
+test("a write that a new leader refuses is reported as rejected only if the previous leader did not apply it", () => {
   const outcomes = new Set<string>();
   for (let seed = 1; seed <= 40; seed++) {
     const cluster = new FakeCluster({ size: 2, seed });
@@ -215,7 +216,7 @@ test("a write that a later leader refuses is reported as rejected only if no ear
     const expected = cluster.applyCounts.has("v") ? "committed written" : "rejected refused";
     expect(outcome(cluster, handle)).toBe(expected);
     outcomes.add(expected);
-    // The refused write is never applied later, and its session continues.
+    // The refused write is never applied later, and its session remains usable.
     cluster.node(2).behavior = { kind: "normal" };
     const next = cluster.submit({ operation: put("w") });
     cluster.advance(100);
@@ -225,7 +226,10 @@ test("a write that a later leader refuses is reported as rejected only if no ear
   expect(outcomes.size).toBe(2);
 });
 
-/** A cluster with one node, which has accepted one write and now refuses all requests. */
+/**
+ * Returns a single-node cluster that has accepted one write and rejects all further requests as
+ * malformed.
+ */
 function refusingCluster(): FakeCluster {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
@@ -236,21 +240,21 @@ function refusingCluster(): FakeCluster {
   return cluster;
 }
 
-test("a refused write is rejected immediately, because a copy is refused too", () => {
+test("a refused write is rejected immediately, because a duplicate of it would be refused too", () => {
   const cluster = refusingCluster();
   const handle = cluster.submit({ operation: put("v") });
   cluster.advance(10);
   expect(outcome(cluster, handle)).toBe("rejected refused");
 });
 
-test("a refused write is also rejected if it was sent in chunks", () => {
+test("a refused write is rejected even if it was sent in chunks", () => {
   const cluster = refusingCluster();
   const handle = cluster.submit({ operation: put("v".repeat(100_000)) });
   cluster.advance(50);
   expect(outcome(cluster, handle)).toBe("rejected refused");
 });
 
-test("a late reply to the old request id of a read does not complete it", () => {
+test("a late reply to a read's previous request ID does not complete the read", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -273,7 +277,7 @@ test("a late reply to the old request id of a read does not complete it", () => 
     now,
   );
   const first = send();
-  // The node responds to something else, so the client repeats the read there.
+  // The node responds to an unrelated request, so the client retries the read on the same node.
   now = addMs(now, 900);
   respond(0, { kind: "done" });
   client.tick(now);
@@ -285,7 +289,7 @@ test("a late reply to the old request id of a read does not complete it", () => 
   expect(client.drainCompleted()).toHaveLength(1);
 });
 
-test("if a cluster refuses everything, the outcome of an earlier write stays unknown", () => {
+test("if the cluster refuses every request, the outcome of an earlier write remains unknown", () => {
   const cluster = refusingCluster();
   const retryOf = { session: 1, sequence: 1 };
   const retry = cluster.submit({ operation: put("first"), retryOf }, 500);
@@ -295,7 +299,7 @@ test("if a cluster refuses everything, the outcome of an earlier write stays unk
   expect(outcome(cluster, query)).toBe("unknown deadline");
 });
 
-test("a large write that was redirected stays unknown, because its chunks are retransmitted", () => {
+test("the outcome of a redirected large write is unknown, because its chunks may be retransmitted", () => {
   const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1200 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -313,17 +317,20 @@ test.each([
   ["through a stream", idleRoute(1 << 22), "rejected busy"],
   ["in chunks", "first-release", "unknown deadline"],
   ["before its channel is open", null, "unknown deadline"],
-] as const)("a large write that is sent %s and answered with busy", (_, route, expected) => {
-  const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1200 });
-  cluster.newClient(undefined, undefined, () => route);
-  cluster.elect(1);
-  cluster.submit({ operation: put("first") });
-  cluster.advance(50);
-  cluster.node(1).behavior = { kind: "responds", outcome: { kind: "busy" } };
-  const large = cluster.submit({ operation: put("large".repeat(1_000)) }, 500);
-  cluster.advance(600);
-  expect(outcome(cluster, large)).toBe(expected);
-});
+] as const)(
+  "a large write that is sent %s and gets a busy response is reported as rejected only if no copy can still arrive",
+  (_, route, expected) => {
+    const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1200 });
+    cluster.newClient(undefined, undefined, () => route);
+    cluster.elect(1);
+    cluster.submit({ operation: put("first") });
+    cluster.advance(50);
+    cluster.node(1).behavior = { kind: "responds", outcome: { kind: "busy" } };
+    const large = cluster.submit({ operation: put("large".repeat(1_000)) }, 500);
+    cluster.advance(600);
+    expect(outcome(cluster, large)).toBe(expected);
+  },
+);
 
 test("a write whose log entry was replaced is sent again immediately", () => {
   const cluster = new FakeCluster({ size: 1 });
@@ -339,7 +346,7 @@ test("a write whose log entry was replaced is sent again immediately", () => {
   expect(outcome(cluster, handle)).toBe("committed written");
 });
 
-test("two nodes that name each other as the leader are tried in turn, with pauses", () => {
+test("the client backs off when two nodes keep redirecting to each other", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(2, [1]);
   cluster.elect(1, [2]);
@@ -351,7 +358,7 @@ test("two nodes that name each other as the leader are tried in turn, with pause
   expect(asked).toBeLessThan(200);
 });
 
-test("the client leaves a leader that has stepped down and knows no successor", () => {
+test("the client tries other nodes if the leader has stepped down and does not know its successor", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -366,7 +373,7 @@ test("the client leaves a leader that has stepped down and knows no successor", 
   expect(outcome(cluster, handle)).toBe("committed written");
 });
 
-test("a leader that was not configured is found by the address in a redirect", () => {
+test("the client follows a redirect to a leader that is not in its configuration", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(3);
   const { id, address } = cluster.node(1);
@@ -378,7 +385,7 @@ test("a leader that was not configured is found by the address in a redirect", (
   expect(outcome(cluster, handle)).toBe("committed written");
 });
 
-test("stale reads need no leader", () => {
+test("a stale read succeeds without a leader", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.node(1).behavior = { kind: "down", port: "silent" };
   cluster.node(2).behavior = { kind: "down", port: "silent" };
@@ -393,14 +400,14 @@ test("if the leader does not respond, another node serves a linearizable read", 
   const first = cluster.submit({ operation: get });
   cluster.advance(500);
   expect(outcome(cluster, first)).toBe("committed absent");
-  // The client cannot reach the leader, but the other nodes follow it.
+  // The client cannot reach the leader, but the other nodes still follow that leader.
   cluster.node(1).behavior = { kind: "down", port: "silent" };
   const second = cluster.submit({ operation: get });
   cluster.advance(2_000);
   expect(outcome(cluster, second)).toBe("committed absent");
 });
 
-test("leases are listed by the leader, whichever node is tried first", () => {
+test("a request to list leases reaches the leader, whichever node is tried first", () => {
   for (let seed = 1; seed <= 10; seed++) {
     const cluster = new FakeCluster({ size: 5, seed });
     cluster.elect(3);
@@ -410,12 +417,13 @@ test("leases are listed by the leader, whichever node is tried first", () => {
   }
 });
 
-test("a read for any node is retried until one node can serve it", () => {
+test("a read with consistency 'anywhere' is retried until some node can serve it", () => {
   const cluster = new FakeCluster({ size: 3 });
   const early = cluster.submit({ operation: get, consistency: "anywhere" }, 400);
   cluster.advance(500);
   expect(outcome(cluster, early)).toBe("rejected no-leader");
-  // Nodes without a leader refuse at once, so the client pauses before it tries the next one.
+  // A node without a leader rejects the read immediately, so the client backs off before it tries
+  // the next node.
   const counts = [...cluster.requestCounts.values()];
   expect(counts).toHaveLength(3);
   expect(Math.max(...counts)).toBeLessThan(5);
@@ -426,7 +434,7 @@ test("a read for any node is retried until one node can serve it", () => {
   expect(outcome(cluster, late)).toBe("committed absent");
 });
 
-test("a status request is sent to the given node only", () => {
+test("a status request is sent only to the specified node", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.node(2).behavior = { kind: "down", port: "silent" };
   const handles = [cluster.submitStatus(1, 500), cluster.submitStatus(2, 500)];
@@ -437,7 +445,7 @@ test("a status request is sent to the given node only", () => {
   ]);
 });
 
-test("the client continues with members that it did not know", () => {
+test("the client fails over to members that were not in its configuration", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.newClient(undefined, [cluster.node(1)]);
   cluster.elect(1);
@@ -452,13 +460,13 @@ test("the client continues with members that it did not know", () => {
   expect(outcome(cluster, handle)).toBe("committed written");
 });
 
-test("a redirect to an unknown leader is enough to learn all members", () => {
+test("a single redirect to an unknown leader makes the client discover all members", () => {
   const cluster = new FakeCluster({ size: 4 });
   cluster.newClient(undefined, [cluster.node(1)]);
   cluster.elect(2);
   cluster.submit({ operation: get });
   cluster.advance(100);
-  // All nodes that the client has used are replaced within a second.
+  // Within a second, every node that the client has used so far goes down.
   for (const id of [1, 2]) cluster.node(id).behavior = { kind: "down", port: "refusing" };
   cluster.elect(4);
   const handle = cluster.submit({ operation: put("v") });
@@ -466,7 +474,7 @@ test("a redirect to an unknown leader is enough to learn all members", () => {
   expect(outcome(cluster, handle)).toBe("committed written");
 });
 
-test("a client sends no request to another cluster at the same addresses, and reports it", () => {
+test("the client reports a different cluster at the same addresses and does not write to it", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -480,7 +488,7 @@ test("a client sends no request to another cluster at the same addresses, and re
   expect(report?.reachability).toEqual({ kind: "other-cluster", cluster: 78 });
 });
 
-test("if no process listens, the client sends few datagrams", () => {
+test("the client sends only a few datagrams while every node refuses connections", () => {
   const cluster = new FakeCluster({ size: 3 });
   for (const { id } of cluster.nodes)
     cluster.node(id).behavior = { kind: "down", port: "refusing" };

@@ -1,4 +1,7 @@
-/** The activity of a node in the time of the observer, over restarts and replaced entries. */
+/**
+ * Tests how NodeActivityReader converts a node's activity to the observer's clock, and how it
+ * handles restarts and replaced log entries.
+ */
 import { expect, test } from "bun:test";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import { NodeActivityReader } from "../../../src/client/status/cluster-activity.ts";
@@ -17,19 +20,19 @@ const exchange = (sentAt: number, receivedAt: number) => ({
   receivedAt: millis(receivedAt),
 });
 
-test("times are converted to the clock of the observer, by the shortest exchange", () => {
+test("timestamps are converted to the observer's clock using the shortest round trip", () => {
   const reader = new NodeActivityReader();
-  // The node's clock is 1000 ms behind, and it read it in the middle of the exchange.
+  // The node's clock is 1000 ms behind, and the node read it halfway through the round trip.
   const first = reader.read(activity({ now: millis(500) }), exchange(1490, 1510));
   expect(first?.now).toBe(millis(1500));
   const precise = reader.read(activity({ now: millis(600) }), exchange(1599, 1603));
   expect(precise?.now).toBe(millis(1601));
-  // In this exchange the response was delayed.
+  // The response is delayed in this round trip.
   const delayed = reader.read(activity({ now: millis(700) }), exchange(1701, 1801));
   expect(delayed?.now).toBe(millis(1701));
 });
 
-test("a more exact comparison of the clocks does not change the order of the events", () => {
+test("a more accurate clock offset does not reorder events", () => {
   const reader = new NodeActivityReader();
   const at = (time: number) => ({ ...sample.events[0]!, at: millis(time) });
   const slow = reader.read(activity({ now: millis(500), events: [at(490)] }), exchange(1500, 1600));
@@ -41,12 +44,12 @@ test("a more exact comparison of the clocks does not change the order of the eve
   expect(exact?.events[0]?.at).toBe(millis(1540));
 });
 
-test("each request continues after the last response", () => {
+test("each request resumes where the previous response ended", () => {
   const reader = new NodeActivityReader();
   expect(reader.request).toEqual({ after: 0, entriesAfter: logIndex(0) });
   reader.read(activity({ next: 7, events: [], entries: [entry(3), entry(4)] }), exchange(0, 0));
   expect(reader.request).toEqual({ after: 7, entriesAfter: logIndex(4) });
-  // Entries 3 and 4 were replaced, so the new ones are requested again.
+  // Entries 3 and 4 were replaced, so the reader requests those indexes again.
   reader.read(
     activity({ next: 9, events: [truncation(3, 4) as never], entries: [] }),
     exchange(1, 1),
@@ -54,7 +57,7 @@ test("each request continues after the last response", () => {
   expect(reader.request).toEqual({ after: 9, entriesAfter: logIndex(2) });
 });
 
-test("after a restart of the node, everything is requested again", () => {
+test("all activity is requested again after the node restarts", () => {
   const reader = new NodeActivityReader();
   reader.read(activity({ next: 7 }), exchange(0, 0));
   expect(reader.read(activity({ startedAt: millis(3) }), exchange(1, 1))).toBeNull();
@@ -62,14 +65,14 @@ test("after a restart of the node, everything is requested again", () => {
   expect(reader.read(activity({ startedAt: millis(3) }), exchange(2, 2))).not.toBeNull();
 });
 
-test("an earlier comparison of the clocks applies to the first events, and skips no event", () => {
+test("a clock offset measured in advance applies to the first events and does not skip any", () => {
   const reader = new NodeActivityReader();
   reader.readClock(activity({ now: millis(500), next: 7 }), exchange(1499, 1501));
   expect(reader.request).toEqual({ after: 0, entriesAfter: logIndex(0) });
   expect(reader.read(activity({ now: millis(502) }), exchange(1501, 1541))?.now).toBe(millis(1502));
 });
 
-test("after a restart of the node, the comparison with its earlier clock is dropped", () => {
+test("the clock offset is discarded when the node restarts", () => {
   const reader = new NodeActivityReader();
   reader.readClock(activity({ startedAt: 1, now: millis(500) }), exchange(1500, 1500));
   const restarted = activity({ startedAt: 2, now: millis(510) });

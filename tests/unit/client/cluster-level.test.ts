@@ -36,17 +36,20 @@ test.each([
     [2],
     `Level ${latest + 1} is held back: node 2 runs release 0.2.0.`,
   ],
-])("voters 1 and 2 and learner 3 that report %j", (reports, possible, holding, note) => {
-  const statuses = reports.map(
-    (fields, at) =>
-      parseNodeStatus(`(node ${at + 1} (role follower) (term 1) (commit 1) (log (last 1))
+])(
+  "computes the highest possible feature level when voters 1 and 2 and learner 3 report %j",
+  (reports, possible, holding, note) => {
+    const statuses = reports.map(
+      (fields, at) =>
+        parseNodeStatus(`(node ${at + 1} (role follower) (term 1) (commit 1) (log (last 1))
         (members (voters 1 2) (learners 3)) ${fields})`)!,
-  );
-  const level = clusterLevel(statuses)!;
-  expect([level.possible, heldBackBy(level)]).toEqual([possible, holding]);
-  expect(formatLevelNote(level)).toEqual(note === null ? null : expect.stringContaining(note));
-});
+    );
+    const level = clusterLevel(statuses)!;
+    expect([level.possible, heldBackBy(level)]).toEqual([possible, holding]);
+    expect(formatLevelNote(level)).toEqual(note === null ? null : expect.stringContaining(note));
+  },
+);
 
-test("the members that hold the level back are in the order of their ids", () => {
+test("the members that hold back the feature level are sorted by ID", () => {
   expect(heldBackBy({ older: [{ id: 10 }, { id: 2 }], silent: [9] })).toEqual([2, 9, 10]);
 });

@@ -1,8 +1,8 @@
-/** The quota of a cluster that has not stored one yet. */
+/** Tests how the quota is computed for a cluster that has not stored a quota yet. */
 import { expect, test } from "bun:test";
 import { clusterSpace } from "../../../src/client/status/cluster-space.ts";
 
-test("the smallest member sets the quota, even if its size has fewer digits", () => {
+test("the smallest member determines the quota, and capacities are compared as numbers rather than strings", () => {
   const statusOf = (id: number, memoryBytes: number) => ({
     id,
     term: 1,

@@ -1,11 +1,17 @@
-/** The sentence about a cluster, from written statuses: each fault alone, at its threshold, and before all less serious ones. */
+/**
+ * Tests the one-sentence diagnosis of a cluster, using synthetic node statuses. Each fault is
+ * tested on its own, at its threshold, and together with all less serious faults.
+ */
 import { describe, expect, test } from "bun:test";
 import { clusterSpace, formatUsage } from "../../../src/client/status/cluster-space.ts";
 import { diagnoseCluster, formatSpaceAdvice } from "../../../src/client/status/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../src/client/status/health-checks.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 
-/** A fault changes the nodes, which are given by their ids. Without one, node 1 leads. */
+/**
+ * Returns the activity messages of a cluster of `size` nodes. Each fault is a function that
+ * modifies the nodes, which are keyed by ID. Without any faults, node 1 is the leader.
+ */
 function messagesOf(size: number, ...faults) {
   const ids = Array.from({ length: size }, (_, at) => at + 1);
   const nodes = Object.fromEntries(
@@ -48,8 +54,8 @@ const space = (used: number, capacity: number[], quota?: number[]) => ({
   space: `(used ${used}) ${room("capacity", capacity)} ${quota ? room("quota", quota) : ""}`,
 });
 
-describe("with a leader", () => {
-  /** The most serious one first. */
+describe("diagnosis of a cluster with a leader", () => {
+  /** Faults and their descriptions, ordered from most to least serious. */
   const faults = [
     [down(5), "node 5 does not respond (stopped)"],
     [says(4, { role: "repairing" }), "node 4 is repairing its journal"],
@@ -75,7 +81,7 @@ describe("with a leader", () => {
   ];
 
   test.each(faults.map(([, text], at) => [text, at]))(
-    "%s, also beside lesser faults",
+    "reports that %s, even if there are also less serious faults",
     (problem, at) => {
       const expected = { state: "degraded", text: `Node 1 is the leader, but ${problem}.` };
       for (const end of [at + 1, faults.length]) {
@@ -156,14 +162,14 @@ describe("with a leader", () => {
       [link(1, 2, { lostProbes: 20 }), link(1, 3, { probes: 10, lostProbes: 3 })],
       "but 30 % of the messages from node 1 to node 3 are lost",
     ],
-  ])("case %#, of %d nodes", (size, present, text) => {
+  ])("describes the state in case %#, a cluster of %d nodes", (size, present, text) => {
     expect(diagnoseCluster(messagesOf(size, ...present))).toEqual({
       state: text.startsWith("and") ? "well" : "degraded",
       text: `Node 1 is the leader, ${text}.`,
     });
   });
 
-  test("a removed node that runs needs attention, after the faults of the members", () => {
+  test("reports a removed node that is still running, but only if no member has a fault", () => {
     const removed = [allSay({ members: "(voters 1 3)" }), says(2, { removed: "", leader: "none" })];
     const advice = "node 2 was removed from the cluster and can be stopped";
     expect(diagnoseCluster(messagesOf(3, ...removed))).toEqual({
@@ -175,7 +181,7 @@ describe("with a leader", () => {
     expect(failedChecks(messages).map(formatFailedCheck)).toEqual([advice]);
   });
 
-  test("only the syncs since the earlier messages count", () => {
+  test("measures disk speed only from the syncs since the previous messages", () => {
     const now = messagesOf(2, set(2, { syncMs: 100 }));
     const since = (sync: object) => {
       const earlier = [
@@ -228,7 +234,7 @@ test.each([
   ],
   [3, [down(1)], `No leader at the moment: node 1 does not respond, and the others ${electing}`],
   [3, [says(1, { role: "leader", term: 1 })], `No leader at the moment: the nodes ${electing}`],
-])("without a leader, case %#, of %d nodes", (size, faults, text) => {
+])("explains why there is no leader in case %#, a cluster of %d nodes", (size, faults, text) => {
   expect(diagnoseCluster(messagesOf(size, leaderless, ...faults))).toEqual({
     state: "broken",
     text: `${text}.`,
@@ -239,7 +245,7 @@ describe("a leader that does not respond to the observer", () => {
   const silent = (id: number) => down(id, "silent for 500 ms");
   const textOf = (...faults) => diagnoseCluster(messagesOf(3, ...faults)).text;
 
-  test("may still lead if it is only silent", () => {
+  test("may still be the leader if it is merely silent", () => {
     expect(diagnoseCluster(messagesOf(3, silent(1)))).toEqual({
       state: "degraded",
       text: "Node 1 does not respond (silent for 500 ms), but nodes 2 and 3 follow it: perhaps only this machine cannot reach the leader.",
@@ -250,7 +256,7 @@ describe("a leader that does not respond to the observer", () => {
     expect(textOf(silent(1), inNewTerm)).toStartWith("No leader at the moment");
   });
 
-  test("has ended if its port refuses, unless the others have received from it since", () => {
+  test("is considered down if its port refuses connections, unless other nodes have heard from it since", () => {
     const aSecondAgo = [set(2, { uptimeMs: 8000 }), set(3, { uptimeMs: 8000 })];
     const after = (silentMs: number, ...before) =>
       diagnoseCluster(
@@ -263,7 +269,7 @@ describe("a leader that does not respond to the observer", () => {
   });
 });
 
-test("the failed checks are those of the nodes that respond", () => {
+test("failed checks are listed only for nodes that respond", () => {
   const faults = [
     down(1),
     says(2, { role: "repairing", leader: "none" }),
@@ -317,13 +323,19 @@ test.each([
     "at most 300 bytes (33 %)",
     `${accepting} raise --memory-max of node 2 (\`memoryBytes\` if embedded).`,
   ],
-])("the capacities %j with the quota %j", (capacities, quota, usage, advice) => {
-  const faults = capacities.map((capacity, at) => says(at + 1, space(99 - at, capacity, quota)));
-  const members = allSay({ members: "(voters 1 5) (outgoing 2) (learners 3)" });
-  const statuses = messagesOf(5, members, ...faults).map(({ activity }) =>
-    parseNodeStatus(activity.status),
-  );
-  const found = clusterSpace(statuses);
-  expect([formatUsage(found), formatSpaceAdvice(found)]).toEqual([`99 bytes of ${usage}`, advice]);
-  expect(clusterSpace(statuses.slice(4))).toBeNull();
-});
+])(
+  "describes the usage and suggests a remedy for capacities %j and quota %j",
+  (capacities, quota, usage, advice) => {
+    const faults = capacities.map((capacity, at) => says(at + 1, space(99 - at, capacity, quota)));
+    const members = allSay({ members: "(voters 1 5) (outgoing 2) (learners 3)" });
+    const statuses = messagesOf(5, members, ...faults).map(({ activity }) =>
+      parseNodeStatus(activity.status),
+    );
+    const found = clusterSpace(statuses);
+    expect([formatUsage(found), formatSpaceAdvice(found)]).toEqual([
+      `99 bytes of ${usage}`,
+      advice,
+    ]);
+    expect(clusterSpace(statuses.slice(4))).toBeNull();
+  },
+);

@@ -1,4 +1,7 @@
-/** Each result and each reply that is a failure: its codes, whether it may have been applied, and its reason in words. */
+/**
+ * Tests how failed results and replies are classified: their error codes, whether the request may
+ * have been applied, and the reason shown to users.
+ */
 import { expect, test } from "bun:test";
 import { explainDenial } from "../../../src/client/denial.ts";
 import {
@@ -36,7 +39,7 @@ test.each([
     [{ kind: "other-secret" }, { kind: "other-secret", lacksNamedKeys: true }],
     "0 of 2 nodes answered and 2 are needed (1 has another secret; 2 has a release without named keys)",
   ],
-])("the nodes %j are reported", (nodes, text) => {
+])("formats the reachability report for the nodes %j", (nodes, text) => {
   expect(formatNodeReports(nodesOf(nodes))).toBe(text);
 });
 
@@ -44,7 +47,7 @@ const denial = { kind: "expired", name: "app" };
 const late = (stage: string, leader = null) => ({ kind: "no-answer", stage, leader });
 const [leads, lost] = [answered("leads"), answered("knows-no-leader")];
 
-/** The codes are those of the library and of the command line, and the exit code. */
+/** The third column contains the library's error code, the CLI's error code and the exit code. */
 test.each([
   [
     { kind: "level-too-low", level: 3 },
@@ -125,10 +128,13 @@ test.each([
     "no-answer no-answer 4 timeout",
     "node 2 is the leader, but the request timed out before the response arrived",
   ],
-])("the rejection %j with the nodes %j had no effect", (reason, nodes, codes, text) => {
-  const failure = classifyResult({ kind: "rejected", reason, nodes: nodesOf(nodes) });
-  expect([codesOf(failure), failure.reason, failure.applied]).toEqual([codes, text, "no"]);
-});
+])(
+  "explains the rejection %j with the nodes %j and reports it as not applied",
+  (reason, nodes, codes, text) => {
+    const failure = classifyResult({ kind: "rejected", reason, nodes: nodesOf(nodes) });
+    expect([codesOf(failure), failure.reason, failure.applied]).toEqual([codes, text, "no"]);
+  },
+);
 
 const codesOf = ({ library, commandLine, exitCode, isTimeout }) =>
   `${library} ${commandLine} ${exitCode}${isTimeout ? " timeout" : ""}`;
@@ -148,7 +154,7 @@ test.each([
     "outcome-expired 5 timeout",
     expect.stringContaining("no longer has the reply to request ?,"),
   ],
-])("the outcome of %j is unknown", (result, codes, text) => {
+])("explains the result %j and reports its outcome as unknown", (result, codes, text) => {
   const failure = classifyResult({ kind: "unknown", nodes: nodesOf([leads]), ...result });
   expect([codesOf(failure), failure.reason, failure.applied]).toEqual([
     `outcome-unknown ${codes}`,
@@ -221,13 +227,13 @@ test.each([
   ],
   [{ kind: "done" }, "done cancelled", /cancelled before/],
   [{ kind: "found" }, "found", /"found" does not belong/],
-])("the reply %j is explained", (reply, codes, pattern) => {
+])("the reply %j maps to an error code and an explanation", (reply, codes, pattern) => {
   const [library, commandLine = library] = codes.split(" ");
   const reason = expect.stringMatching(pattern);
   expect(classifyReply(reply)).toMatchObject({ library, commandLine, exitCode: 1, reason });
 });
 
-test("a limit is named for the operation that has reached it, with its size", () => {
+test("a limit error is specific to the operation and includes the actual size if it is known", () => {
   const tooLarge = (kind: string) => classifyReply({ kind: "range-too-large" }, { kind }).reason;
   expect(tooLarge("txn")).toMatch(
     /^the ranges of one transaction .*, and one delete-range can delete/,
@@ -251,7 +257,7 @@ test("a limit is named for the operation that has reached it, with its size", ()
   }
 });
 
-test("each invalid operation has a reason of its own, and each advice is a sentence", () => {
+test("every invalid-operation reason and every piece of advice is a distinct, well-formed message", () => {
   const texts = [
     ...Object.values(invalidOperationReasons),
     ...Object.values(errorTable).flatMap(({ advice }) => advice ?? []),
@@ -287,12 +293,15 @@ test.each([
     { kind: "role", action: "compact", needs: "client" },
     'compact: that requires the role "client"',
   ],
-])("denial %# names the key and the right", (denied, text) => {
-  const explained = explainDenial({ name: "app", ...denied });
-  expect(explained.replace(/^the key "app" is not allowed to /, "")).toBe(text);
-});
+])(
+  "the message for denial %# explains what the client's key is not allowed to do",
+  (denied, text) => {
+    const explained = explainDenial({ name: "app", ...denied });
+    expect(explained.replace(/^the key "app" is not allowed to /, "")).toBe(text);
+  },
+);
 
-test("a request id is two positive numbers of 48 bits", () => {
+test("a request ID consists of two positive 48-bit numbers", () => {
   expect(parseRequestId("281474976710655-10")).toEqual({ session: 2 ** 48 - 1, sequence: 10 });
   const invalid = [
     "",

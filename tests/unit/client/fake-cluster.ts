@@ -1,7 +1,10 @@
 /**
- * A scripted cluster for client tests: one store, and a script that decides who leads, which nodes
- * are down and how they respond. The network loses, delays and reorders datagrams by seed, and delivers each once, as
- * an encrypted channel does. It uses the real protocol; time advances from event to event.
+ * A scripted cluster for client tests. It has a single store, and the test decides which node is
+ * the leader, which nodes are down and how they respond.
+ *
+ * The network drops, delays and reorders datagrams according to a seed. Like an encrypted channel,
+ * it never delivers a datagram twice. The cluster uses the real protocol, and time jumps from one
+ * event to the next.
  */
 
 import { type Address, formatAddress } from "../../../src/base/address.ts";
@@ -47,7 +50,7 @@ import {
 import { applyCommand, createStore, readStore, type Store } from "../../../src/store/store.ts";
 
 export type NetworkFaults = {
-  /** Percent of the datagrams. */
+  /** Percentage of datagrams that are dropped. */
   readonly lost: number;
   readonly delayMsMax: number;
 };
@@ -55,25 +58,27 @@ export type NetworkFaults = {
 export const noFaults: NetworkFaults = { lost: 0, delayMsMax: 1 };
 
 export type Behavior =
-  /** Normal operation: the leader commits, other nodes redirect. */
+  /** Normal operation: the leader commits writes, and the other nodes redirect to it. */
   | { readonly kind: "normal" }
-  /** The node receives nothing. `refusing`: the client gets ICMP refusals. */
+  /**
+   * The node receives nothing. If `port` is `refusing`, the client gets ICMP connection refusals.
+   */
   | { readonly kind: "down"; readonly port: "silent" | "refusing" }
   /**
-   * Responds to every request with this outcome. Only the leader does so, unless the outcome is a
-   * refusal.
+   * The node responds to every request with this outcome. This applies only to the leader, unless
+   * the outcome is `refused`.
    */
   | { readonly kind: "responds"; readonly outcome: RequestOutcome }
-  /** As leader it accepts writes, but its disk completes none. */
+  /** The node accepts writes as the leader, but its disk never completes them. */
   | { readonly kind: "stalled" }
-  /** An older version: as leader it refuses writes with this operation. */
+  /** The node runs an older release. As the leader, it rejects writes that use this operation. */
   | { readonly kind: "does-not-know"; readonly operation: Operation["kind"] };
 
 type Node = {
   readonly id: NodeId;
   readonly address: Address;
   behavior: Behavior;
-  /** The leader that this node names in redirects. */
+  /** The leader that this node redirects clients to. */
   knownLeader: NodeId | null;
   transfers: ReliableTransfer<string>;
 };
@@ -93,19 +98,19 @@ export class FakeCluster {
   readonly random: Random;
   readonly results = new Map<RequestHandle, RequestResult>();
   readonly completedAt = new Map<RequestHandle, Millis>();
-  /** How often a put was applied, by value. */
+  /** Number of times that each put was applied, keyed by the value it wrote. */
   readonly applyCounts = new Map<string, number>();
-  /** Id of the request in each log entry. */
+  /** The request ID of each log entry. */
   readonly requestIds = new Map<LogIndex, RequestId>();
-  /** Number of received requests by node. */
+  /** Number of requests that each node has received. */
   readonly requestCounts = new Map<NodeId, number>();
-  /** The ids of the status requests that have arrived. */
+  /** IDs of the status requests that the nodes have received. */
   readonly statusRequestIds: number[] = [];
   registrations = 0;
-  /** Sent by the client. */
+  /** Number of bytes that the client has sent. */
   bytesSent = 0;
   datagramsSent = 0;
-  /** Id of the cluster that runs at the addresses. */
+  /** ID of the cluster that is running at the nodes' addresses. */
   clusterId = 77;
   client: ClientCore;
   readonly datagramBytesMax: number;
@@ -137,7 +142,7 @@ export class FakeCluster {
     this.client = this.newClient(options.sessions?.sessionWindow);
   }
 
-  /** Replaces the client by a new process without any state. */
+  /** Replaces the client with a new one that has no state, as if its process had restarted. */
   newClient(
     sessionWindow?: number,
     nodes = this.nodes,
@@ -159,7 +164,10 @@ export class FakeCluster {
     return must(this.nodes[id - 1], "the node exists");
   }
 
-  /** Makes `id` the leader. Only the nodes in `informed` learn of it; default: all. */
+  /**
+   * Makes node `id` the leader, or leaves the cluster without a leader if `id` is null. Only the
+   * nodes in `informed` (by default, all nodes) learn of the change.
+   */
   elect(id: number | null, informed: readonly number[] = this.nodes.map((node) => node.id)): void {
     this.#leader = id === null ? null : this.node(id);
     this.#epoch++;
@@ -192,7 +200,7 @@ export class FakeCluster {
     this.#events.push({ at: this.now + ms, order: this.#order++, run });
   }
 
-  /** Advances the time. */
+  /** Advances the clock by `ms`, running all events and client timers that become due. */
   advance(ms: number): void {
     const end = this.now + ms;
     for (;;) {
@@ -258,7 +266,7 @@ export class FakeCluster {
       this.#drain();
       return;
     }
-    // The session layer does not send to a node of another cluster.
+    // The real channel layer would not send this datagram to a node of a different cluster.
     if (cluster !== undefined && cluster !== 0 && cluster !== this.clusterId) return;
     this.#handle(node, kind, body);
     this.#sendTransfers(node);
@@ -288,7 +296,7 @@ export class FakeCluster {
     }
   }
 
-  /** Returns the outcome, or null if it is sent later. */
+  /** Returns the outcome of a request, or null if the node does not respond immediately. */
   #outcomeOf(node: Node, { id, body }: ClientRequest): RequestOutcome | null {
     const { behavior } = node;
     const leads = node === this.#leader;
@@ -322,7 +330,10 @@ export class FakeCluster {
     return null;
   }
 
-  /** Commits the entry. If its leader has been replaced, chance decides whether it is committed. */
+  /**
+   * Commits the entry. If its leader has been replaced or is down, a coin flip decides whether the
+   * entry is committed.
+   */
   #decide({ node, epoch, command }: Entry, id: number): void {
     const isUp = node.behavior.kind !== "down";
     if (epoch !== this.#epoch || !isUp) {
@@ -371,7 +382,7 @@ export class FakeCluster {
     for (const { kind, body } of node.transfers.drainDatagrams(this.now))
       this.#reply(node, kind, body);
     const deadline = node.transfers.nextDeadline();
-    // Always scheduled again, so that a lost datagram cannot end the transfer.
+    // A retransmission is always scheduled, so that a lost datagram cannot stall the transfer.
     if (Number.isFinite(deadline)) this.at(20, () => this.#retransmit(node));
   }
 

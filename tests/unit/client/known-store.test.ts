@@ -1,4 +1,7 @@
-/** A client that knows a store before it has an id: at the first start, or during an upgrade. */
+/**
+ * Tests a client that connects to a store before the store has an ID, which happens when a cluster
+ * first starts and during an upgrade.
+ */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
@@ -28,7 +31,7 @@ test.each([
   [5, id],
   [4, 0],
 ])(
-  "after revision 5, a store without an id until revision %d gives it the id %d",
+  "if a client has seen revision 5 and the store had no ID until revision %d, the client records the store ID %d",
   (until, known) => {
     const { client, status } = connect();
     status(identity(until));
@@ -36,7 +39,7 @@ test.each([
   },
 );
 
-test("events from after the id can arrive before it", () => {
+test("watch events from after the store got its ID may arrive before the status that reports the ID", () => {
   const { client, receive, status } = connect();
   const batch = { id: 1, from: 6, to: 9, current: 9, ageMs: 0, events: [] };
   receive("watch-events", watchEventsSchema.encode(batch));
@@ -44,7 +47,7 @@ test("events from after the id can arrive before it", () => {
   expect(client.store).toEqual({ id, isReplaced: false, isRestored: false });
 });
 
-test("a reply from before the id can arrive after it", () => {
+test("a reply from before the store got its ID may arrive after the status that reports the ID", () => {
   const { client, receive, status } = connect();
   const { store } = client;
   client.submit({ operation: get, consistency: "linearizable", retryOf: null, deadline: 5000 }, 0);
@@ -61,7 +64,7 @@ test.each([
   { nodes: 3, heard: [1, 2], isInDoubt: true },
   { nodes: 1, heard: [1], isInDoubt: true },
 ])(
-  "without ids, a new data folder of node 1 after $heard of $nodes nodes: doubt $isInDoubt",
+  "whether a new data folder on node 1 casts doubt on a store without an ID, after hearing from $heard of $nodes nodes: $isInDoubt",
   ({ nodes, heard, isInDoubt }) => {
     const tracker = new StoreTracker(() => nodes);
     const tag = { id: 0, unnamedUntil: 0 };
@@ -71,7 +74,10 @@ test.each([
   },
 );
 
-/** Three nodes of a store without an id at revision 9. At time 100, node 1 has a new data folder. */
+/**
+ * Returns a tracker that has heard from all three nodes of a store that has no ID and is at
+ * revision 9. At time 100, node 1 reports a new data folder.
+ */
 function doubt(tag = { id: 0, unnamedUntil: 0 }) {
   const tracker = new StoreTracker(() => 3);
   const unnamed = { id: 0, unnamedUntil: 0 };
@@ -82,7 +88,7 @@ function doubt(tag = { id: 0, unnamedUntil: 0 }) {
   return { tracker, hear, first: tracker.onDatagram({ node: 1, incarnation: 2 }, tag, 100) };
 }
 
-test("a node with its earlier data folder ends the doubt: only a member was replaced", () => {
+test("a response from a node with its original data folder confirms that only a member was replaced, not the store", () => {
   const { tracker, hear, first } = doubt();
   hear(1, 2);
   expect([tracker.isCurrent(first), tracker.isOtherStore(first, 200)]).toEqual([false, false]);
@@ -90,7 +96,7 @@ test("a node with its earlier data folder ends the doubt: only a member was repl
   expect([tracker.isCurrent(first), hear(4, 1).isInDoubt]).toEqual([true, false]);
 });
 
-test("the store is another one if all nodes have new folders, or no earlier one responds for 5 s", () => {
+test("the store counts as replaced if all nodes have new data folders, or if no original node responds for 5 s", () => {
   const { tracker, hear, first } = doubt();
   hear(2, 2);
   expect([5099, 5100].map((now) => tracker.isOtherStore(first, now))).toEqual([false, true]);
@@ -111,10 +117,13 @@ test.each([
   [{ id, unnamedUntil: 8 }, true],
   [{ id, unnamedUntil: 9 }, false],
   [null, false],
-])("a node in doubt that says %j has another store: %p", (tag, isOther) => {
-  const { tracker, first } = doubt(tag);
-  expect(tracker.isOtherStore(first, 200)).toBe(isOther);
-});
+])(
+  "whether a node with a new data folder that reports the tag %j has a different store: %p",
+  (tag, isOther) => {
+    const { tracker, first } = doubt(tag);
+    expect(tracker.isOtherStore(first, 200)).toBe(isOther);
+  },
+);
 
 const put = { kind: "put", key: "k", condition: { kind: "always" }, expiry: null };
 const number = (field: string, operand: number) => ({ kind: "number", field, operand });
@@ -144,24 +153,27 @@ test.each([
   [txn({ compare: number("count", 2) }), false],
   [txn({ compare: { kind: "not", operand: number("lease", 2) } }), true],
   [txn({ compare: { kind: "or", operands: [{ kind: "exists" }, number("revision", 2)] } }), true],
-])("%j means something else in another store: %p", (operation, refers) => {
+])("whether %j would mean something else in a different store: %p", (operation, refers) => {
   expect(refersToStore(operation)).toBe(refers);
 });
 
 test.each([
   [id, [9, 10, 2 ** 32], [true, true, false]],
   [0, [8, 9], [true, false]],
-])("after store %d at revision 9, revisions %j are behind: %j", (earlier, revisions, expected) => {
-  const tracker = new StoreTracker(() => 1);
-  const hear = (store: number) =>
-    tracker.onDatagram({ node: 1, incarnation: store }, { id: store, unnamedUntil: 1 }, 0);
-  tracker.isCurrent(hear(earlier));
-  tracker.onRevision(9);
-  // A further new store does not make the client forget the first one.
-  for (const store of [id + 1, id + 2]) tracker.replace(hear(store));
-  const isBehindAt = (revision: number): boolean => {
-    tracker.onRevision(revision);
-    return tracker.isBehindEarlierStores;
-  };
-  expect(revisions.map(isBehindAt)).toEqual(expected);
-});
+])(
+  "after store %d reached revision 9, whether a new store at revisions %j is behind it: %j",
+  (earlier, revisions, expected) => {
+    const tracker = new StoreTracker(() => 1);
+    const hear = (store: number) =>
+      tracker.onDatagram({ node: 1, incarnation: store }, { id: store, unnamedUntil: 1 }, 0);
+    tracker.isCurrent(hear(earlier));
+    tracker.onRevision(9);
+    // The client still remembers the first store after a second replacement.
+    for (const store of [id + 1, id + 2]) tracker.replace(hear(store));
+    const isBehindAt = (revision: number): boolean => {
+      tracker.onRevision(revision);
+      return tracker.isBehindEarlierStores;
+    };
+    expect(revisions.map(isBehindAt)).toEqual(expected);
+  },
+);

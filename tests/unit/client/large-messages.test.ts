@@ -1,4 +1,7 @@
-/** Messages larger than a datagram: sent only to leaders, and not requested twice. */
+/**
+ * Tests messages that are larger than a datagram. The client sends large requests only to a leader,
+ * and does not request a large response twice.
+ */
 import { expect, test } from "bun:test";
 import { type Operation, putOperation } from "../../../src/store/operations/command.ts";
 import { FakeCluster } from "./fake-cluster.ts";
@@ -8,7 +11,7 @@ const largePut = (key: string): Operation => {
   return putOperation(key, new Uint8Array(1 << 20));
 };
 
-test("1 MiB is written and read in datagrams of 1,200 bytes, also with packet loss", () => {
+test("a 1 MiB value can be written and read in 1,200-byte datagrams, even with packet loss", () => {
   for (const lost of [0, 5]) {
     const network = { lost, delayMsMax: 2 };
     const cluster = new FakeCluster({ size: 3, seed: 5, network, datagramBytesMax: 1_200 });
@@ -21,12 +24,13 @@ test("1 MiB is written and read in datagrams of 1,200 bytes, also with packet lo
     const reading = cluster.submit({ operation: get }, 60_000);
     cluster.advance(30_000);
     expect(outcome(cluster, reading)).toBe("committed found");
-    // Sent once, to the leader: the client confirms the leader with a small request first.
+    // The value is sent only once, because the client first confirms the leader with a small
+    // request.
     expect(cluster.bytesSent).toBeLessThan(lost === 0 ? 1_400_000 : 2_200_000);
   }
 });
 
-test("large writes in transfer to a replaced leader are cancelled and sent to the new one", () => {
+test("when the leader changes, large writes in transit are canceled and sent to the new leader", () => {
   const cluster = new FakeCluster({ size: 3, datagramBytesMax: 1_200 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -38,11 +42,12 @@ test("large writes in transfer to a replaced leader are cancelled and sent to th
   cluster.elect(2);
   cluster.advance(20_000);
   for (const handle of handles) expect(outcome(cluster, handle)).toBe("committed written");
-  // At most one transfer to the old leader, four to the new one, and overhead.
+  // This allows for at most one transfer to the old leader, four to the new leader, and some
+  // overhead.
   expect(cluster.bytesSent).toBeLessThan(6 * (1 << 20));
 });
 
-test("a request is not repeated while its large response is arriving", () => {
+test("a request is not retried while its large response is still arriving", () => {
   const network = { lost: 0, delayMsMax: 40 };
   const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1_200, network });
   cluster.elect(1);
@@ -57,7 +62,7 @@ test("a request is not repeated while its large response is arriving", () => {
   expect((cluster.requestCounts.get(cluster.node(1).id) ?? 0) - asked).toBe(1);
 });
 
-test("many large writes are sent a few at a time, and each of them once", () => {
+test("many large writes are sent a few at a time, without any retries", () => {
   const cluster = new FakeCluster({ size: 1, datagramBytesMax: 60_000 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -71,7 +76,7 @@ test("many large writes are sent a few at a time, and each of them once", () => 
   expect(cluster.client.counters().retries).toBe(0);
 });
 
-test("a large write that needs a higher level is rejected only after a no-op has used up its id", () => {
+test("a large write that needs a higher feature level is rejected only after a no-op has consumed its request ID", () => {
   const cluster = new FakeCluster({ size: 1, datagramBytesMax: 1_200 });
   cluster.elect(1);
   cluster.node(1).behavior = { kind: "does-not-know", operation: "update" };
@@ -79,7 +84,7 @@ test("a large write that needs a higher level is rejected only after a no-op has
   const write = cluster.submit({ operation });
   cluster.advance(1000);
   expect(outcome(cluster, write)).toBe("rejected level-too-low");
-  // A second copy arrives after the upgrade.
+  // A duplicate of the write arrives after the upgrade.
   cluster.node(1).behavior = { kind: "normal" };
   const copy = cluster.submit({ operation, retryOf: { session: 1, sequence: 1 } });
   cluster.advance(1000);

@@ -1,8 +1,8 @@
-/** Renewals of leases wait while too many are in flight. */
+/** Tests that lease renewals are queued while too many are in flight. */
 import { expect, test } from "bun:test";
 import { LeaseRenewals } from "../../../src/client/locks/lease-renewals.ts";
 
-test("each response makes room for the next request", () => {
+test("each response frees a slot for the next renewal request", () => {
   const open = [];
   const host = { canShareRenewals: () => true, submit: (_, onResult) => open.push(onResult) };
   const renewals = new LeaseRenewals(host, 1);

@@ -1,4 +1,7 @@
-/** When leases are renewed, which of them share a request, and how long a holder may rely on one. */
+/**
+ * Tests when leases are renewed, which renewals share a request, and how long a holder may rely on
+ * its lease.
+ */
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { LeaseRenewer } from "../../../src/client/locks/lease-renewer.ts";
@@ -20,13 +23,13 @@ class Harness extends PlayedCluster {
   }
 }
 
-describe("a lease with a TTL of 1200 ms, requested at 100", () => {
+describe("a lease with a TTL of 1200 ms that was requested at time 100", () => {
   const start = () => {
     const harness = new Harness().at(100);
     return { harness, renewer: harness.add(7) };
   };
 
-  test("is renewed after a third of its TTL, valid for two thirds, and unused after five sixths", () => {
+  test("is renewed after one third of its TTL, is valid for two thirds, and must not be used after five sixths", () => {
     const { harness, renewer } = start();
     expect(harness.at(499).pending).toEqual([]);
     expect(harness.at(5000).pending).toMatchObject([
@@ -35,35 +38,38 @@ describe("a lease with a TTL of 1200 ms, requested at 100", () => {
     expect([Number(renewer.validUntil), Number(renewer.stopBy)]).toEqual([900, 1100]);
   });
 
-  test("starts again when the renewal request is sent, not when its response arrives", () => {
+  test("is extended from the time the renewal was sent, not from the time the response arrived", () => {
     const { harness, renewer } = start();
     harness.at(880).respond("lease-keep-alive", renewed);
     expect(Number(renewer.validUntil)).toBe(1300);
   });
 
-  test.each([unknown, rejected])("is not extended by a failure, and retried soon", (result) => {
-    const { harness, renewer } = start();
-    harness.at(880).respond("lease-keep-alive", result);
-    expect([Number(renewer.validUntil), renewer.lastFailure]).toEqual([900, result]);
-    expect(harness.at(929).pending).toEqual([]);
-    expect(harness.at(930).pending).toMatchObject([{ deadline: 1330 }]);
-  });
+  test.each([unknown, rejected])(
+    "is not extended by a failed renewal, which is retried after a short delay",
+    (result) => {
+      const { harness, renewer } = start();
+      harness.at(880).respond("lease-keep-alive", result);
+      expect([Number(renewer.validUntil), renewer.lastFailure]).toEqual([900, result]);
+      expect(harness.at(929).pending).toEqual([]);
+      expect(harness.at(930).pending).toMatchObject([{ deadline: 1330 }]);
+    },
+  );
 
-  test("is lost as soon as the cluster does not know it", () => {
+  test("is lost as soon as the cluster reports it as unknown", () => {
     const { harness, renewer } = start();
     harness.at(500).respond("lease-keep-alive", committed({ kind: "lease-unknown", lease: 7 }));
     expect([renewer.isLost, harness.at(5000).pending]).toEqual([true, []]);
   });
 
-  test("is not renewed after its removal", () => {
+  test("is not renewed after it has been removed from the scheduler", () => {
     const { harness, renewer } = start();
     harness.services.leases.remove(renewer);
     expect(harness.at(5000).pending).toEqual([]);
   });
 });
 
-describe("the leases of a client", () => {
-  test("fall in step, whenever they were created", () => {
+describe("a client's leases", () => {
+  test("converge on a shared renewal request even if they were created at different times", () => {
     const harness = new Harness();
     const leases = [0, 100, 200, 300, 399];
     for (const at of leases) harness.at(at).add(at);
@@ -74,7 +80,7 @@ describe("the leases of a client", () => {
     expect(harness.at(700).operations).toEqual([{ kind: "leases-keep-alive", leases }]);
   });
 
-  test("are renewed by the thousand, and a long one not with each short one", () => {
+  test("are renewed in batches of 1,000, and a long lease is not renewed every time the short ones are", () => {
     const harness = new Harness();
     const long = harness.add(5000, 60_000);
     for (let lease = 1; lease <= 2500; lease++) harness.add(lease);
@@ -84,21 +90,21 @@ describe("the leases of a client", () => {
     expect([sizes, Number(long.renewAt)]).toEqual([[1000, 1000, 500], 20_000]);
   });
 
-  test("are lost one by one", () => {
+  test("can be lost individually even if they share a renewal request", () => {
     const harness = new Harness();
     const renewers = [harness.add(1), harness.add(2)];
     harness.at(400).respond("leases-keep-alive", allRenewed(1));
     expect(renewers).toMatchObject([{ isLost: true }, { isLost: false, validUntil: 1200 }]);
   });
 
-  test("share the deadline of the longest one", () => {
+  test("use the longest lease's deadline for a shared renewal request", () => {
     const harness = new Harness();
     harness.add(1);
     harness.add(2, 2400);
     expect(harness.at(400).pending).toMatchObject([{ deadline: 1200 }]);
   });
 
-  test("are renewed singly at once if the level is too low, and together again after an upgrade", () => {
+  test("fall back to individual renewals immediately if the feature level is too low, and are batched again after an upgrade", () => {
     const reason = { kind: "level-too-low", level: featureLevel(2) };
     const harness = new Harness();
     const renewers = [harness.add(1), harness.add(2)];
@@ -114,7 +120,7 @@ describe("the leases of a client", () => {
   });
 });
 
-test("a lease that the key may not renew does not fail the others of its request", () => {
+test("a lease that the client's key may not renew does not fail the other leases in the same request", () => {
   const harness = new Harness().at(100);
   const [denied, other] = [harness.add(7), harness.add(8)];
   const denial = { kind: "lease", name: "billing", lease: 7 };
