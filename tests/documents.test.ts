@@ -1,4 +1,7 @@
-/** Rules for the Markdown documents: their links resolve, they are complete, and they describe the product without its history. */
+/**
+ * Checks that the Markdown documents have no broken links, are complete, and describe the current
+ * product rather than its history.
+ */
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -12,10 +15,13 @@ const filesOf = (...patterns: string[]): readonly string[] =>
 const documents = filesOf("*.md", "docs/**/*.md", "tests/*.md");
 const read = (path: string): string => readFileSync(join(root, path), "utf8");
 
-/** The text without code blocks, fenced or indented. They contain transcripts and hexadecimal bytes. */
+/**
+ * Returns a document's text without its fenced or indented code blocks, which contain transcripts
+ * and hex dumps.
+ */
 const proseOf = (path: string): string => read(path).replace(/^```[\s\S]*?^```|^ {4}.*/gm, "");
 
-/** The anchors that GitHub gives to the headings. */
+/** Returns the anchors that GitHub generates for a document's headings. */
 const anchorsOf = (path: string): readonly string[] =>
   [...proseOf(path).matchAll(/^#+ (.*)/gm)]
     .map(([, heading = ""]) =>
@@ -36,7 +42,7 @@ function resolves(document: string, link: string): boolean {
   return anchor === undefined || anchorsOf(target).includes(anchor);
 }
 
-test("every link in a document leads to a file and a heading", () => {
+test("every link in a document points to an existing file and heading", () => {
   expect(documents).toContain("README.md");
   const broken = documents.flatMap((document) =>
     [...proseOf(document).matchAll(/(?:\]\(|src(?:set)?=")([^)"\s]+)/g)]
@@ -47,7 +53,7 @@ test("every link in a document leads to a file and a heading", () => {
   expect(broken).toEqual([]);
 });
 
-test("every document that the code names exists", () => {
+test("every document that the code mentions exists", () => {
   const missing = filesOf("{src,scripts,tests}/**/*.{ts,tsx,js}").flatMap((file) =>
     (read(file).match(/\b(?:docs|tests)\/[\w/-]+\.md\b/g) ?? [])
       .filter((document) => !documents.includes(document))
@@ -56,8 +62,9 @@ test("every document that the code names exists", () => {
   expect(missing).toEqual([]);
 });
 
-test("only docs/compatibility.md names commits", () => {
-  // Hex digits with a digit and a letter among them, unless they fill the cell of a table: those are bytes of a format.
+test("only docs/compatibility.md mentions commit hashes", () => {
+  // A commit hash is a hex string with at least one digit and one letter. Hex strings at the start
+  // of a table cell are skipped, because they are bytes of a binary format.
   const commit = /(?<!\| `)\b(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b/g;
   const found = documents
     .filter((document) => document !== "docs/compatibility.md")
@@ -69,7 +76,7 @@ test("only docs/compatibility.md names commits", () => {
 
 const guides = [...filesOf("docs/guides/*.md"), "docs/deploy/README.md"];
 
-test("every source file that a page on the internals names exists", () => {
+test("every source file that the internals pages mention exists", () => {
   const files = filesOf("{src,scripts,tests}/**/*.ts").map((file) => `/${file}`);
   const missing = filesOf("docs/internals/*.md", "docs/verification.md").flatMap((page) =>
     [...proseOf(page).matchAll(/`([\w/.-]+\.ts)`/g)]
@@ -80,10 +87,11 @@ test("every source file that a page on the internals names exists", () => {
 });
 
 test("the index links to every page", () => {
-  // The library reference has an index of its own.
+  // The library reference has its own index.
   const libraryIndex = read("docs/reference/library.md").replaceAll("](", "](reference/");
   const index = read("docs/README.md") + libraryIndex;
-  // operations.md only forwards the link in the systemd units of earlier releases.
+  // operations.md is not listed, because it exists only to redirect the link in the systemd units
+  // of earlier releases.
   const unlisted = filesOf("docs/**/*.md").filter(
     (page) => !index.includes(`](${page.slice("docs/".length)})`),
   );
@@ -92,7 +100,7 @@ test("the index links to every page", () => {
 
 const manual = ["README.md", "docs/tutorial.md", ...guides, ...filesOf("docs/reference/*.md")];
 
-test("no page repeats a section, has a table without rows, or leaves a picture open", () => {
+test("no page has a duplicate section, an empty table or an unclosed picture element", () => {
   for (const page of manual) {
     const text = proseOf(page);
     const sections = text.match(/^## .*/gm) ?? [];
@@ -102,7 +110,7 @@ test("no page repeats a section, has a table without rows, or leaves a picture o
   }
 });
 
-test("earlier releases are left to docs/compatibility.md and the formats", () => {
+test("the manual does not mention releases 0.1.0 or 0.2.0, except on the compatibility and format pages", () => {
   expect(
     [...manual, "docs/performance.md"].filter((page) =>
       /(?<![\d.])0\.[12]\.0\b/.test(proseOf(page)),
@@ -110,7 +118,7 @@ test("earlier releases are left to docs/compatibility.md and the formats", () =>
   ).toEqual([]);
 });
 
-test("every page with examples in TypeScript is run by a test", () => {
+test("every page with TypeScript examples is run by a test", () => {
   const run = [...libraryPages, "guides/testing.md", "reference/adapters.md"];
   const others = manual.filter(
     (page) => read(page).includes("```ts\n") && !run.includes(page.slice("docs/".length)),
@@ -118,7 +126,7 @@ test("every page with examples in TypeScript is run by a test", () => {
   expect(others).toEqual([]);
 });
 
-test("docs/reference/errors.md has a row with a remedy for every error code, and for no other", () => {
+test("docs/reference/errors.md lists every error code once with a remedy, and lists no unknown codes", () => {
   const [, table = ""] = read("docs/reference/errors.md").split("\n## Codes\n");
   const listed = [...table.matchAll(/^\| (`.*?) \| \S.*? \| \S.* \|$/gm)].flatMap(([, cell = ""]) =>
     [...cell.matchAll(/`([^`]+)`/g)].map(([, code = ""]) => code),

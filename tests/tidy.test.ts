@@ -1,11 +1,14 @@
-/** Rules that the type checker cannot check: layers, purity, where a package may be imported. */
+/**
+ * Enforces rules that the type checker cannot: the order of layers, which code may do I/O, and
+ * where each package may be imported.
+ */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import manifest from "../package.json";
 import { findFiles } from "./harness/find-files.ts";
 
-/** A folder imports itself and the folders before it. */
+/** The layers, from lowest to highest. A layer may import only itself and the layers before it. */
 const layers = [
   "base",
   "raft",
@@ -36,10 +39,13 @@ const layers = [
 ];
 /** The folders that may use real time, randomness, files, sockets and promises. */
 const impure = layers.slice(layers.indexOf("platform"));
-/** Production code does not import the simulator. */
+/** The only paths that may import the simulator. Production code must not import it. */
 const simulatorUsers = ["simulator/", "testing.ts"];
 
-/** These run a store, or read its files. Other clients know only its operations and encodings. */
+/**
+ * The paths that may import the store's internals, because they run a store or read its files.
+ * Other client code may import only the store's operations and encodings.
+ */
 const storeUsers = [
   "node/",
   "testing.ts",
@@ -49,7 +55,7 @@ const storeUsers = [
   "gateway/etcd/first-level.ts",
 ];
 
-/** The folders that may import a package. */
+/** For each package, the folders that may import it. */
 const packages: Record<string, readonly string[]> = {
   preact: ["page"],
   "@preact": ["page"],
@@ -63,13 +69,19 @@ const packages: Record<string, readonly string[]> = {
   croner: ["library"],
   "@opentelemetry": ["adapters"],
 };
-/** Pure functions of the runtime's library, and the one file that may import each. */
+/**
+ * Files below the platform layer that may import a runtime module, because they use only its pure
+ * functions. Maps each file to that module.
+ */
 const pureModules: Record<string, string> = {
   "base/bun-crc32.ts": "bun",
   "protocol/encryption.ts": "node:crypto",
 };
 
-/** The modules that have a variable, and why it cannot connect two nodes of one process. */
+/**
+ * The modules that may have a top-level variable, each with the reason why the variable cannot leak
+ * state between two nodes in the same process.
+ */
 const modulesWithVariables: Record<string, string> = {
   "protocol/messagepack.ts": "the position in the body that one synchronous call writes or reads",
   "platform/libc.ts": "the C library, which is loaded once",
@@ -94,7 +106,7 @@ const importsOf = (text: string): Import[] =>
     folder: /^\.\.\/(?:\.\.\/)*(\w+)\//.exec(path)?.[1] ?? null,
   }));
 
-/** The imports of a file that break a rule, one message each. */
+/** Returns an error message for each import in a file that breaks a rule. */
 function importErrors(file: string, text: string): string[] {
   const layer = layerOf(file);
   const errors: string[] = [];
@@ -166,7 +178,7 @@ test("every file starts with a comment that states its purpose", () => {
   expect(files.filter((file) => !/^(#!.*\n)?\/\*\*/.test(textOf(file)))).toEqual([]);
 });
 
-test("no file has unfinished code or suppressed errors", () => {
+test("no file contains TODO markers or suppressed errors", () => {
   expect(findMatches(/TODO|FIXME|XXX|@ts-|biome-ignore/, files)).toEqual([]);
 });
 
@@ -174,7 +186,10 @@ test("classes use #private members, and `private` only for constructors", () => 
   expect(findMatches(/^\s*private (?!constructor).*/m, files)).toEqual([]);
 });
 
-/** Returns the files of one circle of imports, or null. Imports of types and dynamic imports count. */
+/**
+ * Returns the files in one import cycle, or null if there is no cycle. Type imports and dynamic
+ * imports are included.
+ */
 function findCircle(
   importsByFile: ReadonlyMap<string, readonly string[]>,
 ): readonly string[] | null {
@@ -199,36 +214,40 @@ test("every file belongs to a layer", () => {
   expect(files.filter((file) => !layers.includes(layerOf(file)))).toEqual([]);
 });
 
-test("no files import each other in a circle", () => {
+test("there are no circular imports", () => {
   const importedBy = (file: string) =>
     importsOf(textOf(file)).map(({ path }) => join(dirname(file), path));
   expect(findCircle(new Map(files.map((file) => [file, importedBy(file)])))).toBeNull();
 });
 
-test("a node has no signals, exit codes or child processes", () => {
+test("node code does not use signals, exit codes or child processes", () => {
   const pattern = /process\.(on|exit|kill)|spawn|child-process/;
   expect(findMatches(pattern, filesIn("node", "embedded"), codeOf)).toEqual([]);
 });
 
-test("the library and the client use no processes or signals of the operating system", () => {
+test("the library and the client do not use operating system processes or signals", () => {
   const pattern = /\bSIG[A-Z]|process\.(on|exit|kill|pid)|spawn|child.process|onExit/;
   expect(findMatches(pattern, filesIn("library", "client"), codeOf)).toEqual([]);
 });
 
-/** The choice between a stream and chunks is made in protocol/routes.ts. Its users get the facts of a `Route`. */
+/**
+ * Matches code that checks whether a stream exists. Only protocol/routes.ts chooses between a
+ * stream and chunks, and other code must rely on the properties of a `Route`.
+ */
 const asksForStream =
   /hasStream|streamTo(\?\.)?\(|\bstream [!=]==|stream\/streams\.ts|ReliableTransfer|\bstreamedAt/i;
 
-test("Raft, the store and the client never ask whether there is a stream", () => {
+test("Raft, the store and the client never check whether a stream exists", () => {
   for (const file of filesIn("raft", "store", "client")) {
     const text = codeOf(file);
-    // The client's transport connects its `Routes` to the socket, in this one statement.
+    // The one exception is the statement in which the client's transport connects its `Routes` to
+    // the socket.
     const wiring = file === "client/transport.ts" ? /new Routes\(\{[\s\S]*?\n {4}\}\);/ : "";
     expect(text.replace(wiring, ""), file).not.toMatch(asksForStream);
   }
 });
 
-test("each rule reports a violation", () => {
+test("the rules in this file detect sample violations", () => {
   expect("if (transport.streamTo(node) !== null) send();").toMatch(asksForStream);
   expect(
     findCircle(
@@ -255,8 +274,11 @@ test("each rule reports a violation", () => {
   expect("const now = Date.now();").toMatch(ambient);
 });
 
-/** harness/preload.ts sets one generous timeout. A shorter one would fail on a busy machine. */
-test("no test or hook sets a time limit", async () => {
+/**
+ * harness/preload.ts sets one generous timeout for all tests. A shorter timeout would cause
+ * failures on a busy machine.
+ */
+test("no test or hook sets its own timeout", async () => {
   const limit =
     /^\s*\}, ?[\d_]+\);|^(before|after)(All|Each)\(.*, ?[\d_]+\);|^setDefaultTimeout\(/m;
   const limited: string[] = [];
@@ -267,10 +289,13 @@ test("no test or hook sets a time limit", async () => {
   expect(limited).toEqual([]);
 });
 
-/** `...{ a, b }` and `const [a, b] = [x, y]` only save lines. */
+/**
+ * Matches `...{ a, b }` and `const [a, b] = [x, y]`, which serve no purpose other than saving
+ * lines.
+ */
 const packedCode = /\.\.\.\{|\b(const|let) \[[^\]]*\] = \[(?![^;]*\.\.\.)[^;]*\]( as const)?;/;
 
-test("each field and each variable has its own line", () => {
+test("fields and variables are not packed onto one line with a spread or destructuring", () => {
   expect("const [a, b] = [x, y];").toMatch(packedCode);
   expect("return { ...{ a, b }, c };").toMatch(packedCode);
   expect(findMatches(packedCode, files, codeOf)).toEqual([]);

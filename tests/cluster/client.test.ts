@@ -1,4 +1,7 @@
-/** The real client with real nodes: commands, the interactive prompt, Ctrl-C, and `bench`. */
+/**
+ * Tests the client executable against real nodes: commands, the interactive prompt, Ctrl-C and
+ * `bench`.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -56,7 +59,7 @@ class PromptSession {
     this.#child.kill(signal);
   }
 
-  /** Waits for a text in the output after the previous match. */
+  /** Waits until `text` appears in the output after the previous match. */
   async expectText(text: string): Promise<void> {
     const position = await eventually(`the screen shows ${JSON.stringify(text)}`, () => {
       const found = withoutEscapes(this.#screen).indexOf(text);
@@ -89,7 +92,7 @@ test("values are stored unchanged, and a retry with the same request id is appli
   expect(JSON.parse(outcome.stdout)).toMatchObject({ outcome: "applied", revision });
 });
 
-test("each key permits only what its role may do, and the errors say so", async () => {
+test("each role key permits only its role's operations, and the errors explain what was denied", async () => {
   const folder = temporaryFolder();
   const nodes = ["--nodes", `127.0.0.1:${basePort}`, "--timeout", "1s", "--data", folder];
   const withKey = async (role: string, ...words: readonly string[]) => {
@@ -128,7 +131,7 @@ posixTest(
     await prompt.expectText("rusty-boat> ");
     prompt.type("get col");
     await prompt.expectText("get col");
-    // A completion is cancelled if the cluster does not respond quickly, so press Tab repeatedly.
+    // Tab completion is canceled if the cluster does not respond quickly, so press Tab repeatedly.
     const pressing = setInterval(() => prompt.type("\t"), 400);
     await prompt.expectText("or ").finally(() => clearInterval(pressing));
     prompt.type("\r");
@@ -168,7 +171,7 @@ posixTest("Ctrl-C cancels a request, and the prompt continues", async () => {
   await cluster.leader();
 });
 
-posixTest("Ctrl-C ends a watch, and the prompt continues", async () => {
+posixTest("Ctrl-C stops a watch, and the prompt continues", async () => {
   const prompt = new PromptSession();
   await prompt.expectText("rusty-boat> ");
   prompt.type("watch seen/\r");
@@ -186,7 +189,7 @@ posixTest("Ctrl-C ends a watch, and the prompt continues", async () => {
   expect(await prompt.exited).toBe(143);
 });
 
-posixTest("a command that runs with a lock gets the keyboard until it ends", async () => {
+posixTest("a command that runs under a lock receives keyboard input until it exits", async () => {
   const prompt = new PromptSession();
   await prompt.expectText("rusty-boat> ");
   prompt.type(`lock a -- sh -c 'echo begun; read -r line; echo "read $line"; sleep 60'\r`);
@@ -207,9 +210,9 @@ posixTest("a command that runs with a lock gets the keyboard until it ends", asy
 });
 
 posixTest(
-  "with commands from a pipe, a command that runs with a lock does not read the following lines",
+  "if the client reads commands from a pipe, a command that runs under a lock does not consume the remaining lines",
   async () => {
-    // More data than the client buffers.
+    // The comments pad the input so that it exceeds the client's read buffer.
     const comments = `# ${"x".repeat(1000)}\n`.repeat(2000);
     const stdin = `lock a -- sh -c 'cat; echo done'\n${comments}put a 1\nlock a -- sh -c 'exit 9'\nput a 2\n`;
     const { exit, stdout } = await client([], stdin);

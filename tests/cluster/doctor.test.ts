@@ -1,4 +1,4 @@
-/** `cluster doctor` on real nodes that are healthy, killed, damaged or all stopped. */
+/** Tests `cluster doctor` against real nodes that are healthy, killed, damaged or all stopped. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { freePorts } from "../harness/ports.ts";
@@ -16,12 +16,13 @@ afterAll(() => cluster.destroy());
 
 const doctor = () => cluster.runClusterCommand("doctor");
 
-test("doctor follows a cluster from its start until all nodes have stopped", async () => {
+test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, or is stopped", async () => {
   await step(
     "a follower asks for a read index after its start, by which it knows that it has caught up",
     async () => {
       const client = await cluster.client();
-      // The first leader needs none, and may have changed since.
+      // Query the nodes in rotation, because the first leader never requests a read index, and
+      // leadership may have changed since.
       let asked = 0;
       const text = await eventually("a read index", async () => {
         const address = { host: "127.0.0.1", port: basePort + (asked++ % 3) };
@@ -44,7 +45,7 @@ test("doctor follows a cluster from its start until all nodes have stopped", asy
   await step("all nodes follow", async () => {
     const leader = await cluster.leader();
     const others = [1, 2, 3].filter((id) => id !== leader);
-    // Right after the start, a node may not have received a probe yet.
+    // Right after startup, a node may not have received a probe yet.
     const { stdout } = await eventually("exit 0", async () => {
       const result = await doctor();
       return result.exit === 0 ? result : null;

@@ -1,11 +1,14 @@
-/** An embedded node in the built package, on Node.js and Bun. */
+/** Tests an embedded node from the built npm package, on Node.js and Bun. */
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { createApplication, packLibrary } from "../../scripts/shared/application.ts";
 import { temporaryFolder } from "../harness/real-cluster.ts";
 import { lacksProgram } from "../harness/skip.ts";
 
-/** Counts its starts, and is killed as soon as its backup has the count. */
+/**
+ * An application that counts how often it has started, and kills itself as soon as the backup
+ * contains the new count.
+ */
 const application = `const { open } = require("rusty-boat/embedded");
   const [data, backup] = process.argv.slice(2);
   open({ data, backup, restoreIfEmpty: true, timeoutMs: 60000, log() {} }).then(async (boat) => {
@@ -23,7 +26,7 @@ beforeAll(async () => {
 
 for (const name of ["bun", "node"])
   test.skipIf(name === "node" && lacksProgram(name))(
-    `on ${name}, an application keeps its data after a kill, and restores it on a new disk`,
+    `on ${name}, an application keeps its data after it is killed, and restores it from the backup on a new disk`,
     async () => {
       const folder = temporaryFolder();
       const program = name === "bun" ? process.execPath : name;

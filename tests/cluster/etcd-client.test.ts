@@ -1,4 +1,7 @@
-/** The npm package `etcd3`, a client of etcd, works with rusty-boat: keys, transactions, watches, leases, locks and elections. */
+/**
+ * Checks that `etcd3`, an etcd client from npm, works with rusty-boat. The tests cover keys,
+ * transactions, watches, leases, locks and elections.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { Etcd3, EtcdLockFailedError } from "etcd3";
 import { freePorts } from "../harness/ports.ts";
@@ -21,7 +24,7 @@ afterAll(async () => {
   await cluster.destroy();
 });
 
-test("keys are written, listed and deleted", async () => {
+test("keys can be written, listed and deleted", async () => {
   await Promise.all(["b", "a", "c"].map((key) => client.put(`keys/${key}`).value(key)));
   const listed = client.getAll().prefix("keys/").sort("Key", "Descend").limit(2);
   expect(await listed.strings()).toEqual({ "keys/c": "c", "keys/b": "b" });
@@ -29,7 +32,7 @@ test("keys are written, listed and deleted", async () => {
   expect(await client.get("keys/a")).toBeNull();
 });
 
-test("Hash changes with the keys, and equals HashKV", async () => {
+test("Hash changes after a put, and returns the same value as HashKV", async () => {
   const before = await client.maintenance.hash();
   const { revision } = (await client.put("hashed").value("yes")).header;
   const { header, hash } = await client.maintenance.hash();
@@ -53,7 +56,7 @@ test("a watch reports changes", async () => {
   await watcher.cancel();
 });
 
-test("concurrent transactions count every increment", async () => {
+test("concurrent transactions do not lose increments", async () => {
   await client.put("counter").value(0);
   const increment = () =>
     client.stm({ retries: 100 }).transact(async (transaction) => {
@@ -64,7 +67,7 @@ test("concurrent transactions count every increment", async () => {
   expect(await client.get("counter").number()).toBe(8);
 });
 
-test("a lock has one holder, and the keys of a revoked lease are deleted", async () => {
+test("a lock has only one holder, and revoking a lease deletes its keys", async () => {
   const lock = await client.lock("mutex").acquire();
   const refusal = await client
     .lock("mutex")
@@ -79,7 +82,7 @@ test("a lock has one holder, and the keys of a revoked lease are deleted", async
   expect(await client.get("leased")).toBeNull();
 });
 
-test("an election has one leader, and another candidate follows it", async () => {
+test("an election has one leader, and the next candidate takes over when the leader resigns", async () => {
   const election = client.election("election");
   const first = election.campaign("first");
   await new Promise((resolve) => first.once("elected", () => resolve(null)));

@@ -1,4 +1,7 @@
-/** The HTTP server of a real cluster, and of a single node: its answers, the required keys, and that a crash does not disturb the nodes. */
+/**
+ * Tests the HTTP gateway of a real cluster and of a single node: its responses, the keys that it
+ * requires, and that the nodes are unaffected if it crashes.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import type { FeedMessage } from "../../src/client/status/cluster-activity.ts";
@@ -42,7 +45,7 @@ async function execute(operation: Operation, key: Record<string, string>) {
   return replySchema.decode(new Uint8Array(await response.arrayBuffer()));
 }
 
-test("health, metrics and status need no key on this machine", async () => {
+test("on localhost, health checks, metrics and status do not require a key", async () => {
   await eventually("ready", async () => ((await fetch(`${url}/readyz`)).ok ? true : null));
   expect(await (await fetch(`${url}/metrics`)).text()).toContain(
     'etcd_server_has_leader{node="3"} 1',
@@ -51,7 +54,7 @@ test("health, metrics and status need no key on this machine", async () => {
   expect(await (await fetch(url)).text()).toStartWith("<!doctype html>");
 });
 
-test("keys and controls need a key that permits it", async () => {
+test("store requests and cluster controls require a key with the right role", async () => {
   const put = putOperation("color", encodeUtf8("blue"));
   expect(await execute(put, {})).toBe(401);
   expect(await execute(put, await keyOf("reader"))).toBe(403);
@@ -72,7 +75,7 @@ test("keys and controls need a key that permits it", async () => {
   expect((await fetch(`${url}/control`, { ...control, headers: foreign })).status).toBe(403);
 });
 
-test("the feed contains the elections and writes of all nodes since their start", async () => {
+test("the feed contains the elections and writes of all nodes since they started", async () => {
   await execute(putOperation("fed", encodeUtf8("1")), headers());
   const expected = ["campaign-started", "leader-elected", "fed 1", "fed 2", "fed 3"];
   const closing = new AbortController();
@@ -96,7 +99,7 @@ test("the feed contains the elections and writes of all nodes since their start"
   closing.abort();
 });
 
-posixTest("a killed server is started again, and the nodes do not notice", async () => {
+posixTest("a killed gateway is restarted, and the leader and term do not change", async () => {
   const before = await cluster.status();
   const pid = await cluster.gatewayPid();
   process.kill(pid, "SIGKILL");
@@ -108,7 +111,7 @@ posixTest("a killed server is started again, and the nodes do not notice", async
   expect([after.leader, after.term]).toEqual([before.leader, before.term]);
 });
 
-test("a node serves its own health and metrics, and ends the server with itself", async () => {
+test("a standalone node serves its own health checks, and its gateway exits when the node is killed", async () => {
   const folder = temporaryFolder();
   const words = [
     "node",
@@ -133,7 +136,7 @@ test("a node serves its own health and metrics, and ends the server with itself"
   );
 });
 
-test("if a port is in use, `cluster up` prints another address, and a node says that it tries again", async () => {
+test("if the HTTP port is in use, `cluster up` picks another port, and a standalone node retries until it is free", async () => {
   const folder = temporaryFolder();
   const other = Bun.listen({
     ...{ hostname: "127.0.0.1", port: basePort + 4 },
@@ -169,7 +172,10 @@ test("if a port is in use, `cluster up` prints another address, and a node says 
   await node.exited;
 });
 
-/** Keeps the output open: `cluster up` stops when it is closed. */
+/**
+ * Reads `output` until `pattern` matches, and returns the match. Leaves the stream open, because
+ * `cluster up` stops when its output is closed.
+ */
 async function findLine(output: ReadableStream<Uint8Array>, pattern: RegExp): Promise<string> {
   const reader = output.getReader();
   const decoder = new TextDecoder();
@@ -183,7 +189,7 @@ async function findLine(output: ReadableStream<Uint8Array>, pattern: RegExp): Pr
   }
 }
 
-test("without a certificate, a server on a network only answers health checks", async () => {
+test("without a certificate, a gateway that listens on all interfaces serves only health checks", async () => {
   const words = [
     "cluster",
     "gateway",

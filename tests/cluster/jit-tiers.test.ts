@@ -1,4 +1,7 @@
-/** A node gives itself the options of the JIT compiler, and stays the process that was started. */
+/**
+ * Checks that a node re-executes itself with its JIT compiler options while remaining the same
+ * process.
+ */
 import { beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -32,7 +35,7 @@ beforeAll(buildExecutable);
 for (const name of Object.keys(jitEnvironment)) delete process.env[name];
 
 test.skipIf(isSkipped)(
-  "a node keeps its pid, arguments, descriptors and an option of the operator",
+  "a re-executed node keeps its PID, arguments, file descriptors and a JIT option that the operator set",
   async () => {
     const folder = temporaryFolder();
     const secret = join(folder, "key");
@@ -62,7 +65,7 @@ test.skipIf(isSkipped)(
   },
 );
 
-test.skipIf(isSkipped)("the nodes of `cluster up` have the options", async () => {
+test.skipIf(isSkipped)("nodes started by `cluster up` run with the JIT options", async () => {
   const cluster = await RealCluster.up({ size: 1, basePort, flags: ["--http=off"] });
   try {
     expect(jitOptionsOf(await cluster.pid(1))).toMatchObject(jitEnvironment);
@@ -71,7 +74,7 @@ test.skipIf(isSkipped)("the nodes of `cluster up` have the options", async () =>
   }
 });
 
-test("this version of Bun knows each option", () => {
+test("this version of Bun recognizes every JIT option", () => {
   const env = { ...jitEnvironment, BUN_JSC_dumpOptions: "2" };
   const { stderr } = Bun.spawnSync([process.execPath, "-e", "1"], { env });
   for (const [name, value] of Object.entries(jitEnvironment))

@@ -1,6 +1,7 @@
 /**
- * Kills the leader of real nodes again and again under load. No acknowledged write is lost, no read returns
- * an older value than before, and the history of keys shared by many clients is linearizable.
+ * Repeatedly kills the leader of a real cluster under load. Checks that no acknowledged write is
+ * lost, that no read returns an older value than an earlier read, and that the history of keys
+ * shared by many clients is linearizable.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { seededRandom } from "../../src/base/random.ts";
@@ -26,7 +27,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster?.destroy());
 
-test(`the leader is killed ${kills} times under load`, async () => {
+test(`no write is lost and the history is linearizable when the leader is killed ${kills} times under load`, async () => {
   const client = await cluster.client();
   const counters = new CounterWorkload(client, { writers, readers });
   const sharedKeysClient = await cluster.client();

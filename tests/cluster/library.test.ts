@@ -1,4 +1,7 @@
-/** The library with real nodes. What its calls do is tested on a simulated cluster (tests/unit/library). */
+/**
+ * Tests the library against real nodes. The behavior of individual calls is tested on a simulated
+ * cluster, in tests/unit/library.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { type Boat, BoatError, type Change, connect } from "../../src/index.ts";
 import { freePorts } from "../harness/ports.ts";
@@ -21,7 +24,7 @@ afterAll(async () => {
   await cluster?.destroy();
 });
 
-/** The error with which the call fails. */
+/** Returns the error that `call` rejects with. Throws if the call succeeds. */
 const errorOf = (call: Promise<unknown>): Promise<BoatError> =>
   call.then(
     () => {
@@ -33,7 +36,7 @@ const errorOf = (call: Promise<unknown>): Promise<BoatError> =>
     },
   );
 
-test("a watch reports every change once, although the leader is killed", async () => {
+test("a watch reports every change exactly once, even if the leader is killed", async () => {
   const stop = new AbortController();
   const seen: string[] = [];
   const collect = async (changes: AsyncIterable<Change>) => {
@@ -57,7 +60,7 @@ test("a watch reports every change once, although the leader is killed", async (
   }
 });
 
-test("a client that knows one node continues when this node is killed", async () => {
+test("a client that was given only one node's address keeps working after that node is killed", async () => {
   const client = await connect({
     nodes: `127.0.0.1:${basePort}`,
     secretFile: cluster.secretFile,
@@ -74,7 +77,7 @@ test("a client that knows one node continues when this node is killed", async ()
   await cluster.runClusterCommand("restart", "1");
 });
 
-test("a lock aborts its signal before another client can hold it, if no node answers", async () => {
+test("if no node responds, a lock aborts its signal before another client could acquire it", async () => {
   const outage = await RealCluster.up({ size: 1, basePort: basePort + 10, flags: ["--http=off"] });
   try {
     const client = await connect({

@@ -1,6 +1,6 @@
 /**
- * `client lock` and `client elect` with real nodes: mutual exclusion while the leader is killed, signals,
- * lost locks, and killed clients.
+ * Tests `client lock` and `client elect` against real nodes: mutual exclusion while the leader is
+ * killed, signals, lost locks and killed clients.
  */
 import { afterAll, beforeAll, expect } from "bun:test";
 import { existsSync, readFileSync, rmSync } from "node:fs";
@@ -20,7 +20,10 @@ import { posixTest } from "../harness/skip.ts";
 
 let cluster: RealCluster;
 const folder = temporaryFolder();
-/** Condition of shell loops. They end with this file, even if a test fails or this process is killed. */
+/**
+ * A shell loop condition that is true while these tests are running. It makes the loops exit even
+ * if a test fails or this process is killed.
+ */
 const testsRun = `[ -d ${folder} ] && kill -0 ${process.pid}`;
 
 beforeAll(async () => {
@@ -39,7 +42,7 @@ const linesOf = (name: string): readonly string[] => {
   return text.split("\n").filter((line) => line !== "");
 };
 
-/** Starts a client command. Its working directory is the folder of this test. */
+/** Starts a client command with the temporary folder as its working directory. */
 function start(...args: readonly string[]) {
   const child = Bun.spawn([executable, "client", ...args], {
     cwd: folder,
@@ -61,7 +64,7 @@ const appears = (name: string): Promise<string> =>
   eventually(`${name} is written`, () => linesOf(name)[0] ?? null);
 
 posixTest(
-  "only one command runs at a time, with increasing tokens, while the leader is killed",
+  "only one command runs at a time and fencing tokens increase, even if the leader is killed",
   async () => {
     const critical =
       "mkdir inside || echo shared >> violations; echo $RUSTY_BOAT_FENCING_TOKEN >> tokens; " +
@@ -115,7 +118,7 @@ posixTest(
   },
 );
 
-posixTest("a signal ends a waiting client, which then leaves the queue", async () => {
+posixTest("a signal makes a waiting client leave the lock's queue and exit", async () => {
   const holder = start("lock", "c", "--", "sh", "-c", "echo up > held; sleep 60; :");
   await appears("held");
   const waiter = start("lock", "c", "--ttl", "60s", "--", "touch", "never");
@@ -241,29 +244,32 @@ posixTest("`elect --observe` prints every leader", async () => {
   expect(leaders[3]).toContain("(leader null)");
 });
 
-posixTest("on a terminal, the command reads the keyboard and gets SIGINT once", async () => {
-  let screen = "";
-  const decoder = new TextDecoder();
-  const script =
-    "trap 'echo int >> ints' INT; echo ready; read -r line; echo \"read $line\"; read -r line; exit 5";
-  const args = ["client", "lock", "i", "--data", cluster.folder, "--", "sh", "-c", script];
-  const child = Bun.spawn([executable, ...args], {
-    cwd: folder,
-    terminal: {
-      data: (_terminal, bytes) => {
-        screen += decoder.decode(bytes, { stream: true });
+posixTest(
+  "on a terminal, the command can read keyboard input and receives SIGINT only once",
+  async () => {
+    let screen = "";
+    const decoder = new TextDecoder();
+    const script =
+      "trap 'echo int >> ints' INT; echo ready; read -r line; echo \"read $line\"; read -r line; exit 5";
+    const args = ["client", "lock", "i", "--data", cluster.folder, "--", "sh", "-c", script];
+    const child = Bun.spawn([executable, ...args], {
+      cwd: folder,
+      terminal: {
+        data: (_terminal, bytes) => {
+          screen += decoder.decode(bytes, { stream: true });
+        },
       },
-    },
-  });
-  const sees = (text: string) =>
-    eventually(`the screen shows ${text}`, () => (screen.includes(text) ? "yes" : null));
-  const type = (text: string) => must(child.terminal, "the process has a terminal").write(text);
-  await sees("ready");
-  type("hello\r");
-  await sees("read hello");
-  type("\u0003");
-  await appears("ints");
-  type("\r");
-  expect(await child.exited).toBe(5);
-  expect(linesOf("ints")).toEqual(["int"]);
-});
+    });
+    const sees = (text: string) =>
+      eventually(`the screen shows ${text}`, () => (screen.includes(text) ? "yes" : null));
+    const type = (text: string) => must(child.terminal, "the process has a terminal").write(text);
+    await sees("ready");
+    type("hello\r");
+    await sees("read hello");
+    type("\u0003");
+    await appears("ints");
+    type("\r");
+    expect(await child.exited).toBe(5);
+    expect(linesOf("ints")).toEqual(["int"]);
+  },
+);

@@ -1,4 +1,7 @@
-/** Mirrors of a real node whose address is taken over by a cluster with another id. */
+/**
+ * Tests how mirrors behave when a real node is replaced by one with the same address but a
+ * different cluster ID.
+ */
 import { beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -24,7 +27,7 @@ async function connectWith(variables: Record<string, string>): Promise<Boat> {
   });
 }
 
-test("mirrors and calls follow a new cluster at the same address, unless its id was given", async () => {
+test("mirrors and calls switch to a new cluster at the same address, unless the client was given a cluster ID", async () => {
   const folder = temporaryFolder();
   await using ends = new AsyncDisposableStack();
   ends.defer(() => rmSync(folder, { recursive: true }));

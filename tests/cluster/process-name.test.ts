@@ -1,4 +1,7 @@
-/** Init scripts and monitors find a node by its process name, so executing itself again must not change it. */
+/**
+ * Init scripts and monitoring tools find a node by its process name, so the name must not change
+ * when the node re-executes itself.
+ */
 import { expect, test } from "bun:test";
 import { readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +15,7 @@ import {
 import { lacksLinux } from "../harness/skip.ts";
 
 test.skipIf(lacksLinux())(
-  "a node that is started through a link has the name of the link",
+  "a node started through a symlink keeps the symlink's name as its process name",
   async () => {
     await buildExecutable();
     const folder = temporaryFolder();

@@ -1,4 +1,7 @@
-/** Transactions, counters, lists, export and history with the real executable, while a node is killed. */
+/**
+ * Tests transactions, counters, lists, exports and key history with the real executable, including
+ * while a node is killed.
+ */
 import { afterAll, afterEach, beforeAll, expect, test } from "bun:test";
 import { type Boat, connect } from "../../src/index.ts";
 import { freePorts } from "../harness/ports.ts";
@@ -37,7 +40,7 @@ async function whileWriting<T>(write: (count: number) => Promise<unknown>, read:
 const client = (words: readonly string[], stdin = "") =>
   runExecutable(["client", ...words, "--data", cluster.folder], stdin);
 
-test("counters are exact with several clients while the leader is killed", async () => {
+test("counters that several clients increment stay exact when the leader is killed", async () => {
   const lines = 'incr total\n(do (incr "pairs" 2) (incr "total"))\n'.repeat(60);
   const pipes = Array.from({ length: 4 }, () => client(["--timeout", "30s"], lines));
   const leader = await cluster.leader();
@@ -48,19 +51,21 @@ test("counters are exact with several clients while the leader is killed", async
   expect(results.map(({ exit, stderr }) => ({ exit, stderr }))).toEqual(
     results.map(() => ({ exit: 0, stderr: "" })),
   );
-  // 4 clients with 60 times two increments. Each one was acknowledged, so it was applied exactly once.
+  // Each of the 4 clients adds 2 to each counter 60 times. Every increment was acknowledged, so it
+  // must have been applied exactly once.
   expect((await client(["get", "total"])).stdout).toBe("480");
   expect((await client(["get", "pairs"])).stdout).toBe("480");
 });
 
-test("a list of several pages is a consistent snapshot, while keys are deleted and added", async () => {
+test("a multi-page list is a consistent snapshot, even while keys are being deleted and added", async () => {
   const name = (n: number) => `m/${`${n}`.padStart(5, "0")}`;
   const batches = Array.from({ length: 10 }, (_, batch) => {
     const puts = Array.from({ length: 400 }, (_, n) => `(put "${name(batch * 400 + n)}" "v")`);
     return `(do ${puts.join(" ")})\n`;
   });
   expect((await client([], batches.join(""))).exit).toBe(0);
-  // Each transaction deletes the first key and adds one after the last, so there are always 4000 keys.
+  // Each transaction deletes the first key and adds one after the last, so there are always 4000
+  // keys.
   const move = (n: number) =>
     boat.txn({ do: [{ delete: name(n) }, { put: name(4000 + n), value: "v" }] });
   const firstKeys = new Set<string>();
@@ -85,7 +90,7 @@ test("an export under load is a consistent snapshot, and can be imported into an
     value: "0",
   }));
   await boat.txn({ do: [...accounts, ...padding] });
-  // Transfers between the accounts keep the sum of 10,000.
+  // Transfers between the accounts keep the total at 10,000.
   const transfer = (n: number) =>
     boat.txn({
       do: [
@@ -119,7 +124,7 @@ test("an export under load is a consistent snapshot, and can be imported into an
   }
 });
 
-test("the history of a key contains only changes that took effect, also those of transactions", async () => {
+test("a key's history contains only the changes that took effect, including changes made by transactions", async () => {
   const lines = [
     "put h 1",
     "put h 2 --if-absent",

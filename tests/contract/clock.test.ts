@@ -1,4 +1,6 @@
-/** The Clock contract (src/base/clock.ts), tested on the system clock and on the simulated clock. */
+/**
+ * The Clock contract (src/base/clock.ts), tested on the system clock and on the simulated clock.
+ */
 import { describe, expect, test } from "bun:test";
 import type { Clock } from "../../src/base/clock.ts";
 import { addMs, millis } from "../../src/base/ids.ts";
@@ -8,7 +10,7 @@ import { SimClock } from "../../src/simulator/clock.ts";
 type Subject = {
   readonly name: string;
   readonly clock: () => Clock;
-  /** Advances the time until the promise is settled. */
+  /** Advances the clock until the promise settles. */
   readonly until: <T>(clock: Clock, settled: Promise<T>) => Promise<T>;
 };
 
@@ -30,7 +32,7 @@ describe.each(subjects)("$name", ({ clock: makeClock, until }) => {
       clock.scheduleAt(addMs(clock.now(), ms), () => resolve(clock.now()));
     });
 
-  test("never decreases", () => {
+  test("never goes backward", () => {
     const clock = makeClock();
     let before = clock.now();
     for (let time = 0; time < 1000; time++) {
@@ -40,7 +42,7 @@ describe.each(subjects)("$name", ({ clock: makeClock, until }) => {
     }
   });
 
-  test("never calls back too early", async () => {
+  test("never runs a callback before its scheduled time", async () => {
     const clock = makeClock();
     for (const ms of [0, 1, 7, 20]) {
       const due = clock.now() + ms;
@@ -63,7 +65,7 @@ describe.each(subjects)("$name", ({ clock: makeClock, until }) => {
     expect(order).toEqual(["returned", "deferred", "alarm"]);
   });
 
-  test("calls back for a time in the past, but only after the caller has returned", async () => {
+  test("runs a callback scheduled in the past, but only after the caller has returned", async () => {
     const clock = makeClock();
     let returned = "not yet";
     const woken = new Promise<string>((resolve) => {
@@ -73,7 +75,7 @@ describe.each(subjects)("$name", ({ clock: makeClock, until }) => {
     expect(await until(clock, woken)).toBe("returned");
   });
 
-  test("calls back in the order of the times", async () => {
+  test("runs callbacks in the order of their scheduled times", async () => {
     const clock = makeClock();
     const order: number[] = [];
     const all = [30, 10, 20].map((ms) => waitMs(clock, ms).then(() => order.push(ms)));
@@ -81,7 +83,7 @@ describe.each(subjects)("$name", ({ clock: makeClock, until }) => {
     expect(order).toEqual([10, 20, 30]);
   });
 
-  test("does not call back after it was cancelled", async () => {
+  test("does not run a canceled callback", async () => {
     const clock = makeClock();
     let woken = "no";
     const cancel = clock.scheduleAt(addMs(clock.now(), 5), () => {

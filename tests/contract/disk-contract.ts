@@ -1,17 +1,19 @@
-/** The Disk contract (src/storage/disk.ts). disk.test.ts runs it on the real and the simulated disk. */
+/**
+ * The Disk contract (src/storage/disk.ts). disk.test.ts runs it on the real and the simulated disk.
+ */
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { type Disk, DiskError, type SyncCompleted } from "../../src/storage/disk.ts";
 
 export type DiskUnderTest = {
   readonly disk: Disk;
-  /** Resolves when the last started sync has completed. */
+  /** Resolves when the most recently started sync has completed. */
   readonly nextSynced: () => Promise<SyncCompleted>;
   readonly dispose: () => void;
 };
 
 export function diskContract(name: string, make: () => DiskUnderTest): void {
-  describe(`${name} fulfils the Disk contract`, () => {
+  describe(`${name} fulfills the Disk contract`, () => {
     let under: DiskUnderTest;
     let disk: Disk;
     beforeEach(() => {
@@ -22,11 +24,11 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
     const text = (file: string): string =>
       new TextDecoder().decode(disk.read(file, 0, disk.size(file)));
 
-    test("an empty folder lists nothing", () => {
+    test("an empty folder has no files to list", () => {
       expect(disk.list()).toEqual([]);
     });
 
-    test("created files are listed in order and have their bytes", () => {
+    test("created files are listed in sorted order and contain their initial bytes", () => {
       disk.create("b", encodeUtf8("two"));
       disk.create("a", encodeUtf8(""));
       expect(disk.list()).toEqual(["a", "b"]);
@@ -34,13 +36,13 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("b")).toBe("two");
     });
 
-    test("create does not replace a file", () => {
+    test("create does not overwrite an existing file", () => {
       disk.create("a", encodeUtf8("first"));
       expect(failure(() => disk.create("a", encodeUtf8("second")))).toBe("create a: exists");
       expect(text("a")).toBe("first");
     });
 
-    test("appended bytes are readable at once and independent of the buffer of the caller", () => {
+    test("appended bytes are readable immediately, and the caller may reuse its buffer", () => {
       disk.create("a", encodeUtf8("one"));
       const bytes = encodeUtf8(" two");
       disk.append("a", bytes);
@@ -49,7 +51,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("a")).toBe("one two three");
     });
 
-    test("appends replace the zeros of an extension, and then grow the file", () => {
+    test("appends overwrite the zeros that extend added, and then grow the file", () => {
       disk.create("a", encodeUtf8("one"));
       disk.extend("a", 8);
       expect(text("a")).toBe("one\0\0\0\0\0");
@@ -60,7 +62,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("a")).toBe("onetwothree");
     });
 
-    test("extend reaches exactly the size, and never shortens a file", () => {
+    test("extend grows a file to exactly the given size, and never shrinks it", () => {
       disk.create("a", encodeUtf8("one"));
       disk.extend("a", 10_000);
       disk.extend("a", 2);
@@ -76,7 +78,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("a")).toBe("onetwo!");
     });
 
-    test("rewriteTail does not change the bytes", () => {
+    test("rewriteTail leaves the file's contents unchanged", () => {
       disk.create("a", encodeUtf8("one two"));
       disk.rewriteTail("a", 3, encodeUtf8(" two"));
       disk.append("a", encodeUtf8(" three"));
@@ -99,7 +101,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect([text("a"), text("b")]).toEqual(["a1a2a3", "b1b2b3"]);
     });
 
-    test("a read returns fewer bytes at the end of the file", () => {
+    test("a read past the end of the file returns fewer bytes than requested", () => {
       disk.create("a", encodeUtf8("0123456789"));
       const read = (offset: number, length: number): string =>
         new TextDecoder().decode(disk.read("a", offset, length));
@@ -109,7 +111,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(read(50, 1)).toBe("");
     });
 
-    test("changing the bytes of a read does not change the file", () => {
+    test("modifying the buffer that a read returned does not change the file", () => {
       disk.create("a", encodeUtf8("kept"));
       disk.read("a", 0, 4).fill(0);
       expect(text("a")).toBe("kept");
@@ -124,7 +126,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("a")).toBe("0123!");
     });
 
-    test("a renamed file has its bytes only under the new name", () => {
+    test("a renamed file keeps its contents and exists only under the new name", () => {
       disk.create("a", encodeUtf8("one"));
       disk.append("a", encodeUtf8(" two"));
       disk.rename("a", "b");
@@ -142,14 +144,14 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect([text("a"), text("b")]).toEqual(["new?", "old!"]);
     });
 
-    test("rename does not replace a file", () => {
+    test("rename does not overwrite an existing file", () => {
       disk.create("a", encodeUtf8("from"));
       disk.create("b", encodeUtf8("to"));
       expect(failure(() => disk.rename("a", "b"))).toStartWith("rename");
       expect([text("a"), text("b")]).toEqual(["from", "to"]);
     });
 
-    test("renaming and writing keep the identity of a file; a copy has another one", () => {
+    test("a file keeps its identity when it is written or renamed, but a copy has a different identity", () => {
       disk.create("a", encodeUtf8("bytes"));
       const identity = disk.identity("a");
       disk.append("a", encodeUtf8(" more"));
@@ -177,7 +179,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("a")).toBe("bytes");
     });
 
-    test("startSync completes later with its operation id, and appends are allowed until then", async () => {
+    test("startSync completes asynchronously with its operation ID, and appends are allowed in the meantime", async () => {
       disk.create("a", encodeUtf8(""));
       disk.append("a", encodeUtf8("one"));
       const synced = under.nextSynced();
@@ -191,7 +193,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       expect(text("a")).toBe("one two");
     });
 
-    test("startFolderSync completes with its operation id", async () => {
+    test("startFolderSync completes with its operation ID", async () => {
       disk.create("a", encodeUtf8(""));
       const synced = under.nextSynced();
       disk.startFolderSync(42);
@@ -202,7 +204,7 @@ export function diskContract(name: string, make: () => DiskUnderTest): void {
       });
     });
 
-    test("every operation on a missing file fails with the code missing", () => {
+    test("every operation on a missing file fails with the error code `missing`", () => {
       const operations: readonly (() => unknown)[] = [
         () => disk.size("x"),
         () => disk.identity("x"),

@@ -1,4 +1,7 @@
-/** The Network contract (src/base/network.ts), tested on UDP over loopback and on the simulated network. */
+/**
+ * The Network contract (src/base/network.ts), tested on UDP over loopback and on the simulated
+ * network.
+ */
 import { afterEach, describe, expect, test } from "bun:test";
 import type { Address } from "../../src/base/address.ts";
 import { must } from "../../src/base/assert.ts";
@@ -9,7 +12,7 @@ import { SimNetwork } from "../../src/simulator/network.ts";
 
 type World = {
   readonly open: (onDatagram: OnDatagram) => Promise<Network>;
-  /** Advances the time until the promise is settled. */
+  /** Advances the clock until the promise settles. */
   readonly until: <T>(settled: Promise<T>) => Promise<T>;
 };
 
@@ -36,7 +39,7 @@ const real = (): World => ({
 
 type Arrival = { readonly from: Address; readonly bytes: Uint8Array };
 
-/** A socket that collects received datagrams. */
+/** Opens a socket that collects the datagrams it receives. */
 async function mailbox(world: World, opened: Network[]) {
   const arrived: Arrival[] = [];
   let check: () => void = () => {};
@@ -66,7 +69,7 @@ describe.each([
     for (const network of opened.splice(0)) network.close();
   });
 
-  test("a datagram arrives unchanged, with the address of the sender", async () => {
+  test("a datagram arrives unchanged, with the sender's address", async () => {
     const world = make();
     const [one, two] = [await mailbox(world, opened), await mailbox(world, opened)];
     const bytes = new Uint8Array([1, 2, 3, 0, 255]);
@@ -85,7 +88,7 @@ describe.each([
     expect(arrivals.map(({ bytes }) => bytes.length).sort((a, b) => a - b)).toEqual([1, 65_507]);
   });
 
-  test("later datagrams do not change received bytes", async () => {
+  test("later datagrams do not overwrite the bytes of earlier ones", async () => {
     const world = make();
     const [one, two] = [await mailbox(world, opened), await mailbox(world, opened)];
     const to = two.network.address;
@@ -96,7 +99,7 @@ describe.each([
     expect(arrivals.map(({ bytes }) => must(bytes[0], "a first byte")).sort()).toEqual(fills);
   });
 
-  test("the sender may reuse its buffer after the call", async () => {
+  test("the sender may reuse its buffer as soon as send returns", async () => {
     const world = make();
     const [one, two] = [await mailbox(world, opened), await mailbox(world, opened)];
     const bytes = new Uint8Array(10).fill(9);
@@ -106,7 +109,7 @@ describe.each([
     expect(arrival?.bytes).toEqual(new Uint8Array(10).fill(9));
   });
 
-  test("sending to a closed address is not an error and does not affect others", async () => {
+  test("sending to a closed socket is not an error and does not affect other datagrams", async () => {
     const world = make();
     const [one, two, closed] = [
       await mailbox(world, opened),

@@ -1,4 +1,7 @@
-/** What an application does to its client: it blocks the event loop, fakes the timers, or starts before the other instances. */
+/**
+ * Tests the client in an application that blocks the event loop, uses fake timers, or starts before
+ * the other instances.
+ */
 import { afterAll, expect, jest, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -13,7 +16,7 @@ const folder = mkdtempSync(join(tmpdir(), "rusty-boat-busy-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 const timeoutMs = 60_000;
 
-test("a call that times out in a blocked event loop says so", async () => {
+test("if a call times out because the event loop was blocked, the error says so", async () => {
   await using boat = await open({ data: join(folder, "blocked"), timeoutMs });
   const calls = Promise.allSettled([
     boat.get("k", { timeoutMs: 50 }),
@@ -30,7 +33,7 @@ test.each([
   [900, 1500],
   [2450, 0],
 ])(
-  "after a stall from 1000 to 2500, a request from %d until 3000 was blocked for %d ms",
+  "after a stall from 1000 to 2500 ms, a request that ran from %d to 3000 ms was blocked for %d ms",
   (start, ms) => {
     const stalls = new Stalls();
     stalls.expectTurnAt(millis(1000));
@@ -39,7 +42,7 @@ test.each([
   },
 );
 
-test("under fake timers, calls work and time out", async () => {
+test("calls still complete and time out under fake timers", async () => {
   jest.useFakeTimers();
   try {
     await using boat = await open({ data: join(folder, "fake"), timeoutMs });
@@ -50,7 +53,7 @@ test("under fake timers, calls work and time out", async () => {
   }
 });
 
-test("locks, mirrors and workers of the first instance wait for the others; other calls say what to pass", async () => {
+test("on the first instance, locks, mirrors and workers wait for the other instances, and other calls suggest a longer timeoutMs", async () => {
   const peers = `1=127.0.0.1:${basePort},2=127.0.0.1:${basePort + 1}`;
   const common = { data: join(folder, "peers"), peers, insecure: true, log: () => {} };
   await using first = await open({ ...common, id: 1, timeoutMs: 1 });
@@ -61,7 +64,7 @@ test("locks, mirrors and workers of the first instance wait for the others; othe
     first.mirror({ signal }),
     first.queue("mail").work(() => {}, { signal }),
   ].map((call) => call.catch((error) => error.code));
-  // The node needs some time to tell that it knows no leader.
+  // It takes a while before the node reports that it has no leader.
   for (let message = ""; !message.includes("pass a longer `timeoutMs`"); )
     message = await first.put("k", "v", { timeoutMs: 200 }).catch((error) => error.message);
   stop.abort();
