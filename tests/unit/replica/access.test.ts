@@ -1,4 +1,4 @@
-/** The access gate, with real clients and encrypted channels on a simulated cluster. */
+/** Tests access control with real clients and encrypted channels on a simulated cluster. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { Client, type ClientMachine } from "../../../src/connection/client.ts";
@@ -29,7 +29,9 @@ const revoke = (name: string) => ({ kind: "access", change: { kind: "revoke-key"
 const grant = { kind: "lease-grant", ttlMs: 60_000, lease: 0 };
 const allClients = Array.from({ length: 20 }, (_, at) => `127.0.0.1:${30_000 + at}`);
 
-/** Simulated time passes while `work` runs. */
+/**
+ * Defines a test that runs `work` against a three-node cluster while advancing the simulated clock.
+ */
 function scenario(name: string, work: (tools) => Promise<void>, settings = {}): void {
   test(name, async () => {
     const keys = keysOf(secret);
@@ -127,7 +129,7 @@ scenario("the request id of another key gives no reply, and cancels nothing", as
           kind: "unknown",
           denial: { kind: "session" },
         });
-    // The write of the owner is still pending when the other one arrives.
+    // The owner's write is still pending when the other client's request arrives.
     const retryOf = { ...requestId, sequence: ++requestId.sequence };
     const results = await Promise.all([
       request(owner, put("a/3")),

@@ -1,4 +1,4 @@
-/** What a server answers about its recent activity. */
+/** Tests what a server reports about its recent activity. */
 
 import { expect, test } from "bun:test";
 import { logIndex, millis, noIndex, term } from "../../../src/base/ids.ts";
@@ -9,7 +9,7 @@ import { storeDefinition } from "../../../src/store/machine.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
-test("the newest entries are returned in order, and few if they are large", () => {
+test("recentEntries returns the newest entries in order, and returns fewer if they are large", () => {
   const stateWith = (valueBytes: number): RaftState => {
     const entries = Array.from({ length: 100 }, (_, at) => {
       const operation = putOperation(`k${at + 1}`, new Uint8Array(valueBytes));

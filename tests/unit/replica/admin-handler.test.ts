@@ -1,4 +1,7 @@
-/** Requests of operators, and what servers learn from the configuration about each other. */
+/**
+ * Tests admin requests, and how servers learn each other's addresses and incarnations from the
+ * configuration.
+ */
 import { describe, expect, test } from "bun:test";
 import { logIndex, millis, type NodeId, nodeId, term } from "../../../src/base/ids.ts";
 import type { ConfigurationChange } from "../../../src/raft/configuration-change.ts";
@@ -22,7 +25,7 @@ const accepted = (from: NodeId, index: number, t = 1): Message => ({
   answer: { kind: "accepted", index: logIndex(index) },
 });
 
-/** A leader in term 1 whose first entry is committed. */
+/** Returns a leader in term 1 whose first entry is committed. */
 function leading(): LoneReplica {
   const replica = new LoneReplica();
   replica.winElection();
@@ -52,7 +55,7 @@ describe("an admin request", () => {
     });
   });
 
-  test("is started, then in progress, and done when the change is committed", () => {
+  test("reports started, then in progress, and finally done once the change is committed", () => {
     const replica = leading();
     expect(replica.administer(change(addFour))).toEqual({ kind: "pending", reason: "started" });
     expect(replica.administer(change(addFour))).toEqual({
@@ -64,7 +67,7 @@ describe("an admin request", () => {
     expect(replica.administer(change(addFour))).toEqual({ kind: "done" });
   });
 
-  test("is refused with a reason if it is invalid", () => {
+  test("is rejected with a reason if it is invalid", () => {
     const replica = leading();
     const wiped: ConfigurationChange = { kind: "add", member: member(2, 4711) };
     expect(replica.administer(change(wiped))).toEqual({
@@ -98,7 +101,7 @@ describe("an admin request", () => {
     expect(replica.administer(promote)).toEqual({ kind: "pending", reason: "started" });
   });
 
-  test("to transfer the leadership needs a leader and a voter that responds", () => {
+  test("to transfer leadership requires a leader and a responsive voter", () => {
     const transfer = { kind: "transfer", target: null, expectedVersion: term(1) } as const;
     expect(new LoneReplica().administer(transfer).kind).toBe("not-leader");
     const replica = leading();
@@ -108,7 +111,7 @@ describe("an admin request", () => {
 
   const toThree = { kind: "transfer", target: three, expectedVersion: term(1) } as const;
 
-  test("to transfer the leadership to a silent voter is refused, and pauses nothing", () => {
+  test("to transfer leadership to an unresponsive voter is rejected and does not block other changes", () => {
     const replica = leading();
     replica.wait(300);
     replica.receive(accepted(two, 1));
@@ -120,7 +123,7 @@ describe("an admin request", () => {
     [5, "started"],
     [7, "not-caught-up"],
   ])(
-    "to transfer the leadership to a voter that has lacked an entry for %i00 ms: %s",
+    "to transfer leadership to a voter that has been lagging for %i00 ms reports %s",
     (steps, reason) => {
       const replica = leading();
       replica.administer(change(addFour));
@@ -133,7 +136,7 @@ describe("an admin request", () => {
     },
   );
 
-  test("can transfer the leadership, and is done if the target already leads", () => {
+  test("starts one leadership transfer at a time, and is done immediately if the target is already the leader", () => {
     const replica = leading();
     expect(replica.administer({ kind: "transfer", target: one, expectedVersion: null })).toEqual({
       kind: "done",
@@ -155,7 +158,7 @@ describe("an admin request", () => {
 });
 
 describe("a delayed duplicate of an admin request", () => {
-  test("does not change the members, because the configuration has changed since", () => {
+  test("does not change the membership if the configuration has changed in the meantime", () => {
     const replica = leading();
     expect(replica.administer({ ...change(addFour), expectedVersion: null })).toEqual({
       kind: "version-conflict",
@@ -173,7 +176,7 @@ describe("a delayed duplicate of an admin request", () => {
     expect(replica.replica.state.membership.current.voters).toEqual([one, two, three]);
   });
 
-  test("does not transfer the leadership in a later term", () => {
+  test("does not transfer leadership in a later term", () => {
     const replica = leading();
     const late = { kind: "transfer", target: two, expectedVersion: term(0) } as const;
     expect(replica.administer(late)).toMatchObject({ kind: "version-conflict", term: term(1) });
@@ -184,7 +187,7 @@ describe("a delayed duplicate of an admin request", () => {
 });
 
 describe("the first membership change", () => {
-  test("writes addresses and incarnations of all members into the log", () => {
+  test("writes every member's address and incarnation to the log", () => {
     const replica = leading();
     replica.administer(change(addFour));
     expect(replica.replica.state.membership.current.memberInfo).toEqual([
@@ -195,7 +198,7 @@ describe("the first membership change", () => {
     ]);
   });
 
-  test("contains the addresses of removed members while they still vote", () => {
+  test("keeps the addresses of removed members while they are still voting", () => {
     const replica = leading();
     replica.administer(change(addFour, { kind: "remove", id: three }));
     const { current } = replica.replica.state.membership;
@@ -203,7 +206,7 @@ describe("the first membership change", () => {
     expect(current.memberInfo).toEqual([member(1, 77), member(2), member(3), member(4)]);
   });
 
-  test("is sent to the new server at once, at the address in the request", () => {
+  test("is sent to the new server immediately, at the address given in the request", () => {
     const replica = leading();
     replica.administer(change(addFour));
     const sent = replica.last?.datagrams.map(({ to }) => to.port) ?? [];
@@ -211,7 +214,7 @@ describe("the first membership change", () => {
   });
 });
 
-describe("a new address of a member", () => {
+describe("a member's new address", () => {
   const elsewhere = { host: "127.0.0.2", port: addressOf(2).port };
   const move = change({ kind: "move", member: { ...member(2), address: elsewhere } });
   const notConfirmed = { kind: "pending", reason: "address-not-confirmed" } as const;
@@ -219,7 +222,7 @@ describe("a new address of a member", () => {
     replica.handle(replica.fromPeer(message, incarnationOf(message.from), elsewhere));
   };
 
-  test("is stored by the leader only when the member responds there", () => {
+  test("is stored by the leader only after the member has responded from that address", () => {
     const replica = leading();
     expect(replica.administer(move)).toEqual(notConfirmed);
     replica.wait(60);
@@ -233,13 +236,13 @@ describe("a new address of a member", () => {
     });
   });
 
-  test("is not checked by a server that exchanges no heartbeats with the member", () => {
+  test("is not verified by a server that does not exchange heartbeats with that member", () => {
     expect(new LoneReplica().administer(move).kind).toBe("not-leader");
     const own = change({ kind: "move", member: { ...member(1, 77), address: elsewhere } });
     expect(leading().administer(own)).toEqual({ kind: "pending", reason: "started" });
   });
 
-  test("is checked by a follower if the member is the leader", () => {
+  test("is verified by a follower if that member is the leader", () => {
     const replica = new LoneReplica();
     const heartbeat: Message = {
       ...{ kind: "heartbeat", from: two, to: one, term: term(1) },
@@ -252,7 +255,7 @@ describe("a new address of a member", () => {
   });
 });
 
-describe("identity of members", () => {
+describe("member identity", () => {
   const four3: Configuration = {
     voters: [one, two, three],
     outgoing: [],
@@ -260,7 +263,7 @@ describe("identity of members", () => {
     memberInfo: [member(1, 77), member(2), member(3), member(4)],
   };
 
-  test("the configuration in the log confirms incarnations, so no peer needs to answer", () => {
+  test("a configuration in the log confirms the incarnations without a response from any peer", () => {
     const replica = new LoneReplica({ unconfirmed: true });
     replica.receive(appendOf(four3));
     const [answer] = replica.finishSync().messages;
@@ -275,7 +278,7 @@ describe("identity of members", () => {
     expect(replica.replica.counters.get("dropped-wrong-incarnation")).toBe(1);
   });
 
-  test("a configuration is rolled back together with its entry", () => {
+  test("a configuration is rolled back when its entry is truncated", () => {
     const replica = new LoneReplica();
     replica.receive(appendOf(four3));
     replica.finishSyncs();
@@ -288,7 +291,7 @@ describe("identity of members", () => {
     expect(replica.administer(change(addFour)).kind).toBe("not-leader");
   });
 
-  test("a server without a configuration accepts its leader and answers to the source address", () => {
+  test("a server with no configuration accepts its leader and replies to the sender's address", () => {
     const replica = new LoneReplica({ joining: true });
     replica.receive(appendOf({ ...four3, voters: [two, three, four], learners: [one] }));
     const [answer] = replica.finishSync().messages;
@@ -296,7 +299,7 @@ describe("identity of members", () => {
     expect(replica.replica.describe()).toContain("(learners 1)");
   });
 
-  test("messages of non-members are accepted, unless their incarnation has changed", () => {
+  test("messages from non-members are accepted, but messages from a member with a different incarnation are dropped", () => {
     const replica = new LoneReplica();
     const ask = (from: NodeId, t: number): Message => ({
       ...{ kind: "pre-vote-request", from, to: one, term: term(t) },
@@ -308,7 +311,7 @@ describe("identity of members", () => {
     expect(replica.replica.counters.get("dropped-wrong-incarnation")).toBe(1);
   });
 
-  test("the number of non-members that can be answered is limited", () => {
+  test("a server responds to a limited number of non-members", () => {
     const replica = new LoneReplica();
     const ask = (from: number): Message => ({
       ...{ kind: "pre-vote-request", from: nodeId(from), to: one, term: term(2) },

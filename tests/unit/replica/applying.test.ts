@@ -1,4 +1,7 @@
-/** When committed entries are applied: by a leader at once, by a follower after writing its journal. */
+/**
+ * Tests when a follower applies committed entries. Unlike a leader, which applies them immediately,
+ * a follower writes its journal first.
+ */
 import { expect, test } from "bun:test";
 import { logIndex, type Millis, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
@@ -9,7 +12,9 @@ import { LoneReplica } from "../../harness/lone-replica.ts";
 const [one, two] = [nodeId(1), nodeId(2)];
 const now: Millis = millis(0);
 
-/** `count` entries from n2, the leader of term 1, with commit index `commit`. */
+/**
+ * Returns an append from n2, the leader of term 1, with `count` entries and commit index `commit`.
+ */
 function append(after: number, count: number, commit: number): Message {
   const entries = Array.from({ length: count }, (_, at) => ({
     ...{ index: logIndex(after + at + 1), term: term(1), time: now },
@@ -20,7 +25,7 @@ function append(after: number, count: number, commit: number): Message {
   return { ...head, previous, entries, commitIndex: logIndex(commit) };
 }
 
-/** Exactly one turn, as called by a driver. */
+/** Runs exactly one replica turn and performs its disk effects, as a driver would. */
 function turn(lone: LoneReplica, input: ReplicaInput): ReplicaEffects {
   const effects = lone.replica.handle(now, [input]);
   for (const effect of effects.disk) performDiskEffect(lone.disk, effect);
@@ -34,14 +39,14 @@ test("a follower writes new entries before it applies committed ones", () => {
   const first = turn(lone, lone.fromPeer(append(3, 1, 3)));
   expect(first.disk.map(({ kind }) => kind)).toEqual(["append", "sync"]);
   expect(lone.replica.applied).toBe(logIndex(0));
-  // The replica asks for another turn at once.
+  // The replica requests another turn immediately.
   expect(first.wakeAt).toBe(now);
   const second = turn(lone, { kind: "tick" });
   expect(lone.replica.applied).toBe(logIndex(3));
   expect(second.wakeAt).toBeGreaterThan(now);
 });
 
-test("a follower that gets input in every turn still applies entries after two turns", () => {
+test("a follower that receives input in every turn postpones applying entries by at most two turns", () => {
   const lone = new LoneReplica();
   lone.receive(append(0, 3, 0));
   lone.finishSyncs();

@@ -1,4 +1,8 @@
-/** While a snapshot is written or a follower lags, the log and the old versions of each server stay within their room, and locks go on. */
+/**
+ * Tests the backlog limit. While a snapshot is being written or a follower is lagging, the log
+ * entries and old versions that each server keeps in memory must stay within the limit, and locks
+ * must keep working.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { classifyResult } from "../../../src/client/failure.ts";
@@ -30,7 +34,10 @@ function backlogOf(server: SimServer): number {
   return entries.reduce((sum, entry) => sum + estimatedEntryBytes(entry), heldBytes);
 }
 
-/** Three servers with a store of twice the room. One client writes and takes locks. */
+/**
+ * Three servers whose store is twice as large as the backlog limit, and one client that writes and
+ * acquires locks.
+ */
 class Trio {
   readonly cluster: SimCluster;
   readonly client;
@@ -77,7 +84,10 @@ class Trio {
     return request.result!;
   }
 
-  /** The snapshot of this server gets a slice in every 100 ms. */
+  /**
+   * Starts a snapshot on `server` that writes only one slice every 100 ms. Returns a function that
+   * reports whether the snapshot has finished.
+   */
   startSlowSnapshot(server: SimServer): () => boolean {
     const { snapshots, state, applied } = replicaOf(server);
     const advance = snapshots.advance.bind(snapshots);
@@ -92,7 +102,10 @@ class Trio {
     return () => snapshots.current !== null;
   }
 
-  /** Overwrites as fast as possible until `isDone`, and takes a lock every 100 ms. */
+  /**
+   * Overwrites keys as fast as possible until `isDone` returns true, and acquires a lock every
+   * 100 ms.
+   */
   flood(isDone: () => boolean, writers = 4) {
     const { client, cluster } = this;
     const { term } = replicaOf(this.leader).state;
@@ -123,7 +136,7 @@ class Trio {
 const smallSlices = { sliceBytes: 10_000 };
 
 test.each(["leader", "follower"] as const)(
-  "writes are slowed for the snapshot of a %s, and locks are not",
+  "writes are throttled while a %s writes a slow snapshot, but locks are not",
   (role) => {
     const trio = new Trio(smallSlices);
     const seen = trio.flood(trio.startSlowSnapshot(trio[role]));
@@ -135,12 +148,12 @@ test.each(["leader", "follower"] as const)(
   },
 );
 
-test("a client whose window is full of slowed writes still takes locks", () => {
+test("a client can still acquire locks when its session window is full of throttled writes", () => {
   const trio = new Trio(smallSlices, 4);
   expect(trio.flood(trio.startSlowSnapshot(trio.leader), 12).slowestLockMs).toBeLessThan(200);
 });
 
-test("a write that times out says why", () => {
+test("a throttled write that times out reports the reason", () => {
   const trio = new Trio({ sliceBytes: 1000 });
   trio.startSlowSnapshot(trio.leader);
   let result = trio.run(trio.overwrite());
@@ -153,7 +166,7 @@ test("a write that times out says why", () => {
   });
 });
 
-test("a follower whose snapshot hangs takes no more entries, and slows the others only for seconds", () => {
+test("a follower with a stuck snapshot stops accepting entries and throttles the cluster only temporarily", () => {
   const trio = new Trio(smallSlices);
   const { snapshots, applied, counters } = replicaOf(trio.follower);
   const onSynced = spyOn(snapshots, "onSynced").mockReturnValue();
@@ -168,7 +181,7 @@ test("a follower whose snapshot hangs takes no more entries, and slows the other
   trio.until(() => replicaOf(trio.follower).applied === replicaOf(trio.leader).applied);
 });
 
-test("writes are slowed for a follower that receives a snapshot, so one transfer is enough", () => {
+test("writes are throttled while a follower receives a snapshot, so that one snapshot is enough to catch up", () => {
   const trio = new Trio({ chunkBytes: 1000 });
   const { leader, follower } = trio;
   follower.kill();
@@ -182,7 +195,7 @@ test("writes are slowed for a follower that receives a snapshot, so one transfer
   expect(replicaOf(leader).counters.get("snapshot-sends")).toBe(1);
 });
 
-test("room that the store leaves free, or frees during the snapshot, slows nothing", () => {
+test("writes are not throttled if the backlog fits in space that the store has freed or is not using", () => {
   const trio = new Trio({ sliceBytes: 1000, stateBytesMax: 1.02 * keyCount * value.length });
   trio.startSlowSnapshot(trio.leader);
   trio.cluster.clock.advance(200);

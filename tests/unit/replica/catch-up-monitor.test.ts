@@ -1,4 +1,7 @@
-/** A rolling restart: when a node is ready again, and what the leader says if the next one stops too early. */
+/**
+ * Tests rolling restarts: when a restarted node reports that it is ready, and how the leader warns
+ * if the next node is stopped too early.
+ */
 import { expect, test } from "bun:test";
 import { readinessProblem } from "../../../src/client/status/health-checks.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
@@ -8,7 +11,9 @@ import { putOperation } from "../../../src/store/operations/command.ts";
 
 const { heartbeatMs, electionMsMin, electionMsMax } = defaultRaftTiming;
 
-/** A follower has missed 30 writes, and starts again. The small chunks make its snapshot slow. */
+/**
+ * Restarts a follower after it has missed 30 writes. Small chunks make its snapshot transfer slow.
+ */
 function restartFollower({ needsSnapshot = true, servers = 3 } = {}) {
   const snapshots = needsSnapshot ? { everyEntries: 10, keptEntriesMax: 0, chunkBytes: 16 } : {};
   const cluster = new SimCluster({
@@ -40,7 +45,7 @@ const problemOf = ({ replica }, checks = ["leader", "applied"]) =>
   readinessProblem(parseNodeStatus(replica.describe()), checks);
 
 test.each([false, true])(
-  "a node is not ready before it has caught up (with a snapshot: %p)",
+  "a restarted node is not ready until it has caught up (needs a snapshot: %p)",
   (needsSnapshot) => {
     const { cluster, leader, restarted, other } = restartFollower({ needsSnapshot });
     expect([problemOf(restarted), problemOf(restarted, ["applied"])]).toEqual([
@@ -59,7 +64,7 @@ test.each([false, true])(
   },
 );
 
-test("a node that has led stays ready when it becomes a follower", () => {
+test("a leader stays ready when it becomes a follower", () => {
   const { cluster, leader } = restartFollower({ needsSnapshot: false });
   cluster.clock.advance(1000);
   leader.push({ kind: "transfer-leadership", target: null });
@@ -67,7 +72,7 @@ test("a node that has led stays ready when it becomes a follower", () => {
   expect(problemOf(leader)).toBeNull();
 });
 
-test("a leader warns once if writes wait for the snapshot of a follower", () => {
+test("a leader warns once if writes are blocked until a follower has received a snapshot", () => {
   const { cluster, leader, restarted, other, submit, warnings } = restartFollower();
   cluster.runUntil(() => restarted.replica.snapshots.inProgress.receiving !== null, 5000);
   submit();
@@ -86,7 +91,7 @@ test("a leader warns once if writes wait for the snapshot of a follower", () => 
   ]);
 });
 
-test("it does not blame a snapshot if the others are a majority, or if that follower is down", () => {
+test("a leader does not blame a snapshot transfer if it has a majority without that follower, or if the follower is down", () => {
   for (const servers of [5, 3]) {
     const { cluster, restarted, other, submit, warnings } = restartFollower({ servers });
     cluster.runUntil(() => restarted.replica.snapshots.inProgress.receiving !== null, 5000);
@@ -101,7 +106,7 @@ test("it does not blame a snapshot if the others are a majority, or if that foll
   }
 });
 
-test("a node that reaches its read index late is not ready before it has the writes since then", () => {
+test("a node that is slow to reach its read index is not ready until it has also applied the newer writes", () => {
   const { cluster, leader, restarted, submit } = restartFollower({ needsSnapshot: false });
   const { clientService } = restarted.replica;
   cluster.runUntil(() => restarted.replica.state.role.leader !== null, 5000);
@@ -118,7 +123,7 @@ test("a node that reaches its read index late is not ready before it has the wri
   expect([problemOf(restarted), restarted.replica.applied]).toEqual([null, leader.replica.applied]);
 });
 
-test("the leadership is not transferred to a follower that receives a snapshot", () => {
+test("leadership is not transferred to a follower that is receiving a snapshot", () => {
   const { cluster, leader, restarted } = restartFollower();
   cluster.runUntil(() => restarted.replica.snapshots.inProgress.receiving !== null, 5000);
   const { adminHandler, state } = leader.replica;

@@ -1,4 +1,4 @@
-/** Responses to clients, and the checks of message senders. */
+/** Tests how a replica responds to clients, and how it validates the senders of messages. */
 
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -56,7 +56,10 @@ const round = (from: typeof two, number: number): Message => ({
 const newestRound = ({ replica }: LoneReplica): number =>
   replica.state.role.kind === "leader" ? replica.state.role.round : -1;
 
-/** A leader of three servers. Its first two entries, a no-op and a session, are applied. */
+/**
+ * Returns the leader of a three-server cluster that has applied two entries: a no-op and a session
+ * registration.
+ */
 function leaderWithSession(): LoneReplica {
   const replica = new LoneReplica();
   replica.winElection();
@@ -67,7 +70,7 @@ function leaderWithSession(): LoneReplica {
   return replica;
 }
 
-/** A leader that has applied the operation as entry 3. */
+/** Returns a leader that has applied `operation` as entry 3. */
 function leaderAfter(operation: Operation): LoneReplica {
   const replica = leaderWithSession();
   replica.request(
@@ -83,7 +86,7 @@ const staleRead = (operation: ReadOperation): ClientRequest => ({
   body: { kind: "read", operation, consistency: "stale" },
 });
 
-/** Runs `act` with lower limits, which few requests reach. */
+/** Runs `act` with lower request limits, so that a few requests are enough to reach them. */
 function withLimits(limits: { readsMax?: number; readBytesMax?: number }, act: () => void): void {
   const before = { ...requestLimits };
   Object.assign(requestLimits, limits);
@@ -95,12 +98,12 @@ function withLimits(limits: { readsMax?: number; readBytesMax?: number }, act: (
 }
 
 describe("writes", () => {
-  test("are refused if they expire leases, which only the leader may propose", () => {
+  test("that expire leases are rejected, because only the leader may propose them", () => {
     const request = writeRequest(7, { kind: "expire", leases: [] });
     expect(outcomes(leaderWithSession().request(request))).toEqual([[7, "refused"]]);
   });
 
-  test("of etcd's clients wait until a new leader has applied its log, which may enable authentication", () => {
+  test("from etcd clients are rejected as busy until a new leader has applied its log, which might enable authentication", () => {
     const replica = new LoneReplica();
     replica.winElection();
     const request = { ...put(1, 1), onBehalfOf: "/" };
@@ -108,7 +111,7 @@ describe("writes", () => {
     expect(leaderWithSession().request(request).responses).toEqual([]);
   });
 
-  test("are answered when a quorum has stored them, and not before", () => {
+  test("are answered only after a quorum has stored them", () => {
     const replica = leaderWithSession();
     expect(replica.request(put(1, 1)).responses).toEqual([]);
     expect(replica.finishSync().responses).toEqual([]);
@@ -120,7 +123,7 @@ describe("writes", () => {
     ]);
   });
 
-  test("that are retried while pending add nothing to the log, and the last attempt gets the response", () => {
+  test("that are retried while pending are not appended again, and the latest attempt receives the response", () => {
     const replica = leaderWithSession();
     replica.request(put(1, 1));
     replica.request(put(2, 1));
@@ -129,7 +132,7 @@ describe("writes", () => {
     expect(outcomes(replica.receive(accepted(two, 3)))).toEqual([[2, "replied"]]);
   });
 
-  test("are refused as malformed if they cannot be decoded", () => {
+  test("are rejected if they cannot be decoded", () => {
     const replica = leaderWithSession();
     const bad: ClientRequest = { id: 7, body: { kind: "write", command: new Uint8Array([1, 2]) } };
     expect(outcomes(replica.request(bad))).toEqual([[7, "refused"]]);
@@ -153,7 +156,7 @@ describe("writes", () => {
     expect(outcomes(replica.request(put(2, 1)))).toEqual([[2, "busy"]]);
   });
 
-  test("are rejected by a follower with the address of the leader", () => {
+  test("are rejected by a follower, which returns the leader's address if it knows it", () => {
     const replica = new LoneReplica();
     expect(replica.request(put(1, 1)).responses).toMatchObject([
       { id: 1, outcome: { kind: "not-leader", leader: null, address: null } },
@@ -167,11 +170,12 @@ describe("writes", () => {
     ]);
   });
 
-  test(`get "replaced" only when another entry is committed at their index`, () => {
+  test(`are reported as "replaced" only once a different entry is committed at their index`, () => {
     const replica = leaderWithSession();
     replica.request(put(1, 1));
     replica.finishSyncs();
-    // n2 leads term 2 and has another entry 3. The replica truncates its own entry 3, but n3 may still have it.
+    // n2 is the leader of term 2 and has a different entry 3. The replica truncates its own entry
+    // 3, but n3 may still have a copy.
     const other = {
       index: logIndex(3),
       term: term(2),
@@ -190,7 +194,7 @@ describe("writes", () => {
   });
 });
 
-describe("the list of a lock's queue, sent with a new entry", () => {
+describe("a list of a lock's queue that is sent together with a new queue entry", () => {
   const entry = "lock/a/00000000000f";
   const write = (written: string): ClientRequest =>
     writeRequest(1, {
@@ -205,7 +209,7 @@ describe("the list of a lock's queue, sent with a new entry", () => {
     body: { kind: "read", operation: { ...listAllKeys, prefix }, consistency: "linearizable" },
   });
 
-  test("is answered with the commit of that entry, without a heartbeat round", () => {
+  test("is answered when that entry commits, without a heartbeat round", () => {
     const replica = leaderWithSession();
     const roundBefore = newestRound(replica);
     expect(outcomes(replica.request(write(entry), list("lock/a/")))).toEqual([]);
@@ -255,7 +259,7 @@ describe("the list of a lock's queue, sent with a new entry", () => {
 });
 
 describe("reads", () => {
-  test("wait for a heartbeat round that began after they arrived (dissertation 6.4)", () => {
+  test("wait for a heartbeat round that started after they arrived (dissertation 6.4)", () => {
     const replica = leaderWithSession();
     const earlier = newestRound(replica);
     expect(replica.request(get(1, "linearizable")).responses).toEqual([]);
@@ -263,14 +267,14 @@ describe("reads", () => {
     expect(outcomes(replica.receive(round(two, earlier + 1)))).toEqual([[1, "replied"]]);
   });
 
-  test("write nothing to the log", () => {
+  test("do not write to the log", () => {
     const replica = leaderWithSession();
     replica.request(get(1, "linearizable"));
     replica.receive(round(two, newestRound(replica)));
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(2));
   });
 
-  test("are pending until they are answered", () => {
+  test("are counted as pending until they are answered", () => {
     const replica = leaderWithSession();
     const { clientService } = replica.replica;
     replica.request(get(1, "linearizable"), get(2, "linearizable"));
@@ -279,7 +283,7 @@ describe("reads", () => {
     expect(clientService.pendingReadCount).toBe(0);
   });
 
-  test("are refused as busy when the replies of a turn are too large, and answered in the next turn", () => {
+  test("are rejected as busy once a turn's replies exceed the size limit, which resets in the next turn", () => {
     const replica = leaderWithSession();
     const value = new Uint8Array(50_000);
     const operation = putOperation(key, value);
@@ -295,7 +299,7 @@ describe("reads", () => {
     }
   });
 
-  test("that overlap are each answered by their own round", () => {
+  test("that overlap are each confirmed by their own heartbeat round", () => {
     const replica = leaderWithSession();
     replica.request(get(1, "linearizable"));
     for (let id = 1; id <= 4; id++) {
@@ -306,7 +310,7 @@ describe("reads", () => {
     }
   });
 
-  test("that arrive during a round share the next one", () => {
+  test("that arrive during a heartbeat round share the next round", () => {
     const replica = leaderWithSession();
     replica.request(get(1, "linearizable"));
     const first = newestRound(replica);
@@ -330,13 +334,13 @@ describe("reads", () => {
     expect(outcomes(replica.receive(round(two, newestRound(replica))))).toEqual([[1, "replied"]]);
   });
 
-  test(`get "not-leader" if leadership is lost before they are confirmed`, () => {
+  test(`fail with "not-leader" if leadership is lost before they are confirmed`, () => {
     const replica = leaderWithSession();
     replica.request(get(1, "linearizable"));
     expect(outcomes(replica.wait(700))).toEqual([[1, "not-leader"]]);
   });
 
-  test("that may be stale are answered at once by any server, with unknown staleness", () => {
+  test("that allow stale data are answered immediately by any server, even if their staleness is unknown", () => {
     const replica = new LoneReplica();
     expect(replica.request(get(1, "stale")).responses).toMatchObject([
       { outcome: { kind: "stale-read", reply: { kind: "absent" }, ageMs: null } },
@@ -348,12 +352,13 @@ describe("reads", () => {
     body: { kind: "bounded-staleness-read", operation: getOperation(key), ageMsMax },
   });
 
-  test("with a staleness bound of 0 wait at a follower until the leader's read index is applied", () => {
+  test("with a staleness bound of 0 wait until a follower has applied the leader's read index", () => {
     const replica = followerOfTwo();
     const { messages, responses } = replica.request(within(1, 0));
     expect(responses).toEqual([]);
     expect(replica.receive(index(readIndexId(messages), 2)).responses).toEqual([]);
-    // Entries 1 and 2 arrive and are committed, so the read index is applied.
+    // Entries 1 and 2 arrive. The read is answered only when entry 2, the read index, is committed
+    // and applied.
     const entries = [noop(1), noop(2)];
     const append = { kind: "append-request", from: two, to: one, term: term(1), entries } as const;
     const previous = { index: logIndex(0), term: term(0) };
@@ -374,7 +379,7 @@ describe("reads", () => {
     ]);
   });
 
-  test("with a staleness bound of 0 ask the leader again, also within the same millisecond", () => {
+  test("with a staleness bound of 0 always request a new read index, even within the same millisecond", () => {
     const replica = followerOfTwo();
     const { messages } = replica.request(within(1, 0));
     const first = replica.receive(index(readIndexId(messages), 0));
@@ -384,21 +389,21 @@ describe("reads", () => {
     expect(readIndexId(second.messages)).toBeGreaterThan(0);
   });
 
-  test("report their staleness since the read index was requested, not since it arrived", () => {
+  test("measure staleness from when the read index was requested, not from when it arrived", () => {
     const replica = followerOfTwo();
     const { messages } = replica.request(within(1, 0));
     replica.wait(40);
     replica.receive(index(readIndexId(messages), 0));
     replica.wait(10);
     expect(replica.request(get(2, "stale")).responses).toMatchObject([{ outcome: { ageMs: 50 } }]);
-    // Within the bound, the follower answers at once. Beyond it, the follower asks the leader.
+    // Within the bound, the follower answers immediately. Beyond it, the follower asks the leader.
     expect(outcomes(replica.request(within(3, 50)))).toEqual([[3, "stale-read"]]);
     const young = replica.request(within(4, 49));
     expect(outcomes(young)).toEqual([]);
     expect(readIndexId(young.messages)).toBeGreaterThan(0);
   });
 
-  test("that may be stale request a read index for later reads, one at a time", () => {
+  test("that allow stale data request a read index in the background, one request at a time", () => {
     const replica = followerOfTwo();
     const first = replica.request(get(1, "stale"), get(2, "stale"));
     expect(first.messages.filter(({ kind }) => kind === "read-index-request")).toHaveLength(1);
@@ -410,7 +415,7 @@ describe("reads", () => {
     expect(readIndexId(known.messages)).toBe(0);
   });
 
-  test("that may be stale request a read index again after a request has failed", () => {
+  test("that allow stale data request a new read index after an earlier request has failed", () => {
     const replica = followerOfTwo();
     expect(readIndexId(replica.request(get(1, "stale")).messages)).toBeGreaterThan(0);
     replica.wait(1300);
@@ -425,14 +430,14 @@ describe("reads", () => {
     expect(replica.request(get(3, "stale")).responses).toMatchObject([{ outcome: { ageMs: 5 } }]);
   });
 
-  test(`get "not-leader" from a follower that has lost its leader`, () => {
+  test(`fail with "not-leader" on a follower that has lost its leader`, () => {
     const replica = followerOfTwo();
     replica.request(within(1, 0));
     expect(outcomes(replica.wait(1300))).toEqual([[1, "not-leader"]]);
     expect(outcomes(replica.request(within(2, 0)))).toEqual([[2, "not-leader"]]);
   });
 
-  test("are pending until they are answered, also if leaders change", () => {
+  test("are counted as pending until they are answered, even across leader changes", () => {
     const answers = new Map<string, number>();
     for (let seed = 1; seed <= 20; seed++) {
       const random = seededRandom(seed);
@@ -486,11 +491,11 @@ describe("reads", () => {
       expect(answers.get(kind), kind).toBeGreaterThan(20);
   });
 
-  test("with any staleness bound wait while the staleness is unknown", () => {
+  test("with a staleness bound wait while the staleness is unknown, however large the bound is", () => {
     expect(followerOfTwo().request(within(1, 60_000)).responses).toEqual([]);
   });
 
-  test("that may be stale request a new read index when the last one is older than a heartbeat interval", () => {
+  test("that allow stale data refresh the read index once it is older than a heartbeat interval", () => {
     const replica = followerOfTwo();
     const read = () => readIndexId(replica.request(get(1, "stale")).messages);
     const first = read();
@@ -505,7 +510,7 @@ describe("reads", () => {
     expect(replica.replica.clientService.ageMs(millis(61))).toBe(0);
   });
 
-  test("are refused as busy while too many are pending", () => {
+  test("are rejected as busy while too many are pending", () => {
     const reads = [1, 2, 3].map((id) => get(id, "linearizable"));
     withLimits({ readsMax: 2 }, () => {
       expect(outcomes(leaderWithSession().request(...reads))).toEqual([[3, "busy"]]);
@@ -517,7 +522,7 @@ describe("reads", () => {
   test.each([
     ["keys and values", { ...listAllKeys, includeValues: true }, 1 + 10],
     ["leases", listLeases, 32],
-  ])("that list %s count for the size of the replies of a turn", (_, operation, readBytesMax) => {
+  ])("that list %s count toward the reply size limit of a turn", (_, operation, readBytesMax) => {
     const replica = leaderAfter(
       putOperation(key, new Uint8Array(10), { expiry: { kind: "ttl", ttlMs: 5000 } }),
     );
@@ -527,7 +532,7 @@ describe("reads", () => {
     });
   });
 
-  test("of leases have the current time at a leader, and the time and term of the applied entry at a follower", () => {
+  test("of leases use the current time on a leader, and the last applied entry's time and term on a follower", () => {
     const replica = leaderAfter({ kind: "lease-grant", ttlMs: 5000, lease: 0 });
     const read = () => replica.request(staleRead(listLeases)).responses[0]?.outcome;
     replica.wait(50);
@@ -549,7 +554,7 @@ describe("reads", () => {
     return question?.kind === "read-index-request" ? question.id : 0;
   };
 
-  /** A follower of n2 without entries. */
+  /** Returns a follower of n2 that has an empty log. */
   function followerOfTwo(): LoneReplica {
     const replica = new LoneReplica();
     replica.receive({
@@ -561,13 +566,13 @@ describe("reads", () => {
   }
 });
 
-describe("checks of the sender", () => {
+describe("sender validation", () => {
   const vote: Message = {
     ...{ kind: "vote-request", from: two, to: one, term: term(9), reason: "timeout" },
     lastEntry: { index: logIndex(0), term: term(0) },
   };
 
-  test("a peer whose data folder was wiped is rejected, also after a restart", () => {
+  test("a peer whose data folder was wiped is rejected, even after this node restarts", () => {
     const replica = new LoneReplica();
     replica.receive({ ...vote, term: term(1) });
     replica.finishSyncs();
@@ -581,11 +586,11 @@ describe("checks of the sender", () => {
   });
 });
 
-describe("the key of a client that may not write", () => {
+describe("a key with a restricted role", () => {
   const from = (role: Role, ...requests: readonly ClientRequest[]): ReplicaInput =>
     fromClient("request-batch", encodeRequestBatch(requests), { role });
 
-  test("permits reads and no writes; each write is refused", () => {
+  test("can read, but every write is rejected if its role is reader", () => {
     const replica = leaderWithSession();
     const mixed = [put(1, 1), get(2, "stale"), writeRequest(3, { kind: "register", nonce: 7 })];
     const output = replica.handle(from("reader", ...mixed));
@@ -600,13 +605,16 @@ describe("the key of a client that may not write", () => {
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(3));
   });
 
-  test.each(["client", "reader"] as const)("does not permit administration: %s", (role) => {
-    const replica = leaderWithSession();
-    const command = { kind: "transfer", target: two, expectedVersion: term(1) } as const;
-    const body = adminRequestSchema.encode({ id: 1, command });
-    const { outcomes, messages } = replica.handle(fromClient("admin-request", body, { role }));
-    expect(outcomes).toEqual([{ kind: "refused", reason: "not-permitted" }]);
-    expect(messages).toEqual([]);
-    expect(replica.administer(command)).toMatchObject({ kind: "pending" });
-  });
+  test.each(["client", "reader"] as const)(
+    "cannot send admin requests if its role is %s",
+    (role) => {
+      const replica = leaderWithSession();
+      const command = { kind: "transfer", target: two, expectedVersion: term(1) } as const;
+      const body = adminRequestSchema.encode({ id: 1, command });
+      const { outcomes, messages } = replica.handle(fromClient("admin-request", body, { role }));
+      expect(outcomes).toEqual([{ kind: "refused", reason: "not-permitted" }]);
+      expect(messages).toEqual([]);
+      expect(replica.administer(command)).toMatchObject({ kind: "pending" });
+    },
+  );
 });

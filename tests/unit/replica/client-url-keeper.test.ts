@@ -1,4 +1,4 @@
-/** Every member knows the client URLs of all members. */
+/** Tests that every member learns the client URLs of all members. */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { nodeId } from "../../../src/base/ids.ts";
@@ -28,7 +28,7 @@ function startCluster(supportedLevel = latestLevel) {
 const listedBy = ({ replica }: SimServer): string =>
   [...parseNodeStatus(replica!.describe())!.clientUrls.values()].join(" ");
 
-test("a changed or dropped URL reaches the log, and an unchanged one causes no entry", () => {
+test("a changed or removed URL is written to the log, but an unchanged URL is not", () => {
   const { cluster, servers, restart } = startCluster();
   restart(servers[0], ["https://new:2"]);
   restart(servers[1], []);
@@ -43,9 +43,9 @@ test("a changed or dropped URL reaches the log, and an unchanged one causes no e
   expect(replica!.state.log.lastIndex).toBe(lastIndex);
 });
 
-test("at level 1 nothing is written, and a restarted member soon knows the URLs again", () => {
+test("at feature level 1, URLs are not logged, but a restarted member quickly relearns them", () => {
   const { cluster, servers, restart } = startCluster(firstLevel);
-  // The leader must be one that knows the command.
+  // Stop the old release, so that the leader is a node that supports the client-urls command.
   servers[2].kill();
   cluster.clock.advance(2500);
   const [leader] = cluster.leaders();
@@ -57,7 +57,7 @@ test("at level 1 nothing is written, and a restarted member soon knows the URLs 
   expect(listedBy(follower)).toBe("http://n1:1 http://n2:1");
 });
 
-test("a snapshot contains the URLs, and a client cannot set them", () => {
+test("URLs are preserved in snapshots and cannot be set by clients", () => {
   const members = [{ id: nodeId(2), urls: ["http://a:1", "https://[::1]:2"] }];
   const { create, restore } = storeDefinition();
   const machine = create();

@@ -1,6 +1,9 @@
 /**
- * What operations cost in a cluster without faults: how long they take, and which datagrams the servers send. A lost
- * notification or an early return is otherwise hidden, because a later retry corrects it. At the end are the steps of one call in each process.
+ * Tests the exact cost of operations in a healthy cluster: how long they take and which datagrams
+ * the servers send. Other tests would not notice a lost notification or an early return, because a
+ * later retry makes up for it.
+ *
+ * The tests at the end count the steps that each process performs for a single call.
  */
 
 import { beforeEach, describe, expect, test } from "bun:test";
@@ -37,7 +40,7 @@ type Cost = {
   readonly datagrams: readonly string[];
 };
 
-/** Of a client with a session and a channel to the leader. */
+/** The costs for a client that already has a session and an open channel to the leader. */
 const requestCosts: readonly Cost[] = [
   {
     what: "a write takes a round trip to the leader, one to the followers, and a sync",
@@ -57,7 +60,7 @@ const requestCosts: readonly Cost[] = [
   },
 ];
 
-/** With these seeds, the client asks the leader first. */
+/** The seeds are chosen so that the client contacts the leader first. */
 const clusters = [
   { name: "a new cluster", rounds: 0, seed: 2 },
   { name: "a cluster after faults", rounds: 3, seed: 15 },
@@ -65,27 +68,27 @@ const clusters = [
 
 describe.each(clusters)("in $name", ({ rounds, seed }) => {
   let steady: SteadyCluster;
-  /** What it cost to give the client its session. */
+  /** The cost of the client's first write, which also registers its session. */
   let firstWrite: ReturnType<SteadyCluster["costOf"]>;
 
   beforeEach(() => {
     steady = new SteadyCluster(seed);
     for (let round = 0; round < rounds; round++) steady.disturb(round);
     steady.replaceClient();
-    // Until then, servers send events to watchers that have ended.
+    // Wait for the old client's watchers to expire, because servers send them events until then.
     steady.cluster.clock.advance(watcherLimits.expiryMs);
     firstWrite = steady.costOf(() => steady.request(put(10)));
   });
 
-  test("idle servers send heartbeats, probes of their links, the hash of the store, and their clocks", () => {
+  test("idle servers send only heartbeats, link probes, store hashes and clock readings", () => {
     const seconds = 12;
     const { "level-exchange": clocks, ...others } = steady.sentIn(seconds * 1000);
-    // Every 900 ms, the leader asks two others, which answer.
+    // Every 900 ms, the leader queries the two followers, and both respond.
     expect([4 * 13, 4 * 14]).toContain(clocks);
     expect(others).toEqual({
       heartbeat: (2 * seconds * 1000) / heartbeatMs,
       "heartbeat-response": (2 * seconds * 1000) / heartbeatMs,
-      // Three servers probe two others, which answer.
+      // Each of the three servers probes the other two, and each probe gets a response.
       "link-probe": 3 * 2 * 2 * seconds,
       "store-hash": 2 * seconds,
     });
@@ -110,7 +113,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     });
   }
 
-  test("a leadership transfer takes a message to the next leader, and an election with two syncs", () => {
+  test("a leadership transfer takes one message to the successor plus an election with two syncs", () => {
     const cost = transferLeadership();
     const election = ["2 vote-request", "2 vote-response"];
     expect(cost).toEqual({
@@ -119,7 +122,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     });
   });
 
-  test("a write after a transfer is redirected, opens a channel, and confirms the new leader", () => {
+  test("the first write after a leadership transfer is redirected, opens a channel and confirms the new leader", () => {
     transferLeadership();
     expect(steady.costOf(() => steady.request(put(10)))).toEqual({
       ms: 2 * networkMs + 2 * networkMs + 4 * networkMs + 2 * networkMs + commitMs,
@@ -127,21 +130,21 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     });
   });
 
-  test("a read at a follower takes a round trip more than at the leader, and a stale read only one", () => {
-    // The client gets a channel to a second node, and the first one becomes a follower.
+  test("a read from a follower takes one extra round trip, and a stale read takes a single round trip", () => {
+    // After the transfer, the client has channels to both the new leader and a follower.
     transferLeadership();
     steady.until(steady.request(put(10)));
     const readIndex = ["1 read-index-request", "1 read-index-response"];
     expect(steady.costOf(() => steady.request(get, { consistency: "anywhere" }))).toEqual({
       ...{ ms: 6 * networkMs, datagrams: [...readIndex, "1 response-batch"] },
     });
-    // The read index for the next stale reads is requested meanwhile.
+    // The follower requests a read index in the background, for later stale reads.
     expect(steady.costOf(() => steady.request(get, { consistency: "stale" }))).toEqual({
       ...{ ms: 2 * networkMs, datagrams: ["1 read-index-request", "1 response-batch"] },
     });
   });
 
-  test("a watcher gets a change at the latest with the next heartbeat after the commit", () => {
+  test("a watcher receives a change no later than the first heartbeat after its commit", () => {
     const watcher = steady.watch();
     const { ms } = steady.costOf(() => {
       const before = watcher.events;
@@ -152,7 +155,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     watcher.close();
   });
 
-  test("a snapshot takes a round trip per window of chunks, and a sync", () => {
+  test("a snapshot transfer takes one round trip per window of chunks, plus a sync", () => {
     const { follower } = steady;
     steady.cutOff(follower);
     steady.write(20, 1000);
@@ -165,11 +168,12 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     expect(ms).toBeLessThanOrEqual(
       (Math.ceil(chunks / snapshotLimits.streamedChunksMax) + 2) * 2 * networkMs + 2 * syncMs,
     );
-    // One chunk has arrived already. The last one is repeated until the follower has installed the snapshot.
+    // One chunk arrived before the measurement started, but the last chunk is resent until the
+    // follower has installed the snapshot.
     expect(datagrams).toContain(`${chunks} snapshot-request`);
   });
 
-  test("a lease ends in time although the leader has changed and nothing is written", () => {
+  test("a lease expires on time after a leader change, even if nothing is written", () => {
     const expiry = { kind: "ttl", ttlMs: 1000 } as const;
     steady.until(steady.request(putOperation("lease", new Uint8Array(1), { expiry })));
     const { leader, follower } = steady;
@@ -177,17 +181,18 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     leader.push({ kind: "transfer-leadership", target: null });
     const { keys } = must(follower.replica, "the server runs").machine.store;
     const { ms } = steady.costOf(() => () => !keys.has("lease"));
-    // The new leader continues with the time of the last heartbeat that it has received.
+    // The new leader resumes cluster time from the last heartbeat that it received.
     expect(ms).toBeLessThanOrEqual(expiry.ttlMs + 2 * heartbeatMs + commitMs);
-    // The client finds the new leader.
+    // This write lets the client discover the new leader.
     steady.write(1);
   });
 
-  test("a lock is free at once, and passes to the next client with the commit of its release", () => {
+  test("acquiring a free lock takes one write, and the next waiter gets the lock as soon as the release commits", () => {
     const { cluster } = steady;
     const clients = [cluster.client(), cluster.client()];
     for (const client of clients) steady.until(steady.request(put(10), {}, client));
-    // A write must not meet the sync of a trailer.
+    // Let the journal sync its trailer first, so that the measured write does not wait for that
+    // sync.
     cluster.clock.advance(1000);
     const first = steady.lock(clients[0]!, 1);
     const writeMs = 2 * networkMs + commitMs;
@@ -202,7 +207,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     second.release();
   });
 
-  test("a key disappears when its lease ends, one commit after its TTL", () => {
+  test("a key with a TTL is deleted one commit after the TTL has elapsed", () => {
     const expiry = { kind: "ttl", ttlMs: 1000 } as const;
     const { keys } = must(steady.leader.replica, "the leader runs").machine.store;
     const { ms } = steady.costOf(() => {
@@ -212,7 +217,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     expect(ms).toBe(networkMs + expiry.ttlMs + commitMs);
   });
 
-  test("a change of the voters takes two commits, and one of the learners takes one", () => {
+  test("changing the voters takes two commits, and adding a learner takes one", () => {
     const { cluster } = steady;
     const added = cluster.server(4);
     const msOf = (change: ConfigurationChange): number => {
@@ -230,7 +235,8 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
       return ms;
     };
     const member = { id: added.id, address: cluster.addressOf(added.id), incarnation: null };
-    // The leader asks a new node for its feature level first.
+    // Wait until the leader has asked the new node for its feature level, which it does before
+    // adding it.
     const { adminHandler } = must(steady.leader.replica, "the leader runs");
     const request = {
       kind: "change",
@@ -247,7 +253,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
     expect(msOf({ kind: "remove", id: added.id })).toBe(2 * commitMs);
   });
 
-  test("a repair of a few entries takes one answer, after a channel is open", () => {
+  test("repairing a few entries takes one round trip once the channel is open", () => {
     const { follower } = steady;
     steady.until(steady.request(putOperation("damaged", new Uint8Array(10))));
     steady.write(1);
@@ -262,11 +268,14 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
   });
 });
 
-describe("the steps of a call", () => {
-  /** It sends without a deferral, and needs one to deliver the result. It sets no timer. */
+describe("the steps per call", () => {
+  /**
+   * The client's expected steps. It sends immediately, defers once to deliver the result, and sets
+   * no timer.
+   */
   const client = { encodings: 1, sends: 1, deferrals: 1 };
 
-  test("an embedded node answers in the turn of the event loop in which the call arrives, without a cipher", async () => {
+  test("an embedded node responds in the event loop iteration in which the call arrives, without encryption", async () => {
     const counted = await CountedCluster.start("embedded");
     expect(counted.stepsOf(put(64))).toEqual({
       client,
@@ -279,7 +288,7 @@ describe("the steps of a call", () => {
     expect(counted.stepsOf(put(64 << 10))).toEqual(counted.stepsOf(put(64)));
   });
 
-  test("calls that are made together share one message and one sync", async () => {
+  test("concurrent calls share one message and one sync", async () => {
     const counted = await CountedCluster.start("embedded");
     expect(counted.stepsOf(...Array.from({ length: 64 }, () => put(64)))).toEqual({
       client: { encodings: 1, sends: 1, deferrals: 2 },
@@ -287,7 +296,7 @@ describe("the steps of a call", () => {
     });
   });
 
-  test("on three nodes, a put takes four encrypted datagrams, and a follower wakes once", async () => {
+  test("on three nodes, a put takes four encrypted datagrams and wakes a follower only once", async () => {
     const counted = await CountedCluster.start("three nodes");
     expect(counted.stepsOf(put(64))).toEqual({
       client: { ...client, encryptions: 1 },
@@ -301,7 +310,7 @@ describe("the steps of a call", () => {
     });
   });
 
-  test("the members, for which a client asks every second, take one datagram and no stream", async () => {
+  test("the member list, which clients poll every second, fits in one datagram and needs no stream", async () => {
     const counted = await CountedCluster.start("three nodes");
     const [replica] = counted.replicas;
     const request = fromClient(
