@@ -1,4 +1,4 @@
-/** LockClient: what it requests and when, and how long a holder may rely on its lock. */
+/** Tests which requests LockClient sends and when, and how long a holder may rely on its lock. */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, noDeadline, revision as toRevision } from "../../../src/base/ids.ts";
@@ -25,12 +25,12 @@ const renewed = committed({ kind: "lease-renewed", lease: 7, ttlMs: 1200 });
 const expired = committed({ kind: "lease-unknown", lease: 7 });
 const ended = (reason: string) => ({ kind: "ended", reason });
 
-test("a queue does not contain the waiters of other locks", () => {
+test("a lock's queue does not include the waiters of other locks", () => {
   const keys = ["lock/a/", "lock/b/", "lock/a/b/"].map((other) => waiterKey(other, 1));
   expect(keys.map((key) => isWaiterKey(prefix, key))).toEqual([true, false, false]);
 });
 
-/** A lock client with a TTL of 1200 ms, started at 100. */
+/** A lock client with a TTL of 1200 ms, started at time 100. */
 class Harness extends PlayedCluster {
   readonly client: LockClient;
 
@@ -53,7 +53,7 @@ class Harness extends PlayedCluster {
     return this;
   }
 
-  /** Enters the queue with revision 7. */
+  /** Joins the queue at revision 7. */
   enqueue(): this {
     return this.step().respond("put", written);
   }
@@ -77,7 +77,7 @@ class Harness extends PlayedCluster {
 }
 
 describe("a lock client", () => {
-  test("enters the queue, and holds the lock if it is first; its revision is the fencing token", () => {
+  test("joins the queue and holds the lock if it is first, using its revision as the fencing token", () => {
     const harness = new Harness().step().step();
     expect(harness.pending).toMatchObject([
       {
@@ -92,20 +92,21 @@ describe("a lock client", () => {
     expect(harness.enqueue().list(7, 8).client.state).toEqual({ kind: "held", token: 7 });
   });
 
-  test("holds the lock without a further request if the list that was sent ahead has its entry", () => {
+  test("acquires the lock without another request if the prefetched queue contains its entry", () => {
     const harness = new Harness().step();
     harness.services.queues.readAhead(prefix, 1);
     harness.services.queues.readAhead(prefix, 1);
     expect(harness.pendingKinds).toEqual(["put", "list"]);
     expect(harness.enqueue().list(7).client.state).toEqual({ kind: "held", token: 7 });
     expect(harness.pending).toEqual([]);
-    // Nothing is kept of the queue.
+    // No state is kept for the queue after the release, so the next prefetch sends a new list
+    // request.
     harness.release().services.queues.readAhead(prefix, 1);
     expect(harness.pendingKinds).toEqual(["lease-revoke", "list"]);
   });
 
   test.each(["before", "after"])(
-    "reads the queue again if a list without its entry arrives %s the result of the entry",
+    "reads the queue again if a list that lacks its entry arrives %s the response to its enqueue request",
     (order) => {
       const harness = new Harness().step();
       harness.services.queues.readAhead(prefix, 1);
@@ -117,35 +118,35 @@ describe("a lock client", () => {
     },
   );
 
-  test("keeps nothing of a list that was sent ahead for an entry that has failed", () => {
+  test("discards a prefetched queue if the enqueue request has failed", () => {
     const harness = new Harness();
     harness.services.queues.readAhead(prefix, 1);
     harness.respond("list", listed([], 6)).services.queues.readAhead(prefix, 1);
     expect(harness.pendingKinds).toEqual(["list"]);
   });
 
-  test("acquires the lock when a watch reports the release, without a request", () => {
+  test("acquires the lock without sending a request when a watch reports the release", () => {
     const harness = new Harness().enqueue().list(3, 7);
     expect(harness.client.state).toMatchObject({ kind: "waiting", predecessor: { revision: 3 } });
     harness.change(keyVersion(waiterKey(prefix, 13), 10, null));
     expect([harness.client.state.kind, harness.pending]).toEqual(["held", []]);
   });
 
-  test("that should not wait leaves the queue and reports that the lock is busy", () => {
+  test("leaves the queue and reports that the lock is busy if it was told not to wait", () => {
     const harness = new Harness(false).enqueue().list(3, 7);
     expect(harness.request("lease-revoke").operation).toMatchObject({ lease: 7 });
     expect(harness.respond("lease-revoke", expired).client.state).toMatchObject(ended("busy"));
     expect(harness.watches.size).toBe(0);
   });
 
-  test("retries the enqueue request with the same id, and counts the lease from the first attempt", () => {
+  test("retries the enqueue request with the same ID, and measures the lease from the first attempt", () => {
     const harness = new Harness().step().respond("put", unknown);
     expect(harness.step(299).pending).toEqual([]);
     expect(harness.step(300).request("put").retryOf).toEqual(unknown.requestId);
     expect(Number(harness.enqueue().client.validUntil)).toBe(900);
   });
 
-  test("follows an enqueue request that had no effect by a new one, from which the lease counts", () => {
+  test("sends a new enqueue request if the first had no effect, and measures the lease from the new request", () => {
     const harness = new Harness().step().respond("put", unknown).step(300);
     harness.respond("put", { ...rejected, requestId: unknown.requestId });
     expect(harness.step(500).request("put").retryOf).toBeNull();
@@ -153,7 +154,7 @@ describe("a lock client", () => {
     expect([validUntil, stopBy]).toEqual([1300, 1500].map(millis));
   });
 
-  test("ends if the session of its enqueue request has expired, because a retry cannot succeed", () => {
+  test("gives up if the session of its enqueue request has expired, because a retry cannot succeed", () => {
     const harness = new Harness().step().respond("put", { ...unknown, reason: "session-expired" });
     expect(harness.client.state).toMatchObject(ended("lost"));
   });
@@ -162,7 +163,7 @@ describe("a lock client", () => {
     ["there are too many leases", committed({ kind: "lease-limit", of: "leases" })],
     ["it is invalid", { ...rejected, reason: { kind: "invalid", problem: "key-too-long" } }],
     ["a node refuses it", { ...rejected, reason: { kind: "refused", refusal: "malformed" } }],
-  ])("does not repeat the enqueue request if %s", (_, result) => {
+  ])("does not retry the enqueue request if %s", (_, result) => {
     const { client } = new Harness().step().respond("put", result);
     expect(client.state).toEqual({ kind: "ended", reason: "refused", result });
     expect(client.wakeAt).toBe(noDeadline);
@@ -171,20 +172,23 @@ describe("a lock client", () => {
   test.each([
     [899, "held"],
     [900, "waiting"],
-  ])("whose lease is valid until 900 and that is first at %d is %s", (at, kind) => {
-    const harness = new Harness().enqueue().at(at).list(7);
-    expect<string>(harness.client.state.kind).toBe(kind);
-    expect(harness.respond("lease-keep-alive", renewed).client.state.kind).toBe("held");
-  });
+  ])(
+    "whose lease is valid until 900 and that reaches the front of the queue at time %d is in the state %s",
+    (at, kind) => {
+      const harness = new Harness().enqueue().at(at).list(7);
+      expect<string>(harness.client.state.kind).toBe(kind);
+      expect(harness.respond("lease-keep-alive", renewed).client.state.kind).toBe("held");
+    },
+  );
 
-  test("loses the lock if its lease could not be renewed in time, even if a late response says otherwise", () => {
+  test("loses the lock if its lease is not renewed in time, even if the renewal succeeds later", () => {
     const harness = new Harness().acquire();
     expect(harness.step(899).client).toMatchObject({ state: { kind: "held" }, wakeAt: 900 });
     expect(harness.step(900).client.state).toMatchObject(ended("lost"));
     expect(harness.respond("lease-keep-alive", renewed).client.state.kind).toBe("ended");
   });
 
-  test("keeps its queue position through an outage while the cluster knows its lease", () => {
+  test("keeps its place in the queue during an outage, as long as the cluster still has its lease", () => {
     const harness = new Harness().enqueue().list(3, 7);
     harness.step(1900).respond("lease-keep-alive", rejected);
     expect(harness.step(2000).respond("lease-keep-alive", renewed).client.state.kind).toBe(
@@ -194,11 +198,11 @@ describe("a lock client", () => {
     expect([harness.client.state, harness.watches.size]).toMatchObject([ended("lost"), 0]);
   });
 
-  test("has lost its position if the queue does not contain it, also after a release", () => {
+  test("reports the lock as lost if its entry is missing from the queue, even if it is then released", () => {
     expect(new Harness().enqueue().list(3).release().client.state).toMatchObject(ended("lost"));
   });
 
-  test("that is abandoned sends nothing more, also if its enqueue request returns afterwards", () => {
+  test("sends nothing after it is abandoned, even if its enqueue request completes later", () => {
     const [waiting, enqueuing] = [new Harness().enqueue().list(3, 7), new Harness().step()];
     for (const { client } of [waiting, enqueuing]) client.abandon();
     enqueuing.respond("put", written);
@@ -207,23 +211,23 @@ describe("a lock client", () => {
   });
 });
 
-describe("a lock client that is released", () => {
-  test("before its first request ends at once", () => {
+describe("releasing a lock client", () => {
+  test("before its first request ends it immediately", () => {
     expect(new Harness().release().client.state).toMatchObject(ended("released"));
   });
 
-  test("before the enqueue request returns deletes its queue entry afterwards", () => {
+  test("while its enqueue request is in flight deletes the queue entry once that request completes", () => {
     const harness = new Harness().step().release().enqueue();
     expect(harness.pendingKinds).toEqual(["lease-revoke"]);
   });
 
-  test("repeats an enqueue request with an unknown result, and ends if that had no effect", () => {
+  test("retries an enqueue request whose outcome is unknown, and ends the client if that request had no effect", () => {
     const harness = new Harness().step().respond("put", unknown).release();
     expect(harness.request("put").retryOf).toEqual(unknown.requestId);
     expect(harness.respond("put", rejected).client.state).toMatchObject(ended("released"));
   });
 
-  test("while it lists the queue leaves it at once, and does not acquire the lock", () => {
+  test("while it is listing the queue removes its entry immediately, without acquiring the lock", () => {
     const harness = new Harness().enqueue().release().list(7);
     expect([harness.client.state.kind, harness.pendingKinds]).toEqual([
       "releasing",
@@ -231,28 +235,28 @@ describe("a lock client that is released", () => {
     ]);
   });
 
-  test("does not renew its lease any more", () => {
+  test("stops its lease renewals", () => {
     expect(new Harness().acquire().release().step(800).pendingKinds).toEqual(["lease-revoke"]);
   });
 
-  test("does not report a loss if a late renewal finds the lease revoked", () => {
+  test("does not report a lost lock if a late renewal finds that the lease was revoked", () => {
     const harness = new Harness().acquire().step(500).release();
     harness.respond("lease-keep-alive", expired).respond("lease-revoke", expired);
     expect(harness.client.state).toMatchObject(ended("released"));
   });
 
-  test.each([unknown, rejected])("repeats a failed request after a pause", (failure) => {
+  test.each([unknown, rejected])("retries a failed revocation after a delay", (failure) => {
     const harness = new Harness().acquire().release().respond("lease-revoke", failure);
     expect(harness.release().step(299).pending).toEqual([]);
     expect(harness.step(300).pendingKinds).toEqual(["lease-revoke"]);
   });
 });
 
-describe("a holder", () => {
+describe("a lock holder", () => {
   const { entryWatchMs, entryReadMs } = lockTiming;
   const watching = () => new Harness().acquire().step(100 + entryWatchMs);
 
-  test("watches its entry from the revision of the queue on, until it releases the lock", () => {
+  test("watches its own entry, starting after the revision at which it read the queue, until it releases the lock", () => {
     expect(new Harness().acquire().step(99 + entryWatchMs).watches.size).toBe(0);
     const harness = watching();
     expect([...harness.watches]).toMatchObject([
@@ -266,7 +270,7 @@ describe("a holder", () => {
     ["ended", [keyVersion(waiterKey(prefix, 5), 11, "x")]],
     ["ended", [keyVersion(`${waiterKey(prefix, 5)}0`, 7, "x")]],
     ["ended", []],
-  ])("reads its entry if the watch ends, and is then %s", (kind, items) => {
+  ])("reads its entry again if the watch ends, and is then in the state %s", (kind, items) => {
     const harness = watching();
     for (const { onEnded } of harness.watches) onEnded();
     harness.step(100 + entryWatchMs + entryReadMs).respond("lease-keep-alive", renewed);
@@ -275,7 +279,7 @@ describe("a holder", () => {
     expect([...harness.watches].map(({ from }) => +from)).toEqual(kind === "held" ? [21] : []);
   });
 
-  test("does not take its own earlier revocation for a loss", () => {
+  test("does not mistake its own earlier revocation for a lost lock", () => {
     const released = () => new Harness().acquire().release();
     expect(released().respond("lease-revoke", expired).client.wasGone).toBe(true);
     const repeated = released().respond("lease-revoke", unknown).step(300);

@@ -1,4 +1,4 @@
-/** What a client knows about its nodes, and how it finds the leader among them. */
+/** Tests how a client tracks the state of its nodes and finds the leader among them. */
 
 import { expect, test } from "bun:test";
 import { distantPast, type Millis, millis, nodeId } from "../../../src/base/ids.ts";
@@ -24,7 +24,7 @@ function finderOf(count: number): { nodes: Nodes; finder: LeaderFinder } {
   return { nodes, finder: new LeaderFinder(nodes, seededRandom(1)) };
 }
 
-test("a thousand redirects of one epoch count as one", () => {
+test("a thousand redirects in the same epoch count as a single redirect", () => {
   const { nodes, finder } = finderOf(3);
   const { epoch } = finder;
   for (let count = 0; count < 1_000; count++) finder.onRedirect(epoch, null, at(0));
@@ -45,7 +45,7 @@ test("a confirmation from an earlier epoch is ignored", () => {
   expect(finder.isConfirmed).toBe(true);
 });
 
-test("every node is tried, even if all of them redirect to one that is down", () => {
+test("every node is tried, even if all of them redirect to a node that is down", () => {
   const { nodes, finder } = finderOf(5);
   const down = nodes.all[2] ?? finder.target;
   const asked = new Set<number>();
@@ -63,7 +63,7 @@ test("every node is tried, even if all of them redirect to one that is down", ()
   expect([...asked].sort()).toEqual([0, 1, 3, 4]);
 });
 
-test("a node is suspected after two timeouts, not after one, and a batch counts as one timeout", () => {
+test("a node becomes suspect after the second timeout, and a whole batch counts as one timeout", () => {
   const { nodes } = finderOf(2);
   const node = nodes.all[0];
   if (node === undefined) throw new Error("two nodes");
@@ -82,7 +82,7 @@ const report = (id: number, contact: Reachability): NodeReport => ({
   reachability: contact,
 });
 
-test("the report contains the response of each node, and the nodes without a response", () => {
+test("the report shows each node's response and lists the nodes that did not respond", () => {
   const nodes = [
     report(1, { kind: "answered", role: { kind: "follows", leader: nodeId(3) } }),
     report(2, { kind: "refused" }),
@@ -100,14 +100,14 @@ test("the report contains the response of each node, and the nodes without a res
   );
 });
 
-test("a leader that has moved is found at the address from which it responded last", () => {
+test("a leader that has moved is found at the address it last responded from", () => {
   const nodes = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 7101 } }]);
   const moved = nodes.getOrAdd({ host: "10.0.0.2", port: 7101 });
   nodes.onDatagram(moved, nodeId(1), millis(5));
   expect(nodes.addFromHint({ leader: nodeId(1), address: "10.0.0.2:7101" }, millis(5))).toBe(moved);
 });
 
-test("a redirect leads to the named address if the leader does not respond at the known one", () => {
+test("the address in a redirect is used if the leader does not respond at its known address", () => {
   const nodes = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 7101 } }]);
   const hint = { leader: nodeId(1), address: "10.0.0.2:7101" };
   expect(nodes.addFromHint(hint, millis(5))?.address.host).toBe("10.0.0.1");
@@ -115,7 +115,7 @@ test("a redirect leads to the named address if the leader does not respond at th
   expect(nodes.addFromHint(hint, millis(5))?.address.host).toBe("10.0.0.2");
 });
 
-test("a node at which another cluster responds counts as silent", () => {
+test("a node counts as silent if a different cluster responds at its address", () => {
   const nodes = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 7101 } }]);
   const transport = new ClientTransport(
     { cluster: 5, datagramBytesMax: 1200, random: seededRandom(1) },
@@ -134,7 +134,7 @@ test("a node at which another cluster responds counts as silent", () => {
   expect(node).toMatchObject({ lastResponseAt: 10, otherCluster: null });
 });
 
-test("a refusal that arrives at once is reported as one", () => {
+test("a connection refusal is reported even if it arrives in the same millisecond as the request was sent", () => {
   const nodes = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 7101 } }]);
   const node = nodes.all[0]!;
   nodes.onRequestSent(node, at(10));
@@ -142,7 +142,7 @@ test("a refusal that arrives at once is reported as one", () => {
   expect(nodes.reports(at(500))).toMatchObject([{ reachability: { kind: "refused" } }]);
 });
 
-test("a node that had another secret counts as answering again once it responds", () => {
+test("a node is no longer reported as having a different secret once it responds", () => {
   const { nodes } = finderOf(1);
   const [node] = nodes.all;
   nodes.onOtherSecret(node.address);
@@ -151,7 +151,7 @@ test("a node that had another secret counts as answering again once it responds"
   expect(nodes.reports(at(1))[0].reachability.kind).not.toBe("other-secret");
 });
 
-test("when a former member makes way for a new one, its address is forgotten", () => {
+test("a former member's address is forgotten when it is evicted to make space for a new member", () => {
   const { nodes } = finderOf(clientLimits.nodesMax);
   const { address } = nodes.all[0];
   const added = { id: nodeId(99), address: { host: "10.0.1.1", port: 7101 } };
@@ -159,7 +159,7 @@ test("when a former member makes way for a new one, its address is forgotten", (
   expect([nodes.findByAddress(address), nodes.findByAddress(added.address).id]).toEqual([null, 99]);
 });
 
-test("after a leader was found, the next search begins with short pauses again", () => {
+test("the backoff for finding the leader is reset once a leader is confirmed", () => {
   const { finder } = finderOf(3);
   const pauseAfter = (redirects: number): number => {
     for (let count = 0; count < redirects; count++) finder.onRedirect(finder.epoch, null, at(0));

@@ -1,4 +1,4 @@
-/** The attempts of a request that is still waiting for its response. */
+/** Tests how the attempts of a request are tracked while it waits for a response. */
 import { expect, test } from "bun:test";
 import { type Millis, millis, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -8,7 +8,7 @@ import { clientLimits } from "../../../src/client/timing.ts";
 
 const at = (ms: number): Millis => millis(ms);
 
-test("a dropped attempt may still be applied, whatever the other attempts return", () => {
+test("the outcome is unknown once an attempt has been evicted, whatever the other attempts return", () => {
   const requests = new PendingRequests(seededRandom(1));
   const node = new Nodes([{ id: nodeId(1), address: { host: "10.0.0.1", port: 1 } }]).all[0]!;
   const operation = { kind: "delete", key: "k" } as const;
@@ -22,7 +22,7 @@ test("a dropped attempt may still be applied, whatever the other attempts return
   expect(hasUnknownOutcome(pending)).toBe(true);
 });
 
-test("a response ends the backoff of a request that is sent again", () => {
+test("a response resets the request's backoff", () => {
   const requests = new PendingRequests(seededRandom(1));
   const [node] = new Nodes([{ id: null, address: { host: "10.0.0.1", port: 1 } }]).all;
   const spec = { kind: "probe" } as const;

@@ -1,7 +1,7 @@
 /**
- * Randomized test of ClientCore by seed: lost and reordered datagrams; leaders that
- * crash, hang and are replaced; nodes with outdated leader hints. `play` checks the guarantees at
- * its end.
+ * Seeded random tests of ClientCore. Datagrams are lost and reordered, leaders crash, hang and are
+ * replaced, and nodes give outdated leader hints. `play` checks the guarantees at the end of each
+ * run.
  */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -37,7 +37,7 @@ function play(seed: number, network: NetworkFaults, sessionWindow: number): Tall
     cluster.at(at, () => injectFault(cluster));
   }
   cluster.advance(5_000);
-  // Heal everything. Delayed datagrams may still arrive.
+  // All faults end here, although delayed datagrams may still arrive.
   for (const node of cluster.nodes) node.behavior = { kind: "normal" };
   cluster.elect(2);
   cluster.advance(5_000);
@@ -54,7 +54,10 @@ function play(seed: number, network: NetworkFaults, sessionWindow: number): Tall
   return tally;
 }
 
-/** How often the put may have been applied. */
+/**
+ * Returns the number of times that a put with this result may have been applied, as a list of
+ * allowed counts.
+ */
 function effectsAllowed(result: RequestResult): string {
   switch (result.kind) {
     case "committed":
@@ -100,7 +103,7 @@ const networks: readonly (readonly [name: string, network: NetworkFaults, window
 ];
 
 for (const [name, network, window] of networks) {
-  test(`${name}: a committed write is applied once, a rejected one never, an unknown one at most once`, () => {
+  test(`${name}: committed writes are applied once, rejected writes never, and unknown writes at most once`, () => {
     const total: Tally = { committed: 0, rejected: 0, unknown: 0 };
     for (let seed = 1; seed <= 30; seed++) {
       const tally = play(seed, network, window);
@@ -108,7 +111,7 @@ for (const [name, network, window] of networks) {
       total.rejected += tally.rejected;
       total.unknown += tally.unknown;
     }
-    // The faults must produce every outcome, and still let most writes succeed.
+    // The faults must produce every outcome and still let many writes succeed.
     expect(total.committed).toBeGreaterThan(500);
     expect(total.rejected).toBeGreaterThan(0);
     expect(total.unknown).toBeGreaterThan(0);

@@ -1,4 +1,7 @@
-/** Lock clients on a store, with a network that delays and loses requests, results and watches. */
+/**
+ * Runs lock clients against a real store, over a network that randomly delays and loses requests,
+ * results and watches.
+ */
 import { expect, test } from "bun:test";
 import { logIndex, type Millis, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -39,7 +42,7 @@ class LockRun {
   readonly #clock = new SimClock();
   /** Each lock client belongs to one of these processes. */
   readonly #processes: readonly LockServices[];
-  /** `next`: the first revision that was not reported. */
+  /** The open watches. `next` is the first revision that the watch has not reported yet. */
   readonly #watches = new Set<WatchOptions & QueueWatchListener & { next: number }>();
   readonly #events: KeyVersion[] = [];
   readonly #store = createStore();
@@ -47,7 +50,7 @@ class LockRun {
   #index = 0;
   #sequence = 0;
   #inflight: Inflight[] = [];
-  /** Requests whose client does not wait for them any more, but which can still be applied. */
+  /** Requests that the client has stopped waiting for, but that can still be applied. */
   #late: Inflight[] = [];
 
   constructor(seed: number) {
@@ -198,7 +201,7 @@ class LockRun {
   }
 }
 
-test("a lock has one holder at a time, a semaphore as many as its limit, and each waiter gets its turn", () => {
+test("a lock never has more than one holder, a semaphore never exceeds its limit, and no waiter gets stuck", () => {
   let held = 0;
   for (let seed = 1; seed <= 80; seed++) {
     const run = new LockRun(seed);

@@ -1,8 +1,8 @@
-/** Formatting and parsing request ids. */
+/** Tests the formatting and parsing of request IDs. */
 import { expect, test } from "bun:test";
 import { formatRequestId, parseRequestId } from "../../../src/client/request.ts";
 
-test("request ids are formatted and parsed, and other texts are rejected", () => {
+test("request IDs can be formatted and parsed, and malformed strings are rejected", () => {
   expect(formatRequestId({ session: 12, sequence: 3 })).toBe("12-3");
   expect(parseRequestId("12-3")).toEqual({ session: 12, sequence: 3 });
   for (const text of [

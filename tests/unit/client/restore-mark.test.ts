@@ -1,9 +1,11 @@
-/** The texts in the mark of an unfinished restore. */
+/**
+ * Tests how strings are shortened to fit in the restore mark, which flags an unfinished restore.
+ */
 import { expect, test } from "bun:test";
 import { shortenForMark } from "../../../src/client/restore-mark.ts";
 
 test.each(["a", "é", "😀", "\u0001"])(
-  "a long text of %j keeps its end, within 400 bytes of JSON",
+  "a long string of %j is shortened to at most 400 bytes of JSON and keeps its ending",
   (character) => {
     const shortened = shortenForMark(`${character.repeat(1000)}end`);
     expect(shortened).toEndWith(`${character}end`);

@@ -1,4 +1,7 @@
-/** Client sessions: a write that is sent twice is applied once (dissertation 6.3). */
+/**
+ * Tests client sessions, which ensure that a write that is sent twice is applied only once
+ * (dissertation 6.3).
+ */
 import { expect, test } from "bun:test";
 import type { RequestHandle } from "../../../src/client/request.ts";
 import { storeLimits } from "../../../src/store/operations/command.ts";
@@ -12,7 +15,7 @@ const tightWindow = {
   sessionIdleMs: 86_400_000,
 };
 
-test("many concurrent writes register one session and share datagrams", () => {
+test("many concurrent writes register only one session and are all committed", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.elect(2);
   const handles = Array.from({ length: 1_000 }, (_, at) =>
@@ -24,14 +27,14 @@ test("many concurrent writes register one session and share datagrams", () => {
   expect(cluster.applyCounts.size).toBe(1_000);
 });
 
-test("an unanswered write is unknown, and a retry with its id from another process is applied once", () => {
+test("an unanswered write has an unknown outcome, and is applied once if another process retries it with the same ID", () => {
   for (let seed = 1; seed <= 20; seed++) {
     const cluster = new FakeCluster({ size: 3, seed });
     cluster.elect(2);
     cluster.submit({ operation: put("first") });
     cluster.advance(100);
     const handle = cluster.submit({ operation: put("second") }, 500);
-    // The leader receives the write and crashes. Chance decides whether it is committed.
+    // The leader receives the write and crashes. The seed decides whether the write is committed.
     cluster.advance(2);
     cluster.node(2).behavior = { kind: "down", port: "silent" };
     cluster.elect(null);
@@ -50,7 +53,7 @@ test("an unanswered write is unknown, and a retry with its id from another proce
   }
 });
 
-test("an unknown write is never acknowledged: after many other writes its retry is still applied once", () => {
+test("a write with an unknown outcome is never acknowledged, so its retry is applied once even after many other writes", () => {
   const cluster = new FakeCluster({ size: 1, sessions: tightWindow });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -65,7 +68,8 @@ test("an unknown write is never acknowledged: after many other writes its retry 
   for (let at = 0; at < 40; at++) others.push(cluster.submit({ operation: put(`other${at}`) }));
   cluster.advance(5_000);
   for (const handle of others) expect(outcome(cluster, handle)).toBe("committed written");
-  // The unknown write blocked the window, so the client registered a second session.
+  // The write with the unknown outcome blocked the window, so the client registered a second
+  // session.
   expect(cluster.registrations).toBe(2);
   const retried = cluster.submit({ operation: put("lost"), retryOf });
   cluster.advance(1_000);
@@ -73,7 +77,7 @@ test("an unknown write is never acknowledged: after many other writes its retry 
   expect(cluster.applyCounts.get("lost")).toBe(1);
 });
 
-test("an unknown write that is retried successfully no longer blocks the window", () => {
+test("a write with an unknown outcome stops blocking the window once it is retried successfully", () => {
   const cluster = new FakeCluster({ size: 1, sessions: tightWindow });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -93,7 +97,7 @@ test("an unknown write that is retried successfully no longer blocks the window"
   expect(cluster.registrations).toBe(1);
 });
 
-test("a retry of an earlier request stays unknown, even if no node could be reached", () => {
+test("the outcome of a retried request remains unknown if no node can be reached", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.node(1).behavior = { kind: "down", port: "silent" };
   const retryOf = { session: 5, sequence: 7 };
@@ -122,7 +126,7 @@ test("rejected writes do not block the session window", () => {
   expect(cluster.registrations).toBe(1);
 });
 
-test("writes beyond the session window wait until there is room", () => {
+test("writes that do not fit in the session window wait for a free slot", () => {
   const cluster = new FakeCluster({ size: 3, sessions: tightWindow });
   cluster.elect(1);
   const handles = Array.from({ length: 100 }, (_, at) =>
@@ -133,7 +137,7 @@ test("writes beyond the session window wait until there is room", () => {
   expect(cluster.registrations).toBe(1);
 });
 
-test("if the session has expired, a pending write is unknown and the next write registers a new session", () => {
+test("if the session expires, a pending write has an unknown outcome and the next write registers a new session", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -149,9 +153,9 @@ test("if the session has expired, a pending write is unknown and the next write 
   expect(outcome(cluster, next)).toBe("committed written");
 });
 
-test("late responses that refer to an old session do not affect the new one", () => {
-  // Only a few seeds produce such a response at the critical moment: 119, 120, 136 and 137 of
-  // these.
+test("late responses for an old session do not affect the new session", () => {
+  // Only a few seeds deliver such a response at the critical time. In this range, they are 119,
+  // 120, 136 and 137.
   for (let seed = 118; seed <= 137; seed++) {
     const network = { lost: 0, delayMsMax: 400 };
     const cluster = new FakeCluster({ size: 1, seed, network, sessions: tightWindow });
@@ -170,7 +174,7 @@ test("late responses that refer to an old session do not affect the new one", ()
   }
 });
 
-test("a session that was idle for half of its lifetime is not used", () => {
+test("a session that has been idle for half of its lifetime is replaced with a new one", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -181,7 +185,7 @@ test("a session that was idle for half of its lifetime is not used", () => {
   expect(cluster.registrations).toBe(2);
 });
 
-test("if the cluster has deleted the reply, a retried write is unknown and a read is sent again", () => {
+test("if the cluster has deleted the cached reply, a write has an unknown outcome and a read is sent again", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.submit({ operation: put("first") });
@@ -198,7 +202,7 @@ test("if the cluster has deleted the reply, a retried write is unknown and a rea
   expect(cluster.registrations).toBe(1);
 });
 
-test("a read that was sent again with a new id is not completed by the reply to its old id", () => {
+test("a read that was resent with a new ID is not completed by the reply to its old ID", () => {
   for (let seed = 1; seed <= 30; seed++) {
     const network = { lost: 0, delayMsMax: 400 };
     const cluster = new FakeCluster({ size: 1, seed, network });

@@ -1,4 +1,4 @@
-/** Queries for the short status, which all have the same id on the wire. */
+/** Tests queries for the short status, which all use the same request ID on the wire. */
 import { expect, test } from "bun:test";
 import { membersRequestId } from "../../../src/protocol/status-messages.ts";
 import { FakeCluster } from "./fake-cluster.ts";
@@ -6,7 +6,7 @@ import { get } from "./support.ts";
 
 const short = { isShort: true };
 
-test("a query is answered by its own node only, and teaches the client the members", () => {
+test("a query is completed only by the node it was sent to, and the client learns the members from the response", () => {
   const cluster = new FakeCluster({ size: 3 });
   cluster.newClient(undefined, cluster.nodes.slice(0, 2));
   cluster.node(2).behavior = { kind: "down", port: "silent" };
@@ -20,7 +20,7 @@ test("a query is answered by its own node only, and teaches the client the membe
   expect(cluster.client.report(cluster.now)).toHaveLength(3);
 });
 
-test("a lost query is repeated, and one that has timed out is not completed again", () => {
+test("a lost query is retried, and a query that has timed out is not completed a second time", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.node(1).behavior = { kind: "down", port: "silent" };
   const [early, late] = [50, 2000].map((timeoutMs) => cluster.submitStatus(1, timeoutMs, short));
@@ -31,7 +31,7 @@ test("a lost query is repeated, and one that has timed out is not completed agai
   expect(cluster.results.get(late).kind).toBe("node-response");
 });
 
-test("the response to a query does not cause a second status request", () => {
+test("the response to a query does not trigger a second status request", () => {
   const cluster = new FakeCluster({ size: 1 });
   for (let round = 0; round < 5; round++) {
     cluster.submitStatus(1, 1000, short);
@@ -40,7 +40,7 @@ test("the response to a query does not cause a second status request", () => {
   expect(cluster.statusRequestIds).toHaveLength(5);
 });
 
-test("only a reply that needs a quorum counts as a confirmation of the leader", () => {
+test("only a reply that required a quorum confirms the leader", () => {
   const cluster = new FakeCluster({ size: 1 });
   cluster.elect(1);
   cluster.submit({ operation: get, consistency: "stale" });

@@ -1,8 +1,8 @@
-/** The time for which a client could not work. */
+/** Tests how a client measures the time during which it was blocked and could not run. */
 import { expect, test } from "bun:test";
 import { Stalls } from "../../../src/client/stalls.ts";
 
-test("several stalls during one request add up", () => {
+test("multiple stalls during one request add up", () => {
   const stalls = new Stalls();
   for (const dueAt of [0, 400, 800]) {
     stalls.expectTurnAt(dueAt);

@@ -1,4 +1,7 @@
-/** The status of a node as a client reads it: every field, absent fields, foreign text, and what several statuses say together. */
+/**
+ * Tests how a client parses a node's status, including every field, missing fields and unrelated
+ * text. Also tests how the statuses of several nodes are combined.
+ */
 
 import { expect, test } from "bun:test";
 import { parseSexp } from "../../../src/base/sexpr.ts";
@@ -27,7 +30,7 @@ test.each([
   ["f6f3598a", "0.1.0", 1, null],
   ["10694993", "0.2.0", 2, null],
   ["8616dc7d", "0.3.0", 3, { id: 0x1f11447a4c82, parent: 0, unnamedUntil: 1, restoreMark: null }],
-])("the recorded statuses of %s are read", (commit, release, level, identity) => {
+])("the statuses recorded from commit %s can be parsed", (commit, release, level, identity) => {
   const { short, full } = recorded[commit];
   const addresses = [{ id: 1, address: { host: "127.0.0.1", port: expect.any(Number) } }];
   const expected = {
@@ -43,7 +46,7 @@ test.each([
   expect(parseNodeStatus(full)).toMatchObject({ ...expected, role: "leader" });
 });
 
-test("the reader of the short status gets what the writer has", () => {
+test("the short status survives a round trip through formatting and parsing", () => {
   const addresses = new Map([[3, "db:3"]]);
   for (const slowdown of [null, { cause: "lag", node: 3 }, { cause: "snapshot", node: 2 }]) {
     for (const release of [null, "1.2.3"]) {
@@ -59,12 +62,12 @@ test.each([
   "(level two)",
   '(supported-level "2")',
   "(supported-level 2 3)",
-])("a status with %s cannot be read, and is not one of level 1", (field) => {
+])("a status with %s is rejected instead of being treated as level 1", (field) => {
   expect(parseStoreStatus(textWith(field))).toBeNull();
   expect(parseNodeStatus(textWith(field))).toBeNull();
 });
 
-test("a status with only the needed fields is one of release 0.1.0", () => {
+test("a status with only the required fields is attributed to release 0.1.0", () => {
   expect(parseNodeStatus(textWith())).toMatchObject({
     ...{ id: 2, role: "leader", term: 3, commit: 40, applied: 40, last: 42, leader: null },
     ...{ revision: null, contentHash: null, snapshot: 0, snapshotBytes: 0, members: noMembers },
@@ -133,14 +136,17 @@ test.each([
   ["(backup (revision 6) (age-ms 70))", { backup: { revision: 6, ageMs: 70 } }],
   ["(backup (revision 6))", {}],
   ["(backup (age-ms 70))", {}],
-])("the field %j changes only its part, also in the short status", (field, changed) => {
-  const text = textWith(field);
-  const expected = { ...parseNodeStatus(textWith()), ...changed };
-  expect(parseNodeStatus(text)).toEqual(expected);
-  expect(expected).toMatchObject(shortPartOf(text));
-});
+])(
+  "the field %j affects only its own properties, in both the full and the short status",
+  (field, changed) => {
+    const text = textWith(field);
+    const expected = { ...parseNodeStatus(textWith()), ...changed };
+    expect(parseNodeStatus(text)).toEqual(expected);
+    expect(expected).toMatchObject(shortPartOf(text));
+  },
+);
 
-test("other text is no status", () => {
+test("text that is not a valid status parses to null", () => {
   const others = [
     ...["", "7", "(", "(node)", `${textWith().slice(0, -1)} . x)`],
     ...["(peer 2", "(node 0", '(node "2"'].map((head) => textWith().replace("(node 2", head)),
@@ -162,16 +168,22 @@ test.each([
   [answered, 3, 0xab, "node2 answers there"],
   [answered, 2, 0xab, null],
   [answered, null, 0, null],
-])("the result %j of node %p in cluster %p", (result, id, cluster, error) => {
-  const target = { ...at(id, 1), pid: 9 };
-  const found =
-    error === null
-      ? { id: 2, status: parseNodeStatus(textWith()), snapshot: textWith() }
-      : { status: null };
-  expect(toNodeStatusReport(target, result, cluster)).toEqual({ ...target, ...found, error });
-});
+])(
+  "builds a status report from the result %j when expecting node %p in cluster %p",
+  (result, id, cluster, error) => {
+    const target = { ...at(id, 1), pid: 9 };
+    const found =
+      error === null
+        ? { id: 2, status: parseNodeStatus(textWith()), snapshot: textWith() }
+        : { status: null };
+    expect(toNodeStatusReport(target, result, cluster)).toEqual({ ...target, ...found, error });
+  },
+);
 
-/** "ID TERM LEADER COMMIT". A node that names itself is the leader, and 0 is no leader. */
+/**
+ * Builds statuses from strings of the form "ID TERM LEADER COMMIT". A node that names itself as
+ * LEADER is the leader, and 0 means that it has no leader.
+ */
 const statusesOf = (members: object, ...nodes: string[]) =>
   nodes.map((text) => {
     const [id, term, leader, commit = 0] = text.split(" ").map(Number);
@@ -199,13 +211,16 @@ test.each([
   [{ voters: [1, 2, 3, 4] }, ["1 2 1", "2 2 0", "3 2 0"], 1, 2, "yes"],
   [{ ...three, outgoing: [7] }, ["1 2 1", "7 2 0"], 1, 2, "no"],
   [{ voters: [1] }, ["1 2 1"], 1, 2, "yes"],
-])("the members %j with the statuses %j, in any order", (members, nodes, leader, term, quorum) => {
-  const expected = { leader, term, quorum, members: leader && { ...noMembers, ...members } };
-  for (const order of [nodes, nodes.toReversed()])
-    expect(combineStatuses(statusesOf(members, ...order))).toEqual(expected);
-});
+])(
+  "derives the leader, term and quorum for the members %j from the statuses %j, in either order",
+  (members, nodes, leader, term, quorum) => {
+    const expected = { leader, term, quorum, members: leader && { ...noMembers, ...members } };
+    for (const order of [nodes, nodes.toReversed()])
+      expect(combineStatuses(statusesOf(members, ...order))).toEqual(expected);
+  },
+);
 
-test("without a leader, the most committed entries decide, and a member is asked unless it has answered or its address was tried", () => {
+test("without a leader, the node with the highest commit index is trusted, and members that have not been tried yet are queried", () => {
   const statuses = statusesOf(three, "1 9 0 5", "2 1 0 7", "3 1 0 7", "4 1 0 6");
   expect(mostUpToDate(statuses).id).toBe(2);
   const addresses = [1, 2, 3, 4].map((id) => at(id, id));

@@ -1,4 +1,7 @@
-/** A client with one watch: which events it accepts, what it requests, and when it switches nodes. */
+/**
+ * Tests a client with a single watch: which events it accepts, what it requests, and when it
+ * switches nodes.
+ */
 
 import { expect, test } from "bun:test";
 import { type Address, formatAddress } from "../../../src/base/address.ts";
@@ -39,15 +42,18 @@ class Harness {
   now: Millis = millis(0);
   readonly client: ClientCore;
   readonly watch: Watch;
-  /** Requests that were sent, oldest first. */
+  /** The watch requests that the client has sent, oldest first. */
   readonly requests: SentRequest[] = [];
   cancelled = 0;
   datagramCount = 0;
-  /** No process listens at any address. The kernel does not report which node refused a datagram. */
+  /**
+   * If true, no process is listening at any address. The kernel does not report which node refused
+   * a datagram.
+   */
   isRefusing = false;
-  /** The cluster that answers status requests, and its members. */
+  /** The ID and members of the cluster that answers status requests. */
   status = { cluster, members: [] as readonly number[] };
-  /** The nodes that have said which store they have. */
+  /** The nodes that have reported which store they have. */
   readonly introduced = new Set<number>();
 
   constructor(size = 3, from = 5) {
@@ -74,7 +80,7 @@ class Harness {
     this.datagramCount += datagrams.length;
     if (this.isRefusing) {
       for (const _ of datagrams) this.client.onConnectionRefused(null, this.now);
-      // The client is called again immediately, as by a real socket.
+      // A real socket would call the client again immediately, so the harness does too.
       if (datagrams.length > 0 && this.datagramCount < 10_000) this.flush();
       return;
     }
@@ -106,7 +112,10 @@ class Harness {
     this.receive(node, "status-response", statusResponseSchema.encode({ id: 0, text }), cluster);
   }
 
-  /** The client takes events only from a node whose status it has seen. */
+  /**
+   * Delivers a status from `node`. The client accepts events only from nodes whose status it has
+   * seen.
+   */
   introduce(node: number): void {
     this.introduced.add(node);
     const text = `(node ${node})`;
@@ -120,7 +129,7 @@ class Harness {
     this.flush();
   }
 
-  /** A batch from a node. Each event is a put at its revision. */
+  /** Delivers a batch from `node` that contains one put for each revision from `from` to `to`. */
   batch(node: number, from: number, to: number, parts: Partial<WatchEvents> = {}): void {
     const { id } = this.last.request;
     const events = Array.from({ length: Math.max(0, to - from + 1) }, (_, at) =>
@@ -150,7 +159,7 @@ class Harness {
   }
 }
 
-test("contiguous batches are accepted and acknowledged, batches after a gap wait, known events are skipped", () => {
+test("contiguous batches are accepted and acknowledged, batches after a gap are held back, and duplicates are skipped", () => {
   const harness = new Harness();
   const { node } = harness.last;
   harness.batch(node, 5, 7);
@@ -167,7 +176,7 @@ test("contiguous batches are accepted and acknowledged, batches after a gap wait
   expect(Number(harness.watch.next)).toBe(13);
 });
 
-test("events wait until their node has said which store it has", () => {
+test("events are held back until their node has reported which store it has", () => {
   const harness = new Harness();
   const { node } = harness.last;
   harness.introduced.add(node);
@@ -177,14 +186,14 @@ test("events wait until their node has said which store it has", () => {
   expect(harness.revisions).toEqual([5, 6, 7]);
 });
 
-test("a range of log entries without events also advances the watch", () => {
+test("a range of revisions without events still advances the watch", () => {
   const harness = new Harness();
   harness.batch(harness.last.node, 5, 40, { events: [] });
   expect(Number(harness.watch.next)).toBe(41);
   expect(harness.revisions).toEqual([]);
 });
 
-test("another node continues where the first one stopped, and the first one gets a cancel message", () => {
+test("after a node goes silent, the watch resumes on another node and is canceled on the first", () => {
   const harness = new Harness();
   const { node } = harness.last;
   harness.batch(node, 5, 7);
@@ -192,13 +201,13 @@ test("another node continues where the first one stopped, and the first one gets
   expect(harness.last.node).not.toBe(node);
   expect(harness.last.request.next).toBe(toRevision(8));
   expect(harness.cancelled).toBe(1);
-  // A late batch of the first node is accepted too.
+  // A late batch from the first node is still accepted.
   harness.batch(node, 8, 9);
   harness.batch(harness.last.node, 8, 11);
   expect(harness.revisions).toEqual([5, 6, 7, 8, 9, 10, 11]);
 });
 
-test("the watch leaves a node that never responds sooner, and one that refuses immediately", () => {
+test("the watch switches nodes early if its node has never responded, and immediately if the connection is refused", () => {
   const silent = new Harness();
   const first = silent.last.node;
   silent.advance(timing.firstResponseMs + 20);
@@ -210,7 +219,7 @@ test("the watch leaves a node that never responds sooner, and one that refuses i
   expect(refused.last.node).not.toBe(node);
 });
 
-test("if all nodes refuse, requests are sent with pauses", () => {
+test("the client backs off if all nodes refuse connections", () => {
   const harness = new Harness();
   let refused = 0;
   for (let turns = 0; turns < 100; turns++) {
@@ -220,12 +229,12 @@ test("if all nodes refuse, requests are sent with pauses", () => {
     }
     harness.advance(10);
   }
-  // Three nodes for one second: each one is tried again after at least 100 ms.
+  // Each of the three nodes is tried at most once every 100 ms for one second.
   expect(harness.requests.length).toBeLessThanOrEqual(31);
   expect(new Set(harness.requests.map(({ node }) => node)).size).toBe(3);
 });
 
-test("the watch leaves a lagging node, unless it is the only one", () => {
+test("the watch switches away from a lagging node, unless there is no other node", () => {
   for (const [size, outcome] of [
     [3, "left"],
     [1, "kept"],
@@ -240,7 +249,7 @@ test("the watch leaves a lagging node, unless it is the only one", () => {
   }
 });
 
-test("a lagging node gets less time if another one has compacted the next entry", () => {
+test("the watch gives up on a lagging node sooner if another node has already compacted the next revision", () => {
   for (const [isCompacted, ms] of [
     [false, timing.laggingMs],
     [true, timing.firstResponseMs],
@@ -260,7 +269,7 @@ test("a lagging node gets less time if another one has compacted the next entry"
   }
 });
 
-test("after a long time without events the watch tries another node, if there is one", () => {
+test("after a long time without events, the watch tries another node if there is one", () => {
   for (const [size, outcome] of [
     [3, "left"],
     [1, "kept"],
@@ -280,7 +289,7 @@ test("after a long time without events the watch tries another node, if there is
   }
 });
 
-test("if no process listens, the client sends few datagrams", () => {
+test("the client sends only a few datagrams while every node refuses connections", () => {
   for (const [size, isConnected] of [
     [1, false],
     [3, false],
@@ -295,7 +304,7 @@ test("if no process listens, the client sends few datagrams", () => {
   }
 });
 
-test("if some node refuses a datagram, the watch soon checks whether its own one responds", () => {
+test("after a connection refusal from an unknown address, the watch promptly checks that its own node responds", () => {
   const harness = new Harness();
   harness.batch(harness.last.node, 5, 5);
   harness.advance(10);
@@ -306,11 +315,11 @@ test("if some node refuses a datagram, the watch soon checks whether its own one
   expect(harness.client.watches.counters.nodeSwitches).toBe(0);
 });
 
-test("the watch continues at a member that it did not know", () => {
+test("the watch fails over to a member that was not in the client's configuration", () => {
   const harness = new Harness(1);
   harness.status = { cluster, members: [2, 3] };
   harness.batch(1, 5, 7);
-  // n1 leaves the cluster right after its first batch.
+  // Node 1 leaves the cluster right after its first batch.
   harness.status = { cluster, members: [] };
   for (let waited = 0; harness.last.node === 1 && waited < 5_000; waited += 100)
     harness.advance(100);
@@ -318,7 +327,7 @@ test("the watch continues at a member that it did not know", () => {
   expect(harness.last.request.next).toBe(toRevision(8));
 });
 
-test("the watch does not end with `compacted` if a member that it did not know has the entry", () => {
+test("the watch does not end with `compacted` if a newly discovered member still has the next revision", () => {
   const harness = new Harness(1);
   harness.status = { cluster, members: [1, 2] };
   harness.end(1, "compacted", 30);
@@ -329,7 +338,7 @@ test("the watch does not end with `compacted` if a member that it did not know h
   expect(harness.revisions).toEqual([5, 6]);
 });
 
-test("the watch ends if another cluster answers at the addresses of its nodes", () => {
+test("the watch ends if a different cluster responds at its nodes' addresses", () => {
   const harness = new Harness();
   harness.batch(harness.last.node, 5, 7);
   harness.status = { cluster: 99, members: [1] };
@@ -338,7 +347,7 @@ test("the watch ends if another cluster answers at the addresses of its nodes", 
   expect(harness.watch.ended).toEqual({ kind: "replaced", next: toRevision(8), by });
 });
 
-test("the watch ends if the log of an up-to-date node has an earlier revision than the changes that have arrived", () => {
+test("the watch ends if an up-to-date node is at an earlier revision than the events already received", () => {
   const harness = new Harness(1);
   harness.batch(1, 5, 70);
   const empty = { current: toRevision(20), events: [] };
@@ -348,7 +357,7 @@ test("the watch ends if the log of an up-to-date node has an earlier revision th
       harness.advance(500);
     }
   };
-  // A follower that lags is no proof.
+  // A lagging follower does not prove that the store was replaced.
   receiveFor(clientTiming.replacedMs + 1_000, null);
   expect(harness.watch.ended).toBeNull();
   receiveFor(clientTiming.replacedMs + 1_000, 60);
@@ -359,23 +368,26 @@ test("the watch ends if the log of an up-to-date node has an earlier revision th
 test.each([
   ["one node", false],
   ["all nodes", true],
-])("the watch asks the other nodes before it ends: an older store at %s", (_, isEverywhere) => {
-  const harness = new Harness();
-  const first = harness.last.node;
-  harness.batch(first, 5, 70);
-  let previous = first;
-  for (let passed = 0; passed < clientTiming.replacedMs + 2_000; passed += 100) {
-    const { node } = harness.last;
-    const current = toRevision(node === first || isEverywhere ? 20 : 70);
-    // In its first response, a node does not know how old its store is.
-    harness.batch(node, 71, 70, { current, events: [], ageMs: node === previous ? 60 : null });
-    previous = node;
-    harness.advance(100);
-  }
-  expect(harness.watch.ended !== null).toBe(isEverywhere);
-});
+])(
+  "with an older store on %s, the watch checks the other nodes and ends only if they all agree",
+  (_, isEverywhere) => {
+    const harness = new Harness();
+    const first = harness.last.node;
+    harness.batch(first, 5, 70);
+    let previous = first;
+    for (let passed = 0; passed < clientTiming.replacedMs + 2_000; passed += 100) {
+      const { node } = harness.last;
+      const current = toRevision(node === first || isEverywhere ? 20 : 70);
+      // A node's first response does not report how up to date its store is.
+      harness.batch(node, 71, 70, { current, events: [], ageMs: node === previous ? 60 : null });
+      previous = node;
+      harness.advance(100);
+    }
+    expect(harness.watch.ended !== null).toBe(isEverywhere);
+  },
+);
 
-test("batches that arrive late do not show an older store", () => {
+test("delayed batches are not mistaken for an older store", () => {
   const harness = new Harness(1);
   harness.batch(1, 5, 70);
   for (let late = 20; late < 40; late++) {
@@ -385,7 +397,7 @@ test("batches that arrive late do not show an older store", () => {
   expect(harness.watch.ended).toBeNull();
 });
 
-test("the watch ends only if all nodes have compacted the next entry, and reports the first one available", () => {
+test("the watch ends only if all nodes have compacted the next revision, and reports the first available revision", () => {
   const harness = new Harness();
   harness.status = { cluster, members: [1, 2, 3] };
   harness.end(harness.last.node, "compacted", 30);
@@ -404,7 +416,7 @@ test("the watch ends only if all nodes have compacted the next entry, and report
   });
 });
 
-test("a node that had compacted an earlier entry does not count when the others are silent later", () => {
+test("an outdated compaction report from one node does not end the watch when the other nodes later go silent", () => {
   const harness = new Harness();
   harness.status = { cluster, members: [1, 2, 3] };
   harness.end(harness.last.node, "compacted", 50);
@@ -415,7 +427,7 @@ test("a node that had compacted an earlier entry does not count when the others 
   expect(harness.revisions.at(-1)).toBe(42);
 });
 
-test("the watch leaves a busy node, and ends when all are busy", () => {
+test("the watch switches away from a busy node, and ends when all nodes are busy", () => {
   const harness = new Harness();
   harness.status = { cluster, members: [1, 2, 3] };
   harness.end(harness.last.node, "busy", 0);
@@ -431,7 +443,7 @@ test("the watch leaves a busy node, and ends when all are busy", () => {
   expect(harness.watch.ended).toEqual({ kind: "refused", next: toRevision(5) });
 });
 
-test("unread events reduce the receive window, and the client announces at once when it grows again", () => {
+test("unread events shrink the receive window, and the client reports it immediately when the window grows again", () => {
   const harness = new Harness();
   const { node } = harness.last;
   const value = new Uint8Array(700_000);
@@ -448,7 +460,7 @@ test("unread events reduce the receive window, and the client announces at once 
   expect(harness.requests).toHaveLength(count);
 });
 
-test("the watch stays at its node while the chunks of a large event arrive", () => {
+test("the watch does not switch nodes while the chunks of a large event are arriving", () => {
   const harness = new Harness();
   const { node, request } = harness.last;
   const event = { ...keyVersion("k", 5, ""), value: new Uint8Array(30_000) };
@@ -471,7 +483,7 @@ test("the watch stays at its node while the chunks of a large event arrive", () 
   expect(harness.client.watches.counters.nodeSwitches).toBe(0);
 });
 
-test("invalid datagrams and batches of other watches are ignored", () => {
+test("invalid datagrams and batches for other watches are ignored", () => {
   const harness = new Harness();
   const { node } = harness.last;
   harness.batch(node, 5, 9, { id: 1 });
@@ -480,7 +492,7 @@ test("invalid datagrams and batches of other watches are ignored", () => {
   expect(harness.revisions).toEqual([]);
 });
 
-test("batches after a gap are accepted in the order of their revisions, also from 9 to 10", () => {
+test("batches after a gap are delivered in numeric revision order, so 9 comes before 10", () => {
   const harness = new Harness();
   const { node } = harness.last;
   harness.batch(node, 10, 11);

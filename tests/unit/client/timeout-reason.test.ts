@@ -1,4 +1,4 @@
-/** A timeout is explained by what the client has observed. */
+/** Tests that the reason given for a timeout reflects what the client has observed. */
 import { expect, test } from "bun:test";
 import { classifyResult, type RequestFailure } from "../../../src/client/failure.ts";
 import type { RequestHandle } from "../../../src/client/request.ts";
@@ -12,7 +12,10 @@ function failureOf(cluster: FakeCluster, handle: RequestHandle): RequestFailure 
   throw new Error(`the result is ${result?.kind}`);
 }
 
-/** Node 1 leads. With `first`, the client has completed this request. */
+/**
+ * Returns a cluster in which node 1 is the leader. If `first` is given, the client has already
+ * completed that operation.
+ */
 function clusterOf(size: number, first?: typeof get, datagramBytesMax = 60_000): FakeCluster {
   const cluster = new FakeCluster({ size, datagramBytesMax });
   cluster.elect(1);
@@ -23,20 +26,23 @@ function clusterOf(size: number, first?: typeof get, datagramBytesMax = 60_000):
 
 const stalled = { kind: "stalled" } as const;
 
-test.each([1, 3, 5])("a leader of %d nodes whose disk is stalled is not missing", (size) => {
-  for (let timeoutMs = 1000; timeoutMs <= 5000; timeoutMs += 137) {
-    const cluster = clusterOf(size);
-    cluster.node(1).behavior = stalled;
-    const handle = cluster.submit({ operation: put("v") }, timeoutMs);
-    cluster.advance(timeoutMs + 10);
-    expect(failureOf(cluster, handle), `${timeoutMs} ms`).toMatchObject({
-      ...{ library: "no-answer", commandLine: "no-answer", exitCode: 4, applied: "no" },
-      reason: expect.stringContaining("was waiting for its session"),
-    });
-  }
-});
+test.each([1, 3, 5])(
+  "in a cluster of size %d, a leader with a stalled disk is not reported as missing",
+  (size) => {
+    for (let timeoutMs = 1000; timeoutMs <= 5000; timeoutMs += 137) {
+      const cluster = clusterOf(size);
+      cluster.node(1).behavior = stalled;
+      const handle = cluster.submit({ operation: put("v") }, timeoutMs);
+      cluster.advance(timeoutMs + 10);
+      expect(failureOf(cluster, handle), `${timeoutMs} ms`).toMatchObject({
+        ...{ library: "no-answer", commandLine: "no-answer", exitCode: 4, applied: "no" },
+        reason: expect.stringContaining("was waiting for its session"),
+      });
+    }
+  },
+);
 
-test("a write behind a full session window names the window and its size", () => {
+test("a write that times out behind a full session window reports the size of the window", () => {
   const cluster = clusterOf(1, put("first"));
   cluster.node(1).behavior = stalled;
   for (let count = 0; count < 1024; count++) cluster.submit({ operation: put(`${count}`) }, 1000);
@@ -47,7 +53,7 @@ test("a write behind a full session window names the window and its size", () =>
   );
 });
 
-test("a large value that is still in transfer is reported as that", () => {
+test("a timeout during a large transfer reports that the transfer was in progress", () => {
   const cluster = clusterOf(1, putOperation("k", new Uint8Array(1 << 20)), 1200);
   cluster.advance(5000);
   cluster.network = { lost: 0, delayMsMax: 20 };
@@ -58,7 +64,7 @@ test("a large value that is still in transfer is reported as that", () => {
   );
 });
 
-test("after 1 ms, a client that only reads blames neither the nodes nor the leader", () => {
+test("a 1 ms timeout in a client that has only read is not blamed on unreachable nodes or a missing leader", () => {
   const cluster = clusterOf(3, get);
   cluster.network = { lost: 0, delayMsMax: 50 };
   const handle = cluster.submit({ operation: get }, 1);
@@ -69,7 +75,7 @@ test("after 1 ms, a client that only reads blames neither the nodes nor the lead
   });
 });
 
-test("after 1 ms, a new client says that the time was too short", () => {
+test("a 1 ms timeout in a new client is reported as too short", () => {
   const cluster = clusterOf(1);
   cluster.network = { lost: 0, delayMsMax: 50 };
   const handle = cluster.submit({ operation: get }, 1);
@@ -101,15 +107,19 @@ test.each([
     "1 of 3 nodes answered and 2 are needed",
   ],
   ["all nodes are down", [1, 2, 3], 1, "unreachable", "no-cluster", "0 of 3 nodes answered"],
-] as const)("if %s, the codes say so", (_, stopped, leader, library, commandLine, text) => {
-  // In this cluster, a follower serves reads as long as it names a leader.
-  for (const operation of leader === null ? [get, put("v")] : [put("v")]) {
-    const cluster = clusterOf(3, get);
-    cluster.elect(leader);
-    for (const id of stopped) cluster.node(id).behavior = down;
-    const handle = cluster.submit({ operation }, 3000);
-    cluster.advance(3010);
-    const reason = expect.stringContaining(text);
-    expect(failureOf(cluster, handle)).toMatchObject({ library, commandLine, reason });
-  }
-});
+] as const)(
+  "if %s, the error codes and the reason say so",
+  (_, stopped, leader, library, commandLine, text) => {
+    // Reads are tested only without a leader, because a follower in this cluster serves reads as long
+    // as it knows of one.
+    for (const operation of leader === null ? [get, put("v")] : [put("v")]) {
+      const cluster = clusterOf(3, get);
+      cluster.elect(leader);
+      for (const id of stopped) cluster.node(id).behavior = down;
+      const handle = cluster.submit({ operation }, 3000);
+      cluster.advance(3010);
+      const reason = expect.stringContaining(text);
+      expect(failureOf(cluster, handle)).toMatchObject({ library, commandLine, reason });
+    }
+  },
+);

@@ -1,9 +1,9 @@
-/** How long a client waits for a response. */
+/** Tests how long a client waits for a response. */
 import { expect, test } from "bun:test";
 import { clientTiming, responseTimeoutBounds } from "../../../src/client/timing.ts";
 import { RoundTrip } from "../../../src/protocol/round-trip.ts";
 
-test("the wait for an answer follows the round trips, within its bounds", () => {
+test("the response timeout tracks the round-trip time, within its minimum and maximum", () => {
   const trips = new RoundTrip();
   expect(trips.timeoutMs(responseTimeoutBounds)).toBe(clientTiming.initialTimeoutMs);
   for (let count = 0; count < 100; count++) trips.addSample(0.1);

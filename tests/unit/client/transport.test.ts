@@ -1,4 +1,7 @@
-/** The transport of a client: responses that are larger than a datagram, and requests for the members. */
+/**
+ * Tests how the client's transport receives responses that are larger than a datagram, and how it
+ * requests the member list.
+ */
 import { expect, test } from "bun:test";
 import { millis, noDeadline, nodeId } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -31,7 +34,7 @@ function connect() {
   return { transport, nodes, node, receive, chunks: server.drainDatagrams(now) };
 }
 
-test("the chunks of a response are reported as progress and acknowledged at once to their node", () => {
+test("the chunks of a response are reported as progress and acknowledged immediately to the node that sent them", () => {
   const { transport, node, receive, chunks } = connect();
   expect(transport.routes.nextDeadline()).toBe(noDeadline);
   expect(chunks.map((chunk) => receive(chunk))).toEqual(["chunk", "node-response"]);
@@ -45,14 +48,14 @@ test("a malformed chunk is not reported as progress", () => {
   expect(connect().receive({ kind: "client-chunk", body: new Uint8Array(1) })).toBe("dropped");
 });
 
-test("the chunks of another cluster are acknowledged but not delivered", () => {
+test("chunks from a different cluster are acknowledged but not delivered", () => {
   const { transport, node, receive, chunks } = connect();
   for (const chunk of chunks) expect(receive(chunk, 8)).toBe("other-cluster");
   expect(node.otherCluster).toBe(8);
   expect(transport.drainDatagrams(now)).toMatchObject([{ cluster: 0, kind: "client-chunk-ack" }]);
 });
 
-test("every node that responds is asked for the members once a second, also if another one always responds first", () => {
+test("every responding node is asked for the member list once a second, even if another node always responds first", () => {
   const { transport, nodes } = connect();
   const askedAt = (ms: number): number[] => {
     for (const { id, address: from } of nodes.all) {
