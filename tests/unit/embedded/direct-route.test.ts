@@ -1,4 +1,7 @@
-/** The direct route of an embedded node, with both ends in one thread. */
+/**
+ * Tests the direct route between an embedded node and the clients in its process. Here, both ends
+ * run in one thread.
+ */
 import { expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { millis, nodeId } from "../../../src/base/ids.ts";
@@ -52,7 +55,7 @@ test.each([0, 300, 4086, 4087, 100_000])("a body of %d bytes arrives unchanged",
   expect(atNode.received.map(({ body }) => body)).toEqual([length, 1, length].map(bytesOf));
 });
 
-test("a response reaches only the client that has asked, from the address that it has asked", () => {
+test("a response reaches only the client that sent the request, and comes from the address that the client used", () => {
   const { atNode, openClient, deliver } = connect();
   const clients = [openClient(), openClient(), openClient()];
   for (const [at, client] of clients.entries()) client.send([message(nodeAddress, bytesOf(at))]);
@@ -68,7 +71,7 @@ test("a response reaches only the client that has asked, from the address that i
   expect(clients[0]!.received[0]).toMatchObject({ from: nodeAddress, sender: node });
 });
 
-test("other nodes, and clients of other processes, have no direct route", () => {
+test("other nodes and clients in other processes have no direct route", () => {
   const { atNode, openClient } = connect();
   expect(openClient().routeTo({ ...nodeAddress, port: 7102 }, 0)).toBeNull();
   expect(atNode.routeTo({ host: "127.0.0.1", port: 1 }, 0)).toBeNull();
@@ -79,7 +82,7 @@ test("other nodes, and clients of other processes, have no direct route", () => 
   expect(withoutPort.routeTo({ ...nodeAddress, port: 7102 }, 0)).not.toBeNull();
 });
 
-test("what waits for a thread that does not read is counted, and large messages beyond 8 MiB are dropped", () => {
+test("bytes that the receiving thread has not read count as pending, and streamed messages that would exceed 8 MiB are dropped", () => {
   const { atNode, openClient, deliver } = connect();
   const client = openClient();
   const route = client.routeTo(nodeAddress, 0)!;
@@ -92,11 +95,11 @@ test("what waits for a thread that does not read is counted, and large messages 
   expect(atNode.received.map(({ body }) => body.length)).toEqual([3 << 20, 3 << 20, 5]);
 });
 
-test("messages of other tools in the thread are no batches", () => {
+test("messages that other tools post to the thread are not mistaken for batches", () => {
   expect(["ready", "", null, 1, { kind: "log" }].filter(isBatch)).toEqual([]);
 });
 
-test("a client has one source for each address, and both sides are operators", () => {
+test("a client gets a separate source address for each node address, and both ends have the operator role", () => {
   const other = { ...nodeAddress, port: 1 };
   const { server, atNode, openClient, deliver } = connect([other, nodeAddress]);
   const client = openClient();
@@ -119,7 +122,7 @@ test("a client has one source for each address, and both sides are operators", (
   expect(() => server.access).toThrow("the node listens");
 });
 
-test("a batch is a string up to 4 KiB, and otherwise transferred; only streamed messages are dropped", () => {
+test("a batch of up to 4 KiB is posted as a string, a larger batch is transferred, and only streamed messages are dropped on overflow", () => {
   const clients = new DirectClients();
   const client = clients.open({});
   const send = (batchBytes, isStreamed) =>

@@ -1,4 +1,4 @@
-/** A shared folder whose socket connections exist only in memory. */
+/** A fake shared folder whose socket connections exist only in memory. */
 import { mock } from "bun:test";
 import { EventEmitter } from "node:events";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
@@ -14,7 +14,10 @@ import { settle, stub, stubTime, track } from "../../harness/stubs.ts";
 export const place = { folder: "/no/folder", node: 2 };
 export const { signal } = new AbortController();
 
-/** Events wait until the receiver listens. */
+/**
+ * Returns two connected fake sockets. Events are held back until the receiving socket has
+ * listeners.
+ */
 export function socketPair() {
   const pair = [new EventEmitter(), new EventEmitter()];
   const emit = (end, ...event) =>
@@ -33,7 +36,11 @@ export function socketPair() {
   );
 }
 
-/** Each connection meets the next of `answers`: a word of the lock, an error, or a function that accepts it. Then `guests` accept. */
+/**
+ * Creates a fake shared folder. Each connection attempt consumes the next item of `answers`, which
+ * is a lock state such as "free", an error to throw, or a function that accepts the socket. Once
+ * `answers` is empty, `guests` accepts the connections.
+ */
 export function folder(answers = [], { isServing = true } = {}) {
   const network = new NodeNetwork();
   const guests = new Guests(place, network);

@@ -1,4 +1,4 @@
-/** How the command line reaches an embedded node through the folder's socket. */
+/** Tests how the CLI connects to an embedded node through the data folder's socket. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { findFolderNode } from "../../../src/embedded/sharing/folder-client.ts";
 import { restoreStubs, settle } from "../../harness/stubs.ts";
@@ -28,7 +28,7 @@ test.each([
   ["the executable", ["no-socket"], null],
   ["no process", ["free", "free"], unserved("which no application has open")],
   ["a node that starts", [says({})], unserved("whose application is suspended or still starting")],
-])("the command line finds %s", async (_, answers, expected) => {
+])("the CLI detects that a folder is held by %s", async (_, answers, expected) => {
   const { time, access, states } = folder(answers);
   access.hasPort = expected?.hasPort;
   const found = await time.finish(findFolderNode(place.folder));
@@ -36,7 +36,7 @@ test.each([
   expect(states()).not.toContain("open");
 });
 
-test("if a process takes over a free folder during a command, the command learns that its node is replaying", async () => {
+test("if a process opens a free folder while a command is running, the command sees that the node is replaying its log", async () => {
   const { guests, host } = folder(["free", "free"], { isServing: false });
   const node = await findFolderNode(place.folder);
   const socket = await node.machine.openSocket(to, listener());
@@ -50,7 +50,7 @@ test("if a process takes over a free folder during a command, the command learns
   socket.close();
 });
 
-test("a folder without a seal, or one that cannot be read, has no embedded node", async () => {
+test("a folder that is unsealed or unreadable has no embedded node", async () => {
   const { list } = folder();
   list.mockReturnValueOnce(["node1.log"]).mockImplementation(() => {
     throw new Error("EACCES");
@@ -61,7 +61,7 @@ test("a folder without a seal, or one that cannot be read, has no embedded node"
 const to = { host: "a", port: 1 };
 const listener = () => ({ onDatagram: mock(), onConnectionRefused: mock() });
 
-test("the command line connects when it sends, and sees a refusal while no node without a port serves", async () => {
+test("the CLI connects on demand, and reports a refused connection unless the folder has a running node without a port", async () => {
   const { network, answers, guests, access, states } = folder(["free", "free"]);
   const echo = await network.openSocket(to, {
     onDatagram: (to, bytes) => echo.send([{ to, bytes }]),
@@ -83,7 +83,7 @@ test("the command line connects when it sends, and sees a refusal while no node 
   expect(states()).toBe("closed closed closed");
 });
 
-test("a socket of the command line can be closed before and during its greeting", async () => {
+test("the CLI's socket can be closed before or during the handshake", async () => {
   const { states } = folder(["free", "free", says({})]);
   const { machine } = await findFolderNode(place.folder);
   const events = listener();

@@ -1,4 +1,6 @@
-/** The stream between the processes of a shared folder, and their greeting, on a socket that the test plays. */
+/**
+ * Tests the framing and the handshake between processes that share a folder, using a fake socket.
+ */
 import { afterAll, expect, test } from "bun:test";
 import { EventEmitter } from "node:events";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
@@ -30,7 +32,7 @@ function header(length: number, kind: number) {
   return bytes;
 }
 
-test("frames arrive whole, however their bytes are cut", async () => {
+test("frames are reassembled no matter where the byte stream is split", async () => {
   const sender = open();
   sender.frames.sendDatagrams(Uint8Array.of(1, 2, 3));
   sender.frames.sendMessage({ a: 1 });
@@ -55,27 +57,27 @@ test.each([
   ["an empty frame", header(0, 0), true],
   ["an unknown kind", header(1, 2), true],
   ["a message that is no JSON", Buffer.concat([header(1, 0), Buffer.from("{")]), true],
-])("after %s, the stream is closed: %#", (_, bytes, isClosed) => {
+])("the stream is closed only if a frame is invalid: %s (case %#)", (_, bytes, isClosed) => {
   const { socket, frames } = open();
   frames.onDatagrams = () => {};
   socket.emit("data", bytes);
   expect(socket.destroyed).toBe(isClosed);
 });
 
-test("datagrams before the greeting close the stream, and nothing after them is read or sent", async () => {
+test("datagrams that arrive before the handshake close the stream, and nothing is read or sent afterward", async () => {
   const { socket, frames } = open();
   socket.emit("data", Buffer.concat([header(1, 1), header(1, 0), Buffer.from("1")]));
   frames.sendMessage({});
   expect([await frames.nextMessage(), socket.written]).toEqual([null, []]);
 });
 
-test.each(["error", "end"])("the event %s closes the stream", async (event) => {
+test.each(["error", "end"])("the socket's %s event closes the stream", async (event) => {
   const { socket, frames } = open();
   socket.emit(event);
   expect(Bun.peek(frames.closed)).toBeNull();
 });
 
-test("datagrams are dropped while the other process does not read", () => {
+test("datagrams are dropped if the other process has stopped reading and the send buffer is full", () => {
   const { socket, frames } = open();
   socket.writableLength = waitingBytesMax - 2;
   for (const length of [2, 3]) frames.sendDatagrams(new Uint8Array(length));
@@ -97,7 +99,7 @@ const { signal } = new AbortController();
 test.each([
   [{ ...hello, version: 2 }, "its release uses a different protocol for sharing a folder"],
   [hello, "it has not proven that it has write access to the folder"],
-])("a guest refuses the greeting %j", async (hello, reason) => {
+])("a client rejects the owner's greeting %j and explains why", async (hello, reason) => {
   const frames = answering({});
   const { details } = await enter({ frames, hello }, place, signal).catch((error) => error);
   expect(details).toMatchObject({
@@ -109,7 +111,7 @@ test.each([
   expect([frames.isClosed, readdirSync(folder)]).toEqual([true, []]);
 });
 
-test("a guest that cannot write its proof says so", async () => {
+test("a client that cannot write its proof of access to the folder reports a permission error", async () => {
   const missing = { ...place, folder: join(folder, "missing") };
   const error = await enter({ frames: answering({}), hello }, missing, signal).catch((e) => e);
   expect(error.details).toMatchObject({
@@ -121,7 +123,7 @@ test("a guest that cannot write its proof says so", async () => {
   });
 });
 
-test("a greeting ends without a result if it is aborted, or if the other side leaves or proves nothing", async () => {
+test("a handshake returns null if it is aborted, or if the other side disconnects or omits a required proof", async () => {
   const frames = answering(null);
   expect(await enter({ frames, hello }, place, AbortSignal.abort())).toBeNull();
   expect([frames.isClosed, readdirSync(folder)]).toEqual([true, []]);

@@ -1,4 +1,7 @@
-/** How a process finds the owner of a folder, and what it reports if that fails. */
+/**
+ * Tests how a process finds the owner of a folder, and which errors it reports if it cannot use the
+ * folder.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { explainHeld, FolderHeldError } from "../../../src/embedded/lock.ts";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
@@ -19,7 +22,7 @@ test.each([
   ["closes two connections", [closes, closes], "serving", 0, "closed closed open"],
   ["sends no valid hello", badHellos, "unshared", 0, "closed closed closed"],
   ["may not be reached", [new Error("EACCES")], "permission", 0, ""],
-])("the search for a process that %s", async (_, answers, ...expected) => {
+])("the search for a folder's owner handles a process that %s", async (_, answers, ...expected) => {
   const { time, states } = folder(answers);
   const found = await time.finish(findServingProcess(place, AbortSignal.timeout(250)));
   expect([found.kind ?? found.details.code, time.now(), states()]).toEqual(expected);
@@ -42,10 +45,13 @@ test.each([
       "dispose of the first client before opening it again",
     ],
   ],
-])("the error for a folder that %s holds", async (_, answer, expected) => {
-  const { time, states } = folder([answer]);
-  const error = new FolderHeldError({ message: "m", reason: "held", suggestions: ["wait"] });
-  const { details } = await time.finish(explainHeld(error, place));
-  expect([details.reason, ...details.suggestions]).toEqual(expected);
-  expect(states()).not.toContain("open");
-});
+])(
+  "if %s holds the folder, the error gives the reason and suggests what to do",
+  async (_, answer, expected) => {
+    const { time, states } = folder([answer]);
+    const error = new FolderHeldError({ message: "m", reason: "held", suggestions: ["wait"] });
+    const { details } = await time.finish(explainHeld(error, place));
+    expect([details.reason, ...details.suggestions]).toEqual(expected);
+    expect(states()).not.toContain("open");
+  },
+);

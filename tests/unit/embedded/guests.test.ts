@@ -1,4 +1,4 @@
-/** How the owner of a shared node admits other processes, in simulated time. */
+/** Tests how the owner of a shared node admits other processes as clients. Time is simulated. */
 import { afterEach, expect, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import { findServingProcess } from "../../../src/embedded/sharing/greeting.ts";
@@ -8,7 +8,7 @@ import { folder, place, signal } from "./fake-folder.ts";
 
 afterEach(restoreStubs);
 
-test("guests wait for the node, and openers also for the restore", async () => {
+test("clients wait until the node is running, and callers of `open` also wait for the restore", async () => {
   const { guests, host, visit, states } = folder([], { isServing: false });
   await (await visit({ network: "gone" })).leave();
   const all = [await visit(), await visit({ network: "port", tuning: "t" })];
@@ -23,7 +23,7 @@ test("guests wait for the node, and openers also for the restore", async () => {
   expect([states(), getEventListeners(signal, "abort")]).toEqual(["closed closed closed", []]);
 });
 
-test("only a guest that is alone sets the port, and after a restart the openers connect again", async () => {
+test("a client's network options are adopted only if it is the sole client, and a node restart disconnects the callers of `open`", async () => {
   const { host, visit, states } = folder();
   await (await visit()).leave();
   for (const opener of [{ network: "first" }, undefined, { network: "second" }])
@@ -36,7 +36,7 @@ test("only a guest that is alone sets the port, and after a restart the openers 
   expect(states()).toBe("closed closed open closed closed open");
 });
 
-test("the first guest with another target makes its backup, until it leaves", async () => {
+test("the first client with a different backup target is responsible for that backup until it disconnects", async () => {
   const { visit, states } = folder();
   const all = [];
   for (const backup of ["own", "own", null, null, "b", "b", "b", "c"])
@@ -57,7 +57,7 @@ test.each([
   [{}, "earlier", "earlier"],
   [null, "unknown", "current"],
 ])(
-  "after %j, the releases are %s beside a silent guest, and %s without it",
+  "after a client sends %j, `releases` is %s while a second client stays silent, and %s once that client has left",
   async (message, beside, alone) => {
     const { guests } = folder();
     const [first, second] = await Promise.all([1, 2].map(() => findServingProcess(place, signal)));

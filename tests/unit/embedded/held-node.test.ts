@@ -1,4 +1,4 @@
-/** Restarts of a shared node for the options of another process, with a fake node. */
+/** Tests how a shared node restarts to adopt another process's options. The node is a fake. */
 import { afterEach, expect, mock, test } from "bun:test";
 import * as configs from "../../../src/embedded/config.ts";
 import { HeldNode } from "../../../src/embedded/held-node.ts";
@@ -6,7 +6,10 @@ import { restoreStubs, settle, stub, track } from "../../harness/stubs.ts";
 
 afterEach(restoreStubs);
 
-/** `starts`: for each start, an error or "waits". Otherwise the node is admitted. */
+/**
+ * Creates a `HeldNode` that runs fake nodes. `starts` gives the outcome of each start: an error
+ * makes it fail, and "waits" makes it hang. By default, the node is admitted.
+ */
 function hold(task = {}, starts = []) {
   stub(configs, "toNodeConfig", (settings) => settings);
   const handles = [];
@@ -40,7 +43,7 @@ test.each([
     [{ electionMs: 9 }, { heartbeatMs: 1 }],
   ],
 ])(
-  "with %j and a guest with %j and %j, the node starts with %j",
+  "given the task %j and a client with tuning %j and network options %j, the node's successive settings are %j",
   async (task, tuning, network, used) => {
     const { node, handles, log, ended } = hold(task);
     expect([await node.adopt(memory(9), port), await node.start()]).toEqual([false, true]);
@@ -61,7 +64,7 @@ test.each([
   },
 );
 
-test("options that do not work are forgotten", async () => {
+test("if a restart with a client's options fails, those options are discarded", async () => {
   const { node, handles, log } = hold({}, [null, new Error("in use")]);
   await node.start();
   const adopted = await Promise.all([node.adopt(memory(9), port), node.adopt(memory(99), {})]);
@@ -72,23 +75,26 @@ test("options that do not work are forgotten", async () => {
   ]);
 });
 
-test.each(["runs", "restarts"])("a node that fails while it %s has ended", async (when) => {
-  const error = new Error("disk");
-  const { node, handles, ended } = hold({}, [null, new Error("in use"), error]);
-  expect(() => node.run).toThrow("the node has started");
-  await node.start();
-  expect(() => node.start()).toThrow("the node starts once");
-  if (when === "runs") handles[0].fail(error);
-  else await node.adopt({}, port);
-  await settle();
-  expect(ended.error).toBe(error);
-});
+test.each(["runs", "restarts"])(
+  "if the node fails while it %s, `ended` rejects with the error",
+  async (when) => {
+    const error = new Error("disk");
+    const { node, handles, ended } = hold({}, [null, new Error("in use"), error]);
+    expect(() => node.run).toThrow("the node has started");
+    await node.start();
+    expect(() => node.start()).toThrow("the node starts once");
+    if (when === "runs") handles[0].fail(error);
+    else await node.adopt({}, port);
+    await settle();
+    expect(ended.error).toBe(error);
+  },
+);
 
 test.each([
   ["before the start", 0, [], false],
   ["before the admission", 1, ["waits"], false],
   ["with the admission", 1, [], true],
-])("a stop %s is final", async (_, count, starts, hasStarted) => {
+])("stopping the node %s prevents any further start", async (_, count, starts, hasStarted) => {
   const { node, handles, ended } = hold({}, starts);
   if (count === 0) await expect(node.stop()).resolves.toBeUndefined();
   const starting = node.start();
@@ -102,7 +108,7 @@ test.each([
   [25, true],
   [26, false],
 ])(
-  "with a store of %d MiB, a guest lowers the memory to 128 MiB: %p",
+  "with a store of %d MiB, a client can lower the memory limit to 128 MiB: %p",
   async (storeMib, isLowered) => {
     const { node, log } = hold();
     await node.start();

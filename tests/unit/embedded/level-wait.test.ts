@@ -1,4 +1,7 @@
-/** How long an embedded node waits for older processes before it raises its feature level. */
+/**
+ * Tests how long an embedded node waits for processes of earlier releases before it raises its
+ * feature level.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { raiseLevel } from "../../../src/embedded/raise-level.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
@@ -18,7 +21,7 @@ test.each([
   ["unknown", 4700, true, [`4000 ${heldBack}`, `5000 ${raised}`]],
   ["earlier", 700, true, [`0 ${heldBack}`, `1000 ${raised}`]],
 ])(
-  "a guest whose release is %s leaves after %d ms; the node agrees: %p",
+  "the level is raised only after a client whose release is %s leaves at %d ms, and only if the node agrees (%p)",
   async (releases, ms, agrees, expected) => {
     const time = stubTime();
     const guests = { releases };

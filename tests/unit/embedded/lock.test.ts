@@ -1,4 +1,7 @@
-/** The lock that embedded nodes share with the executable, and the seal against earlier releases. */
+/**
+ * Tests the folder lock that embedded nodes and the executable share, and the seal that keeps
+ * earlier releases out of a folder.
+ */
 import { Database } from "bun:sqlite";
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import {
@@ -49,7 +52,7 @@ async function startHolder(): Promise<Bun.Subprocess> {
   return child;
 }
 
-/** Leaves the socket of a killed process, under the name that `rename` gives it. */
+/** Leaves behind the lock socket of a killed process, and renames it with `rename`. */
 async function leaveSocket(rename: (socket: string) => string): Promise<void> {
   const child = await startHolder();
   child.kill("SIGKILL");
@@ -58,14 +61,14 @@ async function leaveSocket(rename: (socket: string) => string): Promise<void> {
   renameSync(join(folder, name, socket), join(folder, name, rename(socket)));
 }
 
-/** Locks the journal as f6f3598a does. */
+/** Locks the journal the way the release at commit f6f3598a does. */
 function lockAsRelease(): Database {
   const database = new Database(join(folder, "node1.lock.sqlite"), { create: true });
   database.run("BEGIN EXCLUSIVE");
   return database;
 }
 
-test("of many that find the socket of a killed process, one gets the lock, although the pid is in use again", async () => {
+test("exactly one of many contenders takes over a killed process's lock, even if its PID has been reused", async () => {
   await leaveSocket((socket) => socket.replace(/^\d+/, `${process.ppid}`));
   const results = await Promise.all(
     Array.from({ length: 20 }, () => acquireSocketLock(folder, name, local)),
@@ -77,14 +80,14 @@ test("of many that find the socket of a killed process, one gets the lock, altho
   expect(readdirSync(folder)).toEqual([]);
 });
 
-test("a reboot frees the lock, except where the holder may be on another machine", async () => {
+test("a reboot releases the lock, unless the holder could be on another machine", async () => {
   await leaveSocket((socket) => socket.replace(/-\w+-/, "-otherboot-"));
   expect(await acquireSocketLock(folder, name, { isShared: true })).toEqual({ kind: "elsewhere" });
   (await lockEmbeddedJournal(folder, node)).release();
 });
 
 test.skipIf(lacksLinux())(
-  "a suspended holder keeps the lock when its queue of connections is full",
+  "a suspended process keeps the lock even when its connection backlog is full",
   async () => {
     const child = await startHolder();
     child.kill("SIGSTOP");
@@ -93,7 +96,7 @@ test.skipIf(lacksLinux())(
   },
 );
 
-test("folders whose paths are too long for a socket have different locks", async () => {
+test("folders whose paths are too long for a socket address still get separate locks", async () => {
   const [one, other] = ["a", "b"].map((last) => join(folder, "x".repeat(200), last));
   for (const path of [one!, other!]) mkdirSync(path, { recursive: true });
   const locks = [await lockEmbeddedJournal(one!, node), await lockEmbeddedJournal(other!, node)];
@@ -101,7 +104,7 @@ test("folders whose paths are too long for a socket have different locks", async
   for (const lock of locks) lock.release();
 });
 
-test("an embedded node and the executable exclude each other, with and without the seal", async () => {
+test("an embedded node and the executable lock each other out, with or without the seal", async () => {
   const first = await lockJournal(folder, node);
   const running = { details: { message: `node 1 is already running on ${folder}` } };
   await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject(running);
@@ -115,7 +118,7 @@ test("an embedded node and the executable exclude each other, with and without t
   third.release();
 });
 
-test("the executable and an earlier release exclude each other", async () => {
+test("the executable and an earlier release lock each other out", async () => {
   const lock = await lockJournal(folder, node);
   expect(lockAsRelease).toThrow("locked");
   lock.release();
@@ -123,7 +126,7 @@ test("the executable and an earlier release exclude each other", async () => {
   await expect(lockJournal(folder, node)).rejects.toMatchObject(locked);
 });
 
-test("an earlier release cannot lock a new folder of an embedded node, and the reverse", async () => {
+test("an embedded node and an earlier release lock each other out of a new folder", async () => {
   const database = lockAsRelease();
   await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
     details: {
@@ -139,7 +142,7 @@ test("an earlier release cannot lock a new folder of an embedded node, and the r
   expect(lockAsRelease).toThrow("not a database");
 });
 
-test("an embedded node refuses a journal of level 1, and leaves the folder as it was", async () => {
+test("an embedded node rejects a level 1 journal and leaves the folder unchanged", async () => {
   new LogWriter(1).enterTerm(1, 1).write(["leader", register]).copyTo(folder);
   const names = readdirSync(folder);
   await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
@@ -156,7 +159,7 @@ test("an embedded node refuses a journal of level 1, and leaves the folder as it
   expect(readdirSync(folder)).toEqual(names);
 });
 
-test("an embedded node refuses files of format 1, also in a sealed folder", async () => {
+test("an embedded node rejects format 1 files, even in a sealed folder", async () => {
   (await lockEmbeddedJournal(folder, node)).release();
   cpSync(join(import.meta.dir, "../../fixtures/format-1-log"), folder, { recursive: true });
   await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
@@ -164,14 +167,14 @@ test("an embedded node refuses files of format 1, also in a sealed folder", asyn
   });
 });
 
-test("a file that another program has left in the folder of the lock does not hold it", async () => {
+test("a stray file that another program left in the lock directory does not count as a lock", async () => {
   mkdirSync(join(folder, name));
   writeFileSync(join(folder, name, ".DS_Store"), "");
   (await lockEmbeddedJournal(folder, node)).release();
   expect(readdirSync(folder)).toEqual(["node1.lock.sqlite"]);
 });
 
-test("the folder of a running executable can be copied, and its lock ends with its process", async () => {
+test("a running executable's folder can be copied without its lock, and the lock is valid only for the process that acquired it", async () => {
   const lock = await lockJournal(folder, node);
   const [file = ""] = readdirSync(join(folder, name));
   const identity = await Bun.file(join(folder, name, file)).text();
@@ -185,12 +188,12 @@ test("the folder of a running executable can be copied, and its lock ends with i
   };
   expect(await holderWith(identity)).toEqual({ kind: "running", pid: process.pid });
   expect(await holderWith(`other-${identity}`)).toEqual({ kind: "elsewhere" });
-  // Another process has the pid now.
+  // This simulates another process that has reused the PID.
   if (process.platform === "linux") expect(await holderWith(`${identity}0`)).toBeNull();
   lock.release();
 });
 
-test("only a process of this machine counts as a holder, and a failure names the lock", async () => {
+test("FolderHeldError is thrown only for a holder on this machine, and an I/O error includes the lock's path", async () => {
   using acquire = spyOn(sockets, "acquireSocketLock");
   for (const kind of ["running", "elsewhere"]) {
     acquire.mockResolvedValue({ kind, pid: 7 });
@@ -201,7 +204,7 @@ test("only a process of this machine counts as a holder, and a failure names the
   await expect(lockEmbeddedJournal(folder, node)).rejects.toThrow(`${folder}/${name}`);
 });
 
-test("beside a journal with a raised level, the seal replaces the lock file of the executable", async () => {
+test("if the journal's feature level has been raised, the seal replaces the executable's lock file", async () => {
   using _ = spyOn(formats, "hasRaisedLevel").mockReturnValue(true);
   new LogWriter(1).enterTerm(1, 1).copyTo(folder);
   lockAsRelease().close();

@@ -1,4 +1,4 @@
-/** `metrics` and `health` of an embedded node, with real threads. */
+/** Tests an embedded node's `metrics` and `health`, using real threads. */
 import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
@@ -14,7 +14,7 @@ const folder = mkdtempSync(join(tmpdir(), "rusty-boat-monitor-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 const common = { timeoutMs: 60_000, log: () => {} };
 
-test("the holder and a guest report the node, the queues and the backup", async () => {
+test("both the folder's owner and a client report node, queue and backup metrics", async () => {
   const options = { ...common, data: join(folder, "shared"), shared: true };
   await using holder = await open({ ...options, backup: join(folder, "backup") });
   await using guest = await open({ ...options, backup: join(folder, "backup") });
@@ -40,7 +40,7 @@ test("the holder and a guest report the node, the queues and the backup", async 
   expect(await guest.metrics()).toContain(`rusty_boat_keys{node="1"} ${keys + 1}\n`);
 });
 
-test("a member without a majority is alive but not ready, and reports only itself", async () => {
+test("a member without a quorum is alive but not ready, and reports only its own metrics", async () => {
   const peers = `1=127.0.0.1:${basePort},2=127.0.0.1:${basePort + 1},3=127.0.0.1:${basePort + 2}`;
   const data = join(folder, "member");
   await using boat = await open({ ...common, data, id: 2, peers, insecure: true });
@@ -57,7 +57,7 @@ test("a member without a majority is alive but not ready, and reports only itsel
   ]);
 });
 
-test("a node that has failed is not alive, and a wrong check is refused", async () => {
+test("a failed node is not alive, and an unknown health check is rejected", async () => {
   const data = join(folder, "lost");
   await using boat = await open({ ...common, data });
   await expect(boat.health({ check: "live" as "alive" })).rejects.toThrow('"ready" or "alive"');
@@ -70,7 +70,7 @@ test("a node that has failed is not alive, and a wrong check is refused", async 
   });
 });
 
-test("the HTTP server of the guide responds with 503 once the client is closed", async () => {
+test("the guide's example HTTP server responds with 503 once the client is closed", async () => {
   const boat = await open({ ...common, data: join(folder, "guide") });
   const port = basePort + 20;
   const example = embeddedExamples().find((code) => code.startsWith("createServer"));

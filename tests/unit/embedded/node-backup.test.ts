@@ -1,4 +1,4 @@
-/** When an embedded node starts, pauses and stops its backup, in simulated time. */
+/** Tests when an embedded node starts, pauses and stops its backup. Time is simulated. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import * as backups from "../../../src/backup/backup.ts";
@@ -22,7 +22,10 @@ const failure = (code) => new OperatorError({ code, message: code, reason: "r", 
 const untilAborted = (signal) =>
   new Promise((_, reject) => signal.addEventListener("abort", () => reject(new Error("ended"))));
 
-/** Node 2. `runs` has the options of each `Backup`. It follows until its target is aborted. */
+/**
+ * Sets up a fake application instance that runs node 2. `runs` records the options of each `Backup`
+ * that is created. A fake backup keeps following changes until its target is aborted.
+ */
 function instance(status = leader) {
   const state = { status, makesBackup: true, lines: [], runs: [], catchUp: mock(async () => {}) };
   const client = {
@@ -67,7 +70,7 @@ function instance(status = leader) {
   });
 }
 
-test("the own node has one second for its status", async () => {
+test("a status request to the instance's own node times out after one second", async () => {
   const { node, client } = instance();
   const own = await OwnNode.connect(node);
   expect(await own.status()).toBe(leader);
@@ -79,7 +82,7 @@ test("the own node has one second for its status", async () => {
   expect([now, levelMax]).toEqual([50, 3]);
 });
 
-test("the backup runs while the node leads or is silent, in one opener of the folder", async () => {
+test("the backup runs only in the designated process while its node is the leader, and continues if the node stops responding", async () => {
   const app = instance(null);
   const backup = await app.start();
   const own = { lagMs: 5, revision: 9, error: null };
@@ -104,7 +107,7 @@ test("the backup runs while the node leads or is silent, in one opener of the fo
   expect([app.runs[1].keepMs, (await backup.status()).error]).toEqual([1000, "slow"]);
 });
 
-test("a backup that has failed starts again after 10 s, and each new error is logged once", async () => {
+test("a failed backup restarts after 10 s, and each new error is logged once", async () => {
   const app = instance();
   const { time, runs } = app;
   const backup = await app.start();
@@ -154,25 +157,28 @@ test.each([
   ["finds no leader", [away], bothReads, []],
   ["is behind the target", [away, new OlderStoreError({}, {})], bothReads, []],
   ["fails twice", [away, new Error("down")], bothReads, ["down"]],
-])("the end of an instance whose last backup %s", async (_, errors, reads, problems) => {
-  const { start, time, catchUp, client, lines, runs } = instance();
-  catchUp.mockImplementation(async ({ source }) => {
-    await source.currentRevision();
-    if (errors.length > 0) throw errors.shift();
-  });
-  const backup = await start();
-  await time.advance(0);
-  await time.finish(Promise.all([backup.stop(), backup.stop()]));
-  const sent = client.submit.mock.calls.map(([one]) => `${one.consistency} ${one.deadline - 50}`);
-  expect(sent).toEqual(reads);
-  expect(lines).toEqual(
-    problems.map((why) => `error backup: it may be missing the latest writes: ${why}`),
-  );
-  expect([time.now(), time.timerCount(), runs[0].target.signal.aborted]).toEqual([0, 0, true]);
-  expect(client.close).toHaveBeenCalledTimes(1);
-});
+])(
+  "on shutdown, an instance cleans up and logs any risk of missing writes if its final backup %s",
+  async (_, errors, reads, problems) => {
+    const { start, time, catchUp, client, lines, runs } = instance();
+    catchUp.mockImplementation(async ({ source }) => {
+      await source.currentRevision();
+      if (errors.length > 0) throw errors.shift();
+    });
+    const backup = await start();
+    await time.advance(0);
+    await time.finish(Promise.all([backup.stop(), backup.stop()]));
+    const sent = client.submit.mock.calls.map(([one]) => `${one.consistency} ${one.deadline - 50}`);
+    expect(sent).toEqual(reads);
+    expect(lines).toEqual(
+      problems.map((why) => `error backup: it may be missing the latest writes: ${why}`),
+    );
+    expect([time.now(), time.timerCount(), runs[0].target.signal.aborted]).toEqual([0, 0, true]);
+    expect(client.close).toHaveBeenCalledTimes(1);
+  },
+);
 
-test("the last backup repeats no request after 10 s, and no run starts beside it", async () => {
+test("the final backup stops retrying after 10 s, and no other backup starts in the meantime", async () => {
   const { start, time, catchUp, lines, runs } = instance();
   catchUp.mockImplementation(async ({ target }) => {
     for (; ; await time.sleep(5000)) {
@@ -185,19 +191,22 @@ test("the last backup repeats no request after 10 s, and no run starts beside it
   expect(lines).toEqual(["error backup: it may be missing the latest writes: r"]);
 });
 
-test.each([3000, 10_000])("after a failure of the node, a write may take %d ms", async (ms) => {
-  const { start, time, fail, runs, catchUp } = instance();
-  const backup = await start();
-  await time.advance(0);
-  fail(new Error("disk"));
-  await time.advance(3000);
-  if (ms === 3000) runs[0].fail(new Error("stored"));
-  await time.finish(backup.stop());
-  expect([time.now(), time.timerCount(), catchUp.mock.calls]).toEqual([ms, 0, []]);
-});
+test.each([3000, 10_000])(
+  "after the node fails, shutdown waits %d ms for a backup write that is in progress",
+  async (ms) => {
+    const { start, time, fail, runs, catchUp } = instance();
+    const backup = await start();
+    await time.advance(0);
+    fail(new Error("disk"));
+    await time.advance(3000);
+    if (ms === 3000) runs[0].fail(new Error("stored"));
+    await time.finish(backup.stop());
+    expect([time.now(), time.timerCount(), catchUp.mock.calls]).toEqual([ms, 0, []]);
+  },
+);
 
 test.each([[null], [follower], [{ identity: { id: 5 } }]])(
-  "after a restore with the status %j, the first id of the store counts as checked",
+  "after a restore, the first store ID that the node reports is marked as checked (initial status %j)",
   async (status) => {
     const app = instance(status);
     const { signal } = new AbortController();
@@ -220,7 +229,7 @@ test.each([
   ["early", 1, (_, stopping) => stopping.abort(new Error("early"))],
   ["aborted", 1, (_, stopping) => setTimeout(() => stopping.abort(), 1)],
   ["disk", 1, ({ fail }) => setTimeout(() => fail(new Error("disk")), 1)],
-])("a start that fails returns the cause: %s", async (cause, closes, harm) => {
+])("if the backup fails to start, `start` returns the cause: %s", async (cause, closes, harm) => {
   const app = instance();
   const stopping = new AbortController();
   app.restore.mockImplementation(({ target }) => untilAborted(target.signal));

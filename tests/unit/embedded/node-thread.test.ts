@@ -1,4 +1,4 @@
-/** `NodeThread` with a stand-in for its worker. */
+/** Tests `NodeThread` with a fake worker. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { EventEmitter, getEventListeners } from "node:events";
 import { describeFailure } from "../../../src/embedded/failure.ts";
@@ -21,13 +21,13 @@ async function start({ clients = null, data = `/${crypto.randomUUID()}`, ...list
 const ready = (result = true) => ({ kind: "ready", result });
 const stopped = (failure = null) => ({ kind: "stopped", failure });
 
-test("the thread has a name and a small heap, and no flags of the application", async () => {
+test("the thread has a name and a small heap, and does not inherit the application's flags", async () => {
   const { options } = (await start()).worker;
   expect(options).toMatchObject({ execArgv: [], name: "rusty-boat", smol: true });
   expect(options.resourceLimits.maxYoungGenerationSizeMb).toBeLessThan(48);
 });
 
-test("a thread that cannot start is a failure of the node", async () => {
+test("if the thread cannot be created, `start` fails with node-failed", async () => {
   const error = new Error("no threads");
   stub(workers, "startWorker", () => {
     throw error;
@@ -39,7 +39,7 @@ test("a thread that cannot start is a failure of the node", async () => {
   expect(describeFailure(null)).toEqual({ kind: "bug", message: "null", stack: "" });
 });
 
-test("without `log`, warnings go to the process, and messages of other tools are ignored", async () => {
+test("without `log`, warnings go to process.emitWarning, and messages from other tools are ignored", async () => {
   const warn = stub(process, "emitWarning", () => {});
   const { emit, started, worker, data } = await start();
   for (const message of [null, "text", {}, { kind: "batch" }]) await emit("message", message);
@@ -55,17 +55,20 @@ test.each([
   ["serving", true, [["n2"]]],
   ["serving", false, [null]],
   ["held", true, []],
-])("the direct route of a folder that is %s, with a port: %p", async (kind, hasPort, addresses) => {
-  const nodes = [1, 2].map((id) => ({ id, address: `n${id}` }));
-  const result = { kind, access: { nodes, hasPort }, direct: { node: { node: 2 } } };
-  const connect = mock();
-  for (const clients of [null, { connect }]) {
-    const { emit, started } = await start({ clients });
-    await emit("message", ready(result));
-    expect(started.value.result).toBe(result);
-  }
-  expect(connect.mock.calls.map(([, given]) => given)).toEqual(addresses);
-});
+])(
+  "the direct route is connected only if this process serves the folder (state: %s, has a port: %p)",
+  async (kind, hasPort, addresses) => {
+    const nodes = [1, 2].map((id) => ({ id, address: `n${id}` }));
+    const result = { kind, access: { nodes, hasPort }, direct: { node: { node: 2 } } };
+    const connect = mock();
+    for (const clients of [null, { connect }]) {
+      const { emit, started } = await start({ clients });
+      await emit("message", ready(result));
+      expect(started.value.result).toBe(result);
+    }
+    expect(connect.mock.calls.map(([, given]) => given)).toEqual(addresses);
+  },
+);
 
 test.each([
   ["the node's thread has exited", []],
@@ -77,7 +80,7 @@ test.each([
       ["error", new Error("second")],
     ],
   ],
-])("a failure is reported when the thread has ended: %s", async (message, events) => {
+])("a failure is reported only after the thread has exited: %s", async (message, events) => {
   for (const isReady of [false, true]) {
     const { emit, started, worker, posted } = await start();
     if (isReady) await emit("message", ready());
@@ -91,7 +94,7 @@ test.each([
   }
 });
 
-test("a stop follows the last work, is no failure, and delays the next thread on the folder", async () => {
+test("stopping waits for pending work, is not reported as a failure, and delays the next thread on the same folder", async () => {
   const { signal } = new AbortController();
   const { emit, started, posted, data } = await start({ signal });
   const earlier = await start({ data });
@@ -112,7 +115,7 @@ test("a stop follows the last work, is no failure, and delays the next thread on
   expect([failed.isSettled, stopping.isSettled, "options" in next]).toEqual([false, true, true]);
 });
 
-test("an abort stops the thread and waits for it, even if the node becomes ready", async () => {
+test("an abort stops the thread and waits for it to exit, even if the node becomes ready", async () => {
   const stopping = new AbortController();
   const { emit, started, posted } = await start({ signal: stopping.signal });
   stopping.abort("why");

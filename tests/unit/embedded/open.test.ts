@@ -1,4 +1,7 @@
-/** `open` with real threads, files and sockets. `bun run verify embedded` adds processes, crashes and Node.js. */
+/**
+ * Tests `open` with real threads, files and sockets. `bun run verify embedded` also covers multiple
+ * processes, crashes and Node.js.
+ */
 import { afterAll, expect, spyOn, test } from "bun:test";
 import * as fs from "node:fs";
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
@@ -19,7 +22,7 @@ afterAll(() => rmSync(folder, { recursive: true }));
 const at = (name: string): string => join(folder, name);
 const timeoutMs = 60_000;
 
-test("a folder is opened once at a time, keeps its data, and needs consent as a copy", async () => {
+test("a folder cannot be opened twice and keeps its data, and a copy opens only after acceptCopiedData", async () => {
   const data = at("single");
   const first = await open({ data, timeoutMs, electionMs: 1000 * nodeDefaults.electionMsMin });
   const large = "x".repeat(1 << 20);
@@ -34,7 +37,7 @@ test("a folder is opened once at a time, keeps its data, and needs consent as a 
 
   const copy = at("copy");
   cpSync(data, copy, { recursive: true });
-  // Without its seal, the journal is judged by its level.
+  // Without the seal, `open` has to check the journal's feature level.
   rmSync(join(copy, "node1.lock.sqlite"));
   await expect(open({ data: copy })).rejects.toThrow("call acceptCopiedData() once");
   expect(await acceptCopiedData({ data: copy })).toBe(true);
@@ -42,7 +45,7 @@ test("a folder is opened once at a time, keeps its data, and needs consent as a 
   expect(await third.count()).toBe(1);
 });
 
-test("the log of an open node ends with zeros where they help, and has none after close", async () => {
+test("the log is preallocated with zeros on file systems that benefit, and the zeros are removed on close", async () => {
   const data = at("zeros");
   const size = (): number => statSync(join(data, "node1.log")).size;
   const boat = await open({ data, timeoutMs });
@@ -52,27 +55,30 @@ test("the log of an open node ends with zeros where they help, and has none afte
   expect(size()).toBeLessThan(4096);
 });
 
-test.skipIf(lacksLinux())("zeros help only on ext4 and XFS, also below overlayfs", () => {
-  expect(overwritesInPlace(at("missing"))).toBe(false);
-  using statfs = spyOn(fs, "statfsSync");
-  const usual = { files: 65_536, bsize: 4096 };
-  const fileSystems = {
-    ext4: { type: 0xef53 },
-    xfs: { type: 0x58465342 },
-    overlay: { type: 0x794c7630 },
-    "overlay on btrfs": { type: 0x794c7630, files: 0 },
-    "overlay on zfs": { type: 0x794c7630, bsize: 131_072 },
-    btrfs: { type: 0x9123683e, files: 0 },
-    tmpfs: { type: 0x1021994 },
-  };
-  const helped = Object.entries(fileSystems).filter(([, fields]) => {
-    statfs.mockReturnValue({ ...usual, ...fields });
-    return overwritesInPlace(folder);
-  });
-  expect(helped.map(([name]) => name)).toEqual(["ext4", "xfs", "overlay"]);
-});
+test.skipIf(lacksLinux())(
+  "preallocation is used only on ext4 and XFS, including under overlayfs",
+  () => {
+    expect(overwritesInPlace(at("missing"))).toBe(false);
+    using statfs = spyOn(fs, "statfsSync");
+    const usual = { files: 65_536, bsize: 4096 };
+    const fileSystems = {
+      ext4: { type: 0xef53 },
+      xfs: { type: 0x58465342 },
+      overlay: { type: 0x794c7630 },
+      "overlay on btrfs": { type: 0x794c7630, files: 0 },
+      "overlay on zfs": { type: 0x794c7630, bsize: 131_072 },
+      btrfs: { type: 0x9123683e, files: 0 },
+      tmpfs: { type: 0x1021994 },
+    };
+    const helped = Object.entries(fileSystems).filter(([, fields]) => {
+      statfs.mockReturnValue({ ...usual, ...fields });
+      return overwritesInPlace(folder);
+    });
+    expect(helped.map(([name]) => name)).toEqual(["ext4", "xfs", "overlay"]);
+  },
+);
 
-test("`open` starts no node while the last one on its folder stops, however slowly", async () => {
+test("`open` waits for the folder's previous node to stop, no matter how long that takes", async () => {
   const data = at("slow");
   const first = await open({ data, timeoutMs });
   await first.put("k", "v");
@@ -94,7 +100,7 @@ test("`open` starts no node while the last one on its folder stops, however slow
   expect([startedEarly, started.length, (await second.get("k"))?.text()]).toEqual([0, 1, "v"]);
 });
 
-test("bad options and an aborted signal create nothing", async () => {
+test("`open` creates no folder if an option is invalid or the signal is already aborted", async () => {
   const data = at("refused");
   await expect(open({ data, id: 0 })).rejects.toMatchObject({ code: "invalid-argument" });
   await expect(open({ data, signal: AbortSignal.abort() })).rejects.toMatchObject({
@@ -103,7 +109,7 @@ test("bad options and an aborted signal create nothing", async () => {
   expect(existsSync(data)).toBe(false);
 });
 
-test("a single node grows by `join`, and hands over its leadership when it is disposed of", async () => {
+test("a second node can `join` a single node, which transfers leadership when it is disposed", async () => {
   const lines: string[] = [];
   const log = ({ message }: LogEntry): void => void lines.push(message);
   const promoted = Promise.withResolvers<void>();
@@ -130,7 +136,7 @@ test("a single node grows by `join`, and hands over its leadership when it is di
   expect(lines.join()).not.toContain("will not join");
 });
 
-test("a node with data does not join, says so, and its client ignores the other cluster", async () => {
+test("a node that already has data ignores `join` and logs that, and its client ignores the other cluster", async () => {
   const [own, other] = [`127.0.0.1:${basePort + 2}`, `127.0.0.1:${basePort + 3}`];
   const common = { insecure: true, timeoutMs, data: at("own"), listen: own };
   await using _ = await open({ ...common, data: at("other"), listen: other, id: 2 });
@@ -144,7 +150,7 @@ test("a node with data does not join, says so, and its client ignores the other 
   ]);
 });
 
-test("a failure of the node fails calls, watches and locks, and frees the folder", async () => {
+test("if the node fails, its calls, watches and locks fail too, and the folder is released", async () => {
   const data = at("failing");
   const failures: BoatError[] = [];
   const reported = Promise.withResolvers<void>();
@@ -157,7 +163,7 @@ test("a failure of the node fails calls, watches and locks, and frees the folder
   const leaders = boat.observe("nobody");
   await leaders.next();
   const ends = Promise.allSettled([watched, leaders.next(), boat.lock("job")]);
-  // The next segment cannot be created.
+  // This directory prevents the node from creating its next segment.
   mkdirSync(join(data, "node1.log.new"));
   const write = async (): Promise<void> => {
     for (;;) await boat.put("k", new Uint8Array(1 << 20));
@@ -176,7 +182,7 @@ test("a failure of the node fails calls, watches and locks, and frees the folder
   expect((await again.get("k"))?.bytes.length).toBe(1 << 20);
 });
 
-test("without a thread pool of its own, a disk reports each sync before the call returns", () => {
+test("a disk that always syncs inline reports each sync before the call returns", () => {
   const synced: number[] = [];
   const policy = new FsyncPolicy({ isAlwaysInline: true });
   const disk = new FileDisk(at("disk"), ({ operationId }) => synced.push(operationId), policy);
@@ -188,7 +194,7 @@ test("without a thread pool of its own, a disk reports each sync before the call
   expect(synced).toEqual([1, 2]);
 });
 
-test("the program of the thread uses nothing that Node.js 20 lacks", async () => {
+test("the worker thread's bundle uses no APIs that are missing in Node.js 20", async () => {
   const { outputs } = await Bun.build({
     entrypoints: [join(import.meta.dir, "../../../src/embedded/worker.ts")],
     ...{ target: "bun", minify: { whitespace: true } },

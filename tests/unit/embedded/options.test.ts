@@ -1,4 +1,6 @@
-/** The options of `open`: what is refused, and which node they describe. */
+/**
+ * Tests which `open` options are rejected, and which node configuration the valid options produce.
+ */
 
 import { afterAll, afterEach, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -60,7 +62,7 @@ test.each([
   [{ listen: "0.0.0.0:7101", secretFile }, "pass its address as `advertise`"],
   [{ secretFile: join(folder, "missing") }, "cannot be read"],
   [{ electionMs: 100 }, "too short"],
-])("case %# is refused", (options, message) => {
+])("invalid options are rejected with an explanation (case %#)", (options, message) => {
   expect(() => configOf(options)).toThrow(message);
 });
 
@@ -73,11 +75,11 @@ test.each([
   ...["a", "1a", "a1"].map((host) => [{ advertise: `${host}:7101`, secretFile }, "[::]:7101"]),
   [{ advertise: "[fd00::1]:7101", secretFile }, "[fd00::1]:7101"],
   [{ id: 2, peers, secretFile, advertise: "10.0.0.9:1" }, "10.0.0.9:1"],
-])("in case %#, the node binds to its address", (options, address) => {
+])("the node's listen address is derived from the options (case %#)", (options, address) => {
   expect(formatAddress(configOf(options).listen)).toBe(address);
 });
 
-test("without `id`, the node is that of the folder", () => {
+test("without `id`, the node ID is taken from the folder's files", () => {
   const data = join(folder, "ids");
   mkdirSync(data);
   writeFileSync(join(data, "node2.log"), "");
@@ -86,16 +88,16 @@ test("without `id`, the node is that of the folder", () => {
   expect(() => configOf({ data })).toThrow("contains nodes 2, 3");
 });
 
-test("a node leaves three quarters of the memory to its application", () => {
+test("by default, a node uses a quarter of the memory, but at least 128 MiB", () => {
   expect([256, 1024, 8192].map((mib) => defaultMemoryBytes(mib * 2 ** 20) / 2 ** 20)).toEqual([
     128, 256, 2048,
   ]);
 });
 
-test("no text of the code that an embedded node runs keeps a flag without its command", async () => {
+test("messages that an embedded node can produce mention a CLI flag only as part of a command", async () => {
   const root = join(import.meta.dir, "../../../src");
   const folders = "node,storage,replica,platform,store,backup,upgrade,embedded,connection,protocol";
-  // Flags that only the executable has, and what is no message.
+  // Matches flags that only the executable has, and strings that are not messages.
   const unreachable =
     /--advertise-client|node --http|expose-gc|--no-\$|--external|--accept-copied-data"/;
   const bare: string[] = [];
@@ -114,7 +116,7 @@ test("no text of the code that an embedded node runs keeps a flag without its co
   expect(bare).toEqual([]);
 });
 
-test("a full store names the option, and a restore the command that has the flag", () => {
+test("a store-full error names the `memoryBytes` option, and restore advice names the command that has the flag", () => {
   const { message } = replyError({ kind: "store-full", resource: "memory", quotaBytes: 1 << 25 });
   expect([message.includes("`memoryBytes`"), message.includes("--")]).toEqual([true, false]);
   const located = replyError({ kind: "store-full", resource: "disk", quotaBytes: 1, folder: "/a" });
@@ -126,14 +128,14 @@ test("a full store names the option, and a restore the command that has the flag
   );
 });
 
-test("in a container of 512 MiB, a node takes 128 MiB, and has a quota of at least 32 MiB", () => {
+test("in a 512 MiB container, a node uses 128 MiB and has a quota of at least 32 MiB", () => {
   const config = configOf({ memoryBytes: defaultMemoryBytes(512 * 2 ** 20) });
   const machine = { ...config, memoryBytes: config.memoryBytesMax, diskBytes: Infinity };
   expect(machine.memoryBytes).toBe(128 * 2 ** 20);
   expect(budgetsFor(machine).storeBytes).toBeGreaterThanOrEqual(32 * 2 ** 20);
 });
 
-test("errors name options instead of flags, and leave paths alone", () => {
+test("flags in error messages are replaced with option names, but paths are left unchanged", () => {
   expect(
     withOptionNames("--peers is wrong in /a/--data: pass --cluster-id 0a or --data FOLDER"),
   ).toBe("`peers` is wrong in /a/--data: pass `clusterId` 0a or `data`");
@@ -178,7 +180,7 @@ test.each([
   ["memoryBytes", 2 ** 27 + 0.5, "an integer from 134217728 to "],
   ["heartbeatMs", 2 ** 40, "an integer from "],
   ["electionMs", "1000", "an integer from "],
-])("`%s` is not %j, but %s", (name, value, rule) => {
+])("`%s` rejects %j because it must be %s", (name, value, rule) => {
   expect(refusalOf({ [name]: value })).toStartWith(
     `invalid-argument, open: \`${name}\` must be ${rule}`,
   );
@@ -192,11 +194,11 @@ test.each([
   [{ insecure: true, secretFile }, "`insecure` and `secretFile` are mutually exclusive"],
   [{ ...joins, id: undefined }, "`join` needs `id`"],
   [{ replaces: 1 }, "`replaces` needs `join`"],
-])("combination %# is an invalid argument", (options, rule) => {
+])("an invalid combination of options fails with invalid-argument (case %#)", (options, rule) => {
   expect(refusalOf(options)).toStartWith(`invalid-argument, open: ${rule}`);
 });
 
-test("the options reach the node", () => {
+test("the options are passed on to the node's configuration", () => {
   const tuning = { heartbeatMs: 70, electionMs: 900, memoryBytes: 2 ** 27 };
   const learner = { ...joins, join: ["a:1, b:2", "c:3"], learner: true, repair: true, ...tuning };
   expect(configOf({ ...learner, clusterId: "00000000000a" })).toMatchObject({
@@ -222,7 +224,7 @@ test("the options reach the node", () => {
   expect(["s3://b/p", "b"].map(resolveLocation)).toEqual(["s3://b/p", join(process.cwd(), "b")]);
 });
 
-/** The options of `open`, from the error that lists them. */
+/** Returns the names of all `open` options, parsed from the error message for an unknown option. */
 function optionNames(): string[] {
   try {
     return configOf({ unknown: 1 }) && [];
@@ -231,7 +233,7 @@ function optionNames(): string[] {
   }
 }
 
-test("advice about a flag of the node names the option of `open` with the same meaning", () => {
+test("in advice, a flag of the `node` command is replaced with the equivalent `open` option", () => {
   const wordsOf = (name: string) => name.split(/-|(?=[A-Z])/).map((word) => word.toLowerCase());
   const flags = ["data", ...Object.keys(nodeCommand.args)];
   const named = flags.flatMap((flag) => {
@@ -241,7 +243,7 @@ test("advice about a flag of the node names the option of `open` with the same m
   });
   const options = optionNames();
   expect(options).toEqual(expect.arrayContaining(named));
-  // No message that an application can see names these two flags.
+  // These two flags never appear in a message that an application can see.
   for (const flag of flags.filter((name) => !["learner", "insecure"].includes(name)))
     if (
       options.some(
@@ -253,7 +255,7 @@ test("advice about a flag of the node names the option of `open` with the same m
 });
 
 test.each(["at", "prefix", "overwrite", "store", "follow"])(
-  "advice about --%s, which `open` lacks, names a command that has the flag",
+  "advice about --%s, which has no equivalent `open` option, names a command that has the flag",
   (flag) => {
     const advice = withOptionNames(`(--${flag})`);
     const [, name] = new RegExp(`^\\(\`rusty-boat cluster (\\w+) --${flag}\`\\)$`).exec(advice);
@@ -261,12 +263,12 @@ test.each(["at", "prefix", "overwrite", "store", "follow"])(
   },
 );
 
-test("text that only looks like a flag, and commands in backticks, stay as they are", () => {
+test("commands in backticks and text that only resembles a flag are left unchanged", () => {
   const text = "--constructor a--id `x --id`";
   expect(withOptionNames(text)).toBe(text);
 });
 
-// The errors come from the code that throws them, so a reworded message fails here.
+// These errors are created by the production code, so the test fails if a message is reworded.
 test.each([
   ["call acceptCopiedData() once", () => copiedJournalError({ folder, node: 1 }, null)],
   [
@@ -281,14 +283,14 @@ test.each([
       return resolveCluster({ nodes, gateways: [] }).catch((error) => error);
     },
   ],
-])("an application gets the advice %j, and no flag", async (advice, create) => {
+])("an application is advised to %j, without any CLI flags", async (advice, create) => {
   const { message } = toBoatError({ kind: "operator", details: (await create()).details }, folder);
   expect(`${message}\n`).toContain(`${advice}\n`);
-  // Only the commands that it suggests have flags.
+  // Flags may appear only inside suggested commands.
   expect(message.replaceAll(/rusty-boat cluster .*/g, "")).not.toContain("--");
 });
 
-test("advice that depends on the audience uses the text for embedded nodes", () => {
+test("if advice has separate CLI and embedded versions, an application gets the embedded version", () => {
   const suggestions = [{ commandLine: "pass --fast", embedded: "call `open` again" }];
   const details = { code: "damaged", message: "cannot start", reason: "why", suggestions };
   expect(toBoatError({ kind: "operator", details }, "/d").message).toBe(
@@ -296,7 +298,7 @@ test("advice that depends on the audience uses the text for embedded nodes", () 
   );
 });
 
-test("the advice of a node names calls and commands that an application has", () => {
+test("a node's suggestions are translated into calls and commands that an application can use", () => {
   const suggestions = [
     "pass --id",
     { command: "cluster down" },
@@ -327,7 +329,7 @@ test("the advice of a node names calls and commands that an application has", ()
   });
 });
 
-test("a port needs a secret and an address, and a secret in the folder excludes `insecure`", () => {
+test("listening on a port requires a secret and a reachable address, and `insecure` is rejected if the folder contains a secret", () => {
   expect(refusalOf({ listen: "127.0.0.1:1" })).toStartWith("secret-required, ");
   expect(refusalOf({ listen: "0.0.0.0:1", secretFile })).toStartWith("local-address, ");
   const data = join(folder, "with-secret");
@@ -338,7 +340,7 @@ test("a port needs a secret and an address, and a secret in the folder excludes 
   );
 });
 
-test("the peers give the id of the cluster, and any remote address limits the datagrams", () => {
+test("the cluster ID is derived from `peers`, and any remote address lowers the maximum datagram size", () => {
   const config = configOf({ id: 3, peers, secretFile, electionMs: nodeLimits.electionMsMax });
   expect([config.clusterId, config.join]).toEqual([derivedClusterId(config.peers), null]);
   const { loopback, network } = datagramBytesDefault;
@@ -346,7 +348,7 @@ test("the peers give the id of the cluster, and any remote address limits the da
   expect(all.map(({ datagramBytesMax }) => datagramBytesMax)).toEqual([loopback, network, network]);
 });
 
-test("the thread gets absolute paths, and only values that can be copied", async () => {
+test("the settings sent to the thread contain absolute paths and only cloneable values", async () => {
   const options = {
     data: "d",
     secretFile: "k",

@@ -1,4 +1,7 @@
-/** `open` on the folder that an embedded node of an earlier release has written, and the commands in the advice of errors. */
+/**
+ * Tests `open` on a folder written by an earlier release's embedded node, and the commands that
+ * error messages suggest.
+ */
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -27,7 +30,7 @@ async function oldFolder(name: string, recording: Recording) {
 }
 
 test.each(recordings.filter(({ level }) => level < latestLevel))(
-  "level $level is raised once, before `open` returns to any caller",
+  "a folder at level $level is upgraded once, before `open` returns to any caller",
   async (recording) => {
     const { options, warnings, raised } = await oldFolder(`level-${recording.level}`, recording);
     const start = async (): Promise<void> => {
@@ -40,7 +43,7 @@ test.each(recordings.filter(({ level }) => level < latestLevel))(
   },
 );
 
-test("a guest of an earlier release holds the level back until it leaves", async () => {
+test("the level is not raised while a client from an earlier release is connected", async () => {
   const { options, warnings, raised } = await oldFolder("beside", recordings[0]!);
   const opening = open(options);
   const guest = await eventually("the folder has a holder", async () => {
@@ -68,6 +71,6 @@ test.each([
   ["`cluster status`", "C:\\a b", '`rusty-boat cluster status --data "C:\\a b"`'],
   ["`cluster upgrade --nodes a:1`", "/a", "`cluster upgrade --nodes a:1`"],
   ["`rusty-boat node` and `open`", "/a", "`rusty-boat node` and `open`"],
-])("the advice %s for the folder %s is %s", (text, folder, expected) => {
+])("the advice %s is adapted to the folder %s as %s", (text, folder, expected) => {
   expect(withDataFlag(text, folder)).toBe(expected);
 });

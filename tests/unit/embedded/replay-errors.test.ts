@@ -1,11 +1,13 @@
-/** A call that times out while an embedded node replays its log says so. */
+/**
+ * Checks that if a call times out while an embedded node is replaying its log, the error says so.
+ */
 import { expect, test } from "bun:test";
 import { realMachine } from "../../../src/connection/client.ts";
 import { ClientNetwork } from "../../../src/embedded/thread-network.ts";
 import { Boat } from "../../../src/index.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 
-test("the error names the replay while it lasts, and not afterwards", async () => {
+test("a timeout error mentions the log replay only while the node is replaying", async () => {
   const network = new ClientNetwork();
   const target = {
     nodes: [{ id: 1, address: { host: "127.0.0.1", port: 0 } }],
