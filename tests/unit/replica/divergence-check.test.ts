@@ -1,4 +1,7 @@
-/** Servers that applied the same log have the same store; a server whose store differs stops. */
+/**
+ * Tests the divergence check. Servers that have applied the same log must have the same store hash,
+ * and a server whose hash differs must stop.
+ */
 import { expect, test } from "bun:test";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/types.ts";
@@ -12,7 +15,7 @@ const noop = (at: number): Entry => ({
   ...{ index: logIndex(at), term: term(1), time: millis(0), kind: "noop", body: null },
 });
 
-/** A follower of n2 that has applied `entries` no-ops, so the hash of its store is 0. */
+/** Returns a follower of n2 that has applied `entries` no-ops, so its store hash is still 0. */
 function follower(entries: number): LoneReplica {
   const replica = new LoneReplica();
   append(replica, { from: 0, to: entries });
@@ -30,14 +33,14 @@ function append(replica: LoneReplica, { from, to }: { from: number; to: number }
 
 const stop = (replica: LoneReplica) => replica.last?.stop?.details ?? null;
 
-test("an equal hash is compared without consequences", () => {
+test("a matching hash is counted and the server keeps running", () => {
   const replica = follower(3);
   replica.receiveHash(two, { index: logIndex(3), hash: 0 });
   expect(stop(replica)).toBeNull();
   expect(replica.replica.counters.get("hashes-compared")).toBe(1);
 });
 
-test("a different hash stops the server; the error names the entry, both hashes and the next commands", () => {
+test("a mismatched hash stops the server with an error that names the entry, the hash and a command to run", () => {
   const replica = follower(3);
   replica.receiveHash(two, { index: logIndex(3), hash: 0xabc });
   expect(stop(replica)).toMatchObject({ code: "store-diverged", exitCode: 6 });
@@ -47,11 +50,11 @@ test("a different hash stops the server; the error names the entry, both hashes 
     command: "inspect --diff",
     dataFiles: ["node2.log", "node1.log"],
   });
-  // The server ignores all input and sends nothing.
+  // A stopped server ignores all input and sends nothing.
   expect(replica.wait(1000).messages).toEqual([]);
 });
 
-test("a hash of a later entry is compared when exactly that entry is applied", () => {
+test("a hash for a future entry is compared exactly when that entry is applied", () => {
   const replica = follower(3);
   replica.receiveHash(two, { index: logIndex(5), hash: 0xabc });
   append(replica, { from: 3, to: 4 });
@@ -60,14 +63,14 @@ test("a hash of a later entry is compared when exactly that entry is applied", (
   expect(stop(replica)?.message).toContain("after entry 5");
 });
 
-test("a hash of an earlier entry is ignored", () => {
+test("a hash for an earlier entry is ignored", () => {
   const replica = follower(3);
   replica.receiveHash(two, { index: logIndex(2), hash: 0xabc });
   expect(stop(replica)).toBeNull();
   expect(replica.replica.counters.get("late-hashes")).toBe(1);
 });
 
-test("a lagging follower keeps the first hash, and newer ones do not replace it", () => {
+test("a lagging follower keeps the first hash that it receives instead of replacing it with newer ones", () => {
   const replica = follower(1);
   for (const index of [3, 4, 5]) {
     replica.receiveHash(two, { index: logIndex(index), hash: index === 3 ? 0 : 0xabc });
@@ -77,7 +80,7 @@ test("a lagging follower keeps the first hash, and newer ones do not replace it"
   expect(stop(replica)).toBeNull();
 });
 
-test("a leader sends its hash to all followers once a second; a follower sends none", () => {
+test("a leader sends its hash to every follower once a second, and followers do not send theirs", () => {
   const replica = new LoneReplica();
   replica.winElection();
   replica.receive({
@@ -106,11 +109,11 @@ test("a leader sends its hash to all followers once a second; a follower sends n
   expect(silent.hashes).toEqual([]);
 });
 
-test("if a snapshot skips the entry of an expected hash, the next hash is compared", () => {
+test("if a snapshot skips past the entry of a pending hash, the next hash is compared instead", () => {
   const counters = new Counters();
   const check = new DivergenceCheck(counters);
   check.onPeerHash(two, { index: logIndex(5), hash: 1 }, { applied: logIndex(3), ours: 0 });
-  // The store was replaced by that of a snapshot up to entry 8.
+  // The server has installed a snapshot that covers the log up to entry 8.
   check.onPeerHash(two, { index: logIndex(9), hash: 2 }, { applied: logIndex(8), ours: 0 });
   expect(check.awaitedIndex).toBe(logIndex(9));
   check.onApplied(3);

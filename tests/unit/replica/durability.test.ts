@@ -1,6 +1,6 @@
 /**
- * The durability gate: a server writes its state to disk before it answers (Raft paper §5.1, "before responding to
- * RPCs").
+ * Tests the durability gate, which makes a server write its state to disk before it responds (Raft
+ * paper §5.1, "before responding to RPCs").
  */
 
 import { describe, expect, test } from "bun:test";
@@ -49,7 +49,7 @@ const put = (id: number, sequence: number) =>
     operation: putOperation("k", encodeUtf8(`v${sequence}`)),
   });
 
-/** The server knows term 1, the term is durable, and it has not voted. */
+/** Returns a server that has durably stored term 1 and has not voted. */
 function inTermOne(): LoneReplica {
   const replica = new LoneReplica();
   replica.receive({
@@ -62,8 +62,8 @@ function inTermOne(): LoneReplica {
 
 const kinds = (messages: readonly Message[]): string[] => messages.map(({ kind }) => kind);
 
-describe("votes and acknowledgements wait for the disk", () => {
-  test("a granted vote is sent when it is durable", () => {
+describe("votes and acknowledgments wait for the disk", () => {
+  test("a vote is sent only after it is durable", () => {
     const replica = new LoneReplica();
     expect(replica.receive(voteRequest(1)).messages).toEqual([]);
     expect(replica.syncsInFlight).toBe(1);
@@ -71,7 +71,7 @@ describe("votes and acknowledgements wait for the disk", () => {
     expect(messages).toMatchObject([{ kind: "vote-response", answer: "granted", term: 1 }]);
   });
 
-  test("an append is acknowledged when its entries are durable", () => {
+  test("an append is acknowledged only after its entries are durable", () => {
     const replica = new LoneReplica();
     expect(replica.receive(append(1, [entry(1, 1)])).messages).toEqual([]);
     expect(replica.finishSync().messages).toMatchObject([
@@ -98,13 +98,13 @@ describe("votes and acknowledgements wait for the disk", () => {
     });
   });
 
-  test("an acknowledgement waits for its entries even if the term is already durable", () => {
+  test("an acknowledgment waits for its entries to be synced even if the term is already durable", () => {
     const replica = inTermOne();
     expect(replica.receive(append(1, [entry(1, 1)])).messages).toEqual([]);
     expect(replica.finishSync().messages).toMatchObject([{ answer: { index: 1 } }]);
   });
 
-  test("a candidate requests votes when its vote for itself is durable", () => {
+  test("a candidate requests votes only after its vote for itself is durable", () => {
     const replica = new LoneReplica();
     replica.wait(1200);
     const granted = { from: two, to: one, answer: "granted", term: term(1) } as const;
@@ -112,13 +112,13 @@ describe("votes and acknowledgements wait for the disk", () => {
     expect(kinds(replica.finishSync().messages)).toEqual(["vote-request", "vote-request"]);
   });
 
-  test("no message is sent in a term that is not durable", () => {
+  test("no message is sent in a new term until that term is durable", () => {
     const replica = new LoneReplica();
     expect(replica.receive(heartbeat(3, 1)).messages).toEqual([]);
     expect(replica.finishSync().messages).toMatchObject([{ kind: "heartbeat-response", term: 3 }]);
   });
 
-  test("an acknowledgement that arises during an fsync waits for the next one", () => {
+  test("entries that arrive during an fsync are acknowledged only after the next fsync", () => {
     const replica = new LoneReplica();
     replica.receive(append(1, [entry(1, 1)]));
     replica.receive(append(1, [entry(1, 1), entry(2, 1)]));
@@ -129,7 +129,7 @@ describe("votes and acknowledgements wait for the disk", () => {
     expect(replica.finishSync().messages).toMatchObject([{ answer: { index: 2 } }]);
   });
 
-  test("an acknowledgement of an older term is dropped", () => {
+  test("a pending acknowledgment is dropped if the term changes", () => {
     const replica = new LoneReplica();
     replica.receive(append(1, [entry(1, 1)]));
     const successor = { from: three, to: one, term: term(2), reason: "transfer" } as const;
@@ -205,24 +205,24 @@ describe("group commit", () => {
   });
 });
 
-describe("a server that stops", () => {
+describe("a server that is shutting down", () => {
   const lastAppend = (replica: LoneReplica) => {
     const effect = replica.last?.disk.at(-1);
     return effect?.kind === "append" ? effect.bytes.length : null;
   };
 
-  test("writes the trailer of its journal as soon as the fsync in flight has completed", () => {
+  test("writes the journal trailer as soon as the in-flight fsync completes", () => {
     const replica = new LoneReplica();
     replica.receive(append(1, [entry(1, 1)]));
     replica.handle({ kind: "prepare-stop" });
     expect(lastAppend(replica)).toBeNull();
-    // Until then, the server does not wake up again and again.
+    // The server must not busy-loop while it waits for the fsync.
     expect(replica.last!.wakeAt).toBeGreaterThan(0);
     replica.finishSync();
     expect(lastAppend(replica)).toBe(batchHeaderRecordBytes);
   });
 
-  test("records the cluster time first if there are leases, and then writes the trailer", () => {
+  test("records the cluster time before it writes the trailer, if there are leases", () => {
     const replica = new LoneReplica({ peers: 1 });
     replica.wait(1200);
     replica.finishSyncs();
@@ -239,7 +239,7 @@ describe("a server that stops", () => {
     expect(lastAppend(replica)).toBe(batchHeaderRecordBytes);
   });
 
-  test("ignores datagrams, which could cause further writes", () => {
+  test("ignores incoming datagrams, because they could cause more writes", () => {
     const replica = new LoneReplica();
     replica.handle({ kind: "prepare-stop" });
     replica.receive(append(1, [entry(1, 1)]));
@@ -267,7 +267,7 @@ describe("disk errors", () => {
     expect(replica.last?.stop?.details).toMatchObject({ code: "disk-full", exitCode: 7 });
   });
 
-  test("a leader whose disk stalls steps down and starts no election", () => {
+  test("a leader with a stalled disk steps down and does not campaign until the disk recovers", () => {
     const replica = new LoneReplica();
     replica.winElection();
     replica.request(put(1, 1));
@@ -284,7 +284,7 @@ describe("disk errors", () => {
   });
 });
 
-/** The heartbeat response of a follower if the replica leads. */
+/** Returns a follower's response to the replica's latest heartbeat round. */
 function heartbeatResponse(from: typeof two, { replica }: LoneReplica): Message {
   const { role } = replica.state;
   const round = role.kind === "leader" ? role.round : 0;

@@ -1,4 +1,7 @@
-/** A new server sends no votes and acknowledgements until all peers have stored its incarnation (P16). */
+/**
+ * Tests the identity handshake. A new server must not send votes or acknowledgments until all of
+ * its peers have stored its incarnation (P16).
+ */
 
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -25,12 +28,12 @@ const append: Message = {
   ...{ kind: "append-request", from: two, to: one, term: term(1), previous: nothing },
   ...{ entries: [first], commitIndex: logIndex(0) },
 };
-/** The incarnation of LoneReplica. */
+/** The incarnation that LoneReplica uses. */
 const own = 77;
 const confirmation = { kind: "response", incarnation: own } as const;
 const identityRequest = { kind: "request" } as const;
 
-test("with an unconfirmed peer, votes and acknowledgements are not sent", () => {
+test("a server sends no votes or acknowledgments until its peers have confirmed its identity", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receive(voteRequest);
   replica.receive(append);
@@ -40,7 +43,7 @@ test("with an unconfirmed peer, votes and acknowledgements are not sent", () => 
   expect(replica.replica.describe()).toContain("(unconfirmed-by 2 3)");
 });
 
-test("a wiped server is not elected by late votes for its earlier incarnation", () => {
+test("a wiped server is not elected by delayed votes for its previous incarnation", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   const { state } = replica.replica;
   replica.wait(state.settings.timing.electionMsMax);
@@ -51,7 +54,7 @@ test("a wiped server is not elected by late votes for its earlier incarnation", 
   expect(state.role.kind).toBe("candidate");
 });
 
-test("when all peers have confirmed, votes and acknowledgements are sent", () => {
+test("a server starts acknowledging entries once all peers have confirmed its identity", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receiveIdentity(two, confirmation);
   replica.receiveIdentity(three, confirmation);
@@ -61,7 +64,7 @@ test("when all peers have confirmed, votes and acknowledgements are sent", () =>
   expect(replica.replica.describe()).not.toContain("unconfirmed-by");
 });
 
-test("unconfirmed peers are asked once per heartbeat interval", () => {
+test("peers that have not confirmed are asked again every heartbeat interval", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   expect(askedPeers(replica)).toEqual([two, three]);
   replica.receiveIdentity(two, confirmation);
@@ -71,7 +74,7 @@ test("unconfirmed peers are asked once per heartbeat interval", () => {
   expect(askedPeers(replica)).toEqual([]);
 });
 
-test("other messages of a peer do not count as a confirmation", () => {
+test("other messages from a peer do not count as a confirmation", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receive(append);
   replica.receiveIdentity(three, identityRequest);
@@ -79,7 +82,7 @@ test("other messages of a peer do not count as a confirmation", () => {
   expect(replica.replica.describe()).toContain("(unconfirmed-by 2 3)");
 });
 
-test("a server that is no member gets no answer about its identity", () => {
+test("identity requests from non-members are ignored", () => {
   const replica = new LoneReplica();
   replica.receiveIdentity(nodeId(7), identityRequest);
   replica.finishSyncs();
@@ -87,7 +90,7 @@ test("a server that is no member gets no answer about its identity", () => {
   expect(replica.identityMessages.filter(({ to }) => to === 7)).toEqual([]);
 });
 
-test("a peer that knows a different incarnation stays unconfirmed, and the log says why", () => {
+test("a peer that has stored a different incarnation does not count as confirmed, and this is logged once", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receiveIdentity(two, confirmation);
   replica.receiveIdentity(three, { kind: "response", incarnation: own + 1 });
@@ -97,7 +100,7 @@ test("a peer that knows a different incarnation stays unconfirmed, and the log s
   expect(replica.last?.events).toEqual([]);
 });
 
-test("peers that do not answer are logged once, except those that have rejected this server", () => {
+test("unresponsive peers are logged once, leaving out peers that have rejected this server", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receiveIdentity(three, { kind: "response", incarnation: own + 1 });
   const events = Array.from({ length: 200 }, () => {
@@ -108,7 +111,7 @@ test("peers that do not answer are logged once, except those that have rejected 
   expect(waits).toEqual([expect.objectContaining({ text: expect.stringContaining("n2") })]);
 });
 
-test("a peer gets its answer when its incarnation is durable", () => {
+test("an identity request is answered only after the peer's incarnation is durable", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receiveIdentity(two, identityRequest);
   expect(replica.identityMessages.filter(({ kind }) => kind === "response")).toEqual([]);
@@ -117,7 +120,7 @@ test("a peer gets its answer when its incarnation is durable", () => {
   expect(replica.identityMessages).toContainEqual(answer as never);
 });
 
-test("a peer with a changed incarnation gets the known one as response, and its other messages are rejected", () => {
+test("a peer whose incarnation has changed is rejected and is told which incarnation was stored", () => {
   const replica = new LoneReplica();
   replica.receiveIdentity(two, identityRequest, 4711);
   expect(replica.identityMessages.at(-1)).toEqual({
@@ -126,7 +129,7 @@ test("a peer with a changed incarnation gets the known one as response, and its 
   expect(replica.replica.counters.get("dropped-wrong-incarnation")).toBe(1);
 });
 
-test("the confirmation of a wiped peer does not count", () => {
+test("a confirmation from a wiped peer does not count", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receive(append);
   replica.receiveIdentity(three, confirmation);
@@ -138,7 +141,7 @@ test("the confirmation of a wiped peer does not count", () => {
   expect(replica.replica.describe()).not.toContain("unconfirmed-by");
 });
 
-test("the incarnation in the configuration replaces one that was seen earlier", () => {
+test("the incarnation in the configuration overrides one that was seen earlier", () => {
   const [seen, replacement] = [1002, 2002];
   const peers = new Peers({
     ...{ me: one, incarnation: own, report: () => {} },
@@ -154,7 +157,7 @@ test("the incarnation in the configuration replaces one that was seen earlier", 
   expect([check(seen), check(replacement)]).toEqual(["refused", "known"]);
 });
 
-test("a peer that was first known from the configuration gets an answer, too", () => {
+test("an initial member's incarnation is stored on first contact even if the configuration already lists it", () => {
   const info = { id: two, address: null, incarnation: incarnationOf(two) };
   const peers = new Peers({
     ...{ me: one, incarnation: own, report: () => {} },
@@ -180,7 +183,7 @@ test("the incarnation of a member that joined later is not stored", () => {
   expect(peers.knownIncarnation(two)).toBeNull();
 });
 
-test("a server that joined does not wait for members of an older configuration", () => {
+test("a server that joined later does not wait for the initial members to confirm it", () => {
   const unconfirmedPeersOf = (me: typeof two, initialMembers: readonly (typeof two)[]) =>
     new Peers({
       ...{ me, incarnation: own },
@@ -195,14 +198,14 @@ test("a server that joined does not wait for members of an older configuration",
   expect(unconfirmedPeersOf(one, [one, two, three])).toEqual([two, three]);
 });
 
-test("the confirmation survives a restart", () => {
+test("a completed handshake survives a restart", () => {
   const replica = new LoneReplica();
   const restarted = new LoneReplica({ disk: replica.disk, unconfirmed: true });
   expect(askedPeers(restarted)).toEqual([]);
   expect(restarted.replica.describe()).not.toContain("unconfirmed-by");
 });
 
-test("a restart before all peers have confirmed starts the handshake again", () => {
+test("the handshake starts over if the server restarts before all peers have confirmed", () => {
   const replica = new LoneReplica({ unconfirmed: true });
   replica.receiveIdentity(two, confirmation);
   replica.finishSyncs();
@@ -210,14 +213,14 @@ test("a restart before all peers have confirmed starts the handshake again", () 
   expect(askedPeers(restarted)).toEqual([two, three]);
 });
 
-/** The peers that the replica asks at the next heartbeat interval. */
+/** Waits for one heartbeat interval and returns the peers that were sent an identity message. */
 function askedPeers(replica: LoneReplica): readonly number[] {
   const before = replica.identityMessages.length;
   replica.wait(60);
   return replica.identityMessages.slice(before).map(({ to }) => to);
 }
 
-test("a wiped server and a lagging one cannot form a majority without a committed write", () => {
+test("a wiped server and a lagging server cannot form a majority that is missing a committed write", () => {
   const cluster = new SimCluster({ seed: 3, servers: 3 });
   cluster.start();
   const until = (done: () => boolean, ms = 5000) => cluster.runUntil(done, ms);
@@ -243,7 +246,7 @@ test("a wiped server and a lagging one cannot form a majority without a committe
   expect(get.result).toMatchObject({ kind: "committed", reply: { value: encodeUtf8("new") } });
 });
 
-test("wiped initial members cannot form a second cluster while one member has its data", () => {
+test("wiped initial members cannot form a second cluster while another member still has its data", () => {
   const cluster = new SimCluster({ seed: 4, servers: 3 });
   cluster.start();
   const until = (done: () => boolean, ms = 5000) => cluster.runUntil(done, ms);

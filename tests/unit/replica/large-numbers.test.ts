@@ -1,4 +1,7 @@
-/** A cluster that has run for years: log indexes, terms and cluster time pass the limits of 32-bit integers. */
+/**
+ * Simulates a cluster that has been running for years, so that log indexes, terms and cluster time
+ * exceed the range of 32-bit integers.
+ */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -19,7 +22,7 @@ for (const [name, start] of [
   ["2^32", 2 ** 32 - 3],
   ["2^40", 2 ** 40],
 ] as const) {
-  test(`writes, leases, snapshots and restarts work around ${name}`, () => {
+  test(`writes, leases, snapshots and restarts work when indexes, terms and times pass ${name}`, () => {
     const cluster = new SimCluster({
       ...{ seed: 5, servers: 3 },
       start: { index: logIndex(start), term: term(start), time: millis(start) },

@@ -1,4 +1,4 @@
-/** Responses to clients that need many datagrams. */
+/** Tests client responses that span many datagrams. */
 import { expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -23,14 +23,14 @@ const put = (session: number, sequence: number, value: Uint8Array): StoreCommand
   operation: putOperation(toBinaryString(encodeUtf8(`${session}-${sequence}`)), value),
 });
 
-/** The leader of a single-server cluster that stores one megabyte in twenty values. */
+/** Returns the leader of a single-server cluster that stores 20 values, one megabyte in total. */
 function leaderWithMegabyte(): LoneReplica {
   const replica = new LoneReplica({ peers: 1 });
   replica.wait(1200);
   replica.finishSyncs();
   replica.request(writeRequest(1, { kind: "register", nonce: 1 }));
   replica.finishSyncs();
-  // The session is entry 3, after the no-op and the feature level.
+  // The session ID is 3, because the registration follows the no-op and the feature level entry.
   for (let key = 1; key <= 20; key++) {
     replica.request(writeRequest(key, put(3, key, new Uint8Array(50_000))));
     replica.finishSyncs();
@@ -47,7 +47,7 @@ const readAll = (id: number): ClientRequest => ({
   },
 });
 
-test(`a datagram that requests gigabytes gets "busy" for most of its reads`, () => {
+test(`if one batch requests hundreds of megabytes, most of its reads are rejected as "busy"`, () => {
   const replica = leaderWithMegabyte();
   const { responses } = replica.request(...Array.from({ length: 500 }, (_, at) => readAll(at + 1)));
   const busy = responses.filter(({ outcome }) => outcome.kind === "busy");
@@ -57,7 +57,7 @@ test(`a datagram that requests gigabytes gets "busy" for most of its reads`, () 
 const requestFrom = (from: Address, request: ClientRequest): ReplicaInput =>
   fromClient("request-batch", encodeRequestBatch([request]), { from });
 
-test("a lost chunk of a response is sent again although thousands of other clients have sent requests", () => {
+test("a lost response chunk is retransmitted even after thousands of other clients have sent requests", () => {
   const { replica } = leaderWithMegabyte();
   const from = { host: "10.0.0.1", port: 9000 };
   const chunksTo = (now: number, inputs: readonly ReplicaInput[]): number =>
@@ -70,7 +70,7 @@ test("a lost chunk of a response is sent again although thousands of other clien
   expect(chunksTo(5000 + senderTiming.firstTimeoutMs, [{ kind: "tick" }])).toBeGreaterThan(1);
 });
 
-test("a large response is sent to the exact source address, however it is written", () => {
+test("a large response is sent to the request's exact source address, even an unusual one", () => {
   const replica = leaderWithMegabyte();
   const from = { host: "fe80::1%eth0", port: 0 };
   const effects = replica.replica.handle(millis(5000), [requestFrom(from, readAll(1))]);

@@ -1,4 +1,7 @@
-/** Whole clusters whose datagrams arrive late: after a retry, and after a restart of their sender or receiver. */
+/**
+ * Tests whole clusters in which datagrams arrive late: after the request was retried, or after the
+ * sender or receiver restarted.
+ */
 import { expect, test } from "bun:test";
 import { between } from "../../../src/base/random.ts";
 import type { SimRequest } from "../../../src/simulator/client.ts";
@@ -11,7 +14,7 @@ function startCluster(seed: number) {
   cluster.start();
   const client = cluster.client();
   const increment = () => client.submit({ kind: "incr", key: "n", by: 1 }, { timeoutMs: 30_000 });
-  /** Waits for the requests, and returns the numbers in their replies. */
+  /** Waits for the requests to complete, and returns the counter value from each reply. */
   const valuesOf = (requests: readonly SimRequest[]) => {
     cluster.runUntil(() => requests.every(({ result }) => result !== null), 30_000);
     return requests.map(({ result }) =>
@@ -28,7 +31,7 @@ function startCluster(seed: number) {
 }
 
 test.each([1, 2, 3])(
-  "replies that arrive after retries complete their own requests (seed %d)",
+  "replies that arrive after a retry are matched to the right requests (seed %d)",
   (seed) => {
     const { cluster, client, increment, valuesOf, storedValues } = startCluster(seed);
     valuesOf([increment()]);
@@ -50,7 +53,7 @@ test.each([1, 2, 3])(
 );
 
 test.each([1, 2, 3])(
-  "datagrams from before a restart change nothing after it (seed %d)",
+  "duplicates of datagrams that were sent before a restart have no effect afterward (seed %d)",
   (seed) => {
     const { cluster, increment, valuesOf, storedValues } = startCluster(seed);
     // Each datagram arrives a second time, up to two seconds later.

@@ -1,4 +1,7 @@
-/** The feature level: when it is raised, what it admits, and what a server does with a level that it does not support. */
+/**
+ * Tests feature levels: when the level is raised, which commands and members each level allows, and
+ * how a server handles a level that it does not support.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -41,7 +44,7 @@ const levelEntries = ({ replica }: LoneReplica) =>
     .filter(({ kind }) => kind === "level")
     .map(({ body }) => body);
 
-/** Both followers acknowledge the whole log. */
+/** Commits the whole log by syncing it and having both followers acknowledge it. */
 function commit(lone: LoneReplica): void {
   lone.finishSyncs();
   const answer = { kind: "accepted", index: lone.replica.state.log.lastIndex } as const;
@@ -49,7 +52,7 @@ function commit(lone: LoneReplica): void {
     lone.receive({ kind: "append-response", from, to: one, term: term(1), answer });
 }
 
-/** Time passes, and the followers keep responding. */
+/** Advances the clock by `ms` while the followers keep responding to the leader. */
 function lead(lone: LoneReplica, ms: number): void {
   for (let passed = 0; passed < ms; passed += heartbeatMs) {
     lone.wait(heartbeatMs);
@@ -57,14 +60,16 @@ function lead(lone: LoneReplica, ms: number): void {
   }
 }
 
-/** The peer answers the last question that it was asked. */
+/** Makes peer `from` answer the most recent level request with `level`. */
 function answer(lone: LoneReplica, from: number, level: number): void {
   const { askedAt } = lone.levelMessages.findLast(({ to }) => to === from)!;
   const body = levelMessageSchema.encode({ kind: "response", level: featureLevel(level), askedAt });
   lone.handle(fromNode(nodeId(from), "level-exchange", body));
 }
 
-/** The leader of a cluster whose other initial members did not announce a level. */
+/**
+ * Returns a leader that is at level 1 because the other initial members never announced a level.
+ */
 function leaderAtFirstLevel(): LoneReplica {
   const lone = new LoneReplica();
   lone.winElection();
@@ -99,7 +104,7 @@ describe("a new cluster", () => {
     expect(levelsOf([3]).levels()).toEqual([1, 1, 1]);
   });
 
-  test("keeps its level when its last old member is upgraded, whichever server leads", () => {
+  test("stays at its level after its last old member is upgraded, no matter which server is the leader", () => {
     const { simulated, levels } = levelsOf([3]);
     simulated.server(3).kill();
     simulated.server(3).changeRelease(featureLevel(2));
@@ -112,7 +117,7 @@ describe("a new cluster", () => {
     expect(levels()).toEqual([1, 1, 1]);
   });
 
-  test("registers no session before its store has an id", () => {
+  test("does not register sessions until its store has an ID", () => {
     const lone = new LoneReplica({ supportedLevel: latestLevel });
     const register = () => lone.request(writeRequest(1, { kind: "register", nonce: 1 })).responses;
     const busy = [{ id: 1, outcome: { kind: "busy" } }];
@@ -129,7 +134,7 @@ describe("a new cluster", () => {
     expect([...sessions.byId.keys()]).toEqual([identity.id + 4]);
   });
 
-  test("asks a client to retry a command of level 2 until it knows its level", () => {
+  test("tells clients to retry level 2 commands until it has determined its level", () => {
     const lone = new LoneReplica();
     lone.winElection();
     commit(lone);
@@ -137,8 +142,8 @@ describe("a new cluster", () => {
   });
 });
 
-describe("a command of level 2", () => {
-  test("is refused at level 1, and not appended", () => {
+describe("a level 2 command", () => {
+  test("is rejected at level 1 and not appended to the log", () => {
     const lone = leaderAtFirstLevel();
     expect(outcomeOfUpdate(lone)).toEqual({ kind: "refused", reason: "level-too-low" });
     expect<number>(lone.replica.state.log.lastIndex).toBe(1);
@@ -154,7 +159,7 @@ describe("a command of level 2", () => {
 describe("an upgrade", () => {
   const waiting = { kind: "pending", reason: "level-not-confirmed" };
 
-  test("waits for every member, appends one entry, and is done when that is applied", () => {
+  test("waits for every member, appends a single entry, and is done once that entry is applied", () => {
     const lone = leaderAtFirstLevel();
     expect(lone.administer(upgrade)).toEqual(waiting);
     answer(lone, 2, 2);
@@ -169,7 +174,7 @@ describe("an upgrade", () => {
     expect(parseNodeStatus(lone.replica.describe())).toMatchObject({ level: 2, supportedLevel: 2 });
   });
 
-  test("does not count an old answer: the member may have been rolled back since", () => {
+  test("ignores stale answers, because the member may have been downgraded since", () => {
     const lone = leaderAtFirstLevel();
     lone.administer(upgrade);
     for (const id of [2, 3]) answer(lone, id, 2);
@@ -178,7 +183,7 @@ describe("an upgrade", () => {
     expect(levelEntries(lone)).toEqual([]);
   });
 
-  test("is refused if a member or the leader supports only a lower level", () => {
+  test("is rejected if the leader or any other member does not support the new level", () => {
     const lone = leaderAtFirstLevel();
     const refused = { kind: "refused", reason: "release-too-old" };
     expect(lone.administer({ kind: "upgrade", level: featureLevel(3) })).toEqual(refused);
@@ -188,7 +193,7 @@ describe("an upgrade", () => {
   });
 });
 
-describe("a node that asks to join at level 2", () => {
+describe("when a node asks to join a level 2 cluster", () => {
   const member = { id: nodeId(4), address: addressOf(4), incarnation: incarnationOf(4) };
   const add = {
     kind: "change",
@@ -199,14 +204,14 @@ describe("a node that asks to join at level 2", () => {
   test.each([
     [2, { kind: "pending", reason: "started" }],
     [1, { kind: "refused", reason: "release-too-old" }],
-  ])("and supports level %d gets %j", (level, outcome) => {
+  ])("and it supports level %d, the outcome is %j", (level, outcome) => {
     const lone = leaderAtSecondLevel();
     lone.administer(add);
     answer(lone, 4, level);
     expect(lone.administer(add)).toEqual(outcome);
   });
 
-  test("and announces no level is not added, and the leader says why once", () => {
+  test("and it announces no level, it is not added and the leader logs the reason once", () => {
     const lone = leaderAtSecondLevel();
     const reports: string[] = [];
     for (let attempt = 0; attempt < 50; attempt++) {
@@ -218,7 +223,7 @@ describe("a node that asks to join at level 2", () => {
   });
 });
 
-describe("a follower stops with exit 6", () => {
+describe("a follower stops with exit code 6", () => {
   const append = (content: object, commitIndex = 0) =>
     ({
       ...{
@@ -240,7 +245,7 @@ describe("a follower stops with exit 6", () => {
     expect([messages, lone.last?.disk]).toEqual([[], []]);
   });
 
-  test("if its own journal contains such a level", () => {
+  test("if its own journal contains an unsupported level", () => {
     const lone = new LoneReplica();
     lone.receive(append({ kind: "level", body: 2 }));
     lone.finishSyncs();
@@ -253,7 +258,7 @@ describe("a follower stops with exit 6", () => {
     expect(stopOf(old)).toMatchObject({ code: "release-too-old", exitCode: 6 });
   });
 
-  test("if it is sent a snapshot of such a level", () => {
+  test("if it receives a snapshot with an unsupported level", () => {
     const lone = new LoneReplica();
     const configuration = { voters: [one, two, three], outgoing: [], learners: [] };
     const last = { index: logIndex(9), term: term(1) };
@@ -273,7 +278,7 @@ describe("a follower stops with exit 6", () => {
   test.each([
     ["that it cannot decode", packValue([1, 1, 1, 1, [99]])],
     ["of a higher level than that of its store", encodeCommand(updateCommand)],
-  ])("at a committed command %s, and applies nothing", (_, body) => {
+  ])("instead of applying a committed command %s", (_, body) => {
     const lone = new LoneReplica();
     lone.receive(append({ kind: "command", body }));
     const { entries } = lone.replica.activity({ id: 1, after: 0, entriesAfter: logIndex(0) });
@@ -285,8 +290,8 @@ describe("a follower stops with exit 6", () => {
   });
 });
 
-describe("a request of a later release", () => {
-  test("is refused, and the others of its batch are answered", () => {
+describe("an unknown request from a newer release", () => {
+  test("is rejected, while the rest of its batch is still answered", () => {
     const staleGet = (id: number) => [id, 2, Uint8Array.of(107)];
     const batch = packValue([staleGet(1), [2, [0, [99, "x"], 0]], [3, 7, [], null], staleGet(4)]);
     const { responses } = new LoneReplica().handle(fromClient("request-batch", batch));
@@ -299,7 +304,7 @@ describe("a request of a later release", () => {
     ]);
   });
 
-  test("of an operator is refused", () => {
+  test("is rejected if it is an admin request", () => {
     const lone = new LoneReplica();
     lone.handle(fromClient("admin-request", packValue([5, [99]])));
     const outcome = { kind: "refused", reason: "unknown-request" };

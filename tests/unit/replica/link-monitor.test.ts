@@ -1,4 +1,4 @@
-/** The round trip time and the lost probes of a link. */
+/** Tests how the link monitor measures round-trip time and counts lost probes. */
 import { expect, test } from "bun:test";
 import { millis, nodeId } from "../../../src/base/ids.ts";
 import { LinkMonitor } from "../../../src/replica/link-monitor.ts";
@@ -23,18 +23,18 @@ test.each([
   ["a long silence", [1, 20], { probes: 20, lostProbes: 18 }],
   ["only the last 32 count", [1, ...upTo(50).slice(10)], { probes: 32, lostProbes: 0 }],
   ["the member has restarted", [...upTo(50), 1, 2], { probes: 2, lostProbes: 0 }],
-])("lost probes: %s", (_, arrivals, expected) => {
+])("counting lost probes: %s", (_, arrivals, expected) => {
   expect(measured(arrivals)).toEqual(expected);
 });
 
-test("the round trip time is that of the last probe, and unknown when two are not answered", () => {
+test("the round-trip time comes from the latest probe, and is unknown after two unanswered probes", () => {
   const monitor = new LinkMonitor(millis(0));
   expect(monitor.nextProbe(millis(999))).toBeNull();
   expect(monitor.nextProbe(millis(1000))).toEqual({ kind: "request", sequence: 1 });
   monitor.onAnswer(millis(1004), two, 1);
   expect(monitor.measurementOf(two).roundTripMs).toBe(4);
   monitor.nextProbe(millis(2000));
-  // An answer to an earlier probe measures nothing.
+  // A late response to an earlier probe is ignored.
   monitor.onAnswer(millis(2001), two, 1);
   expect(monitor.measurementOf(two).roundTripMs).toBe(4);
   monitor.nextProbe(millis(3000));

@@ -1,4 +1,4 @@
-/** The rates at which a leader that slows writes admits each kind of them. */
+/** Tests the rate at which a leader admits each kind of write while it is throttling writes. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import type { RaftState } from "../../../src/raft/state.ts";
@@ -17,7 +17,7 @@ function throttleAt(firstStep: number) {
   const throttle = new LogThrottle(state as unknown as RaftState, () =>
     world.step === 0 ? null : { step: world.step, cause: "lag", node: 2 },
   );
-  /** Offers 20 writes in each millisecond. */
+  /** Offers 20 writes per millisecond for `ms` milliseconds, and returns how many were admitted. */
   const admitted = (ms: number, bytes: number, kind: WriteKind = {}): number => {
     let count = 0;
     for (const end = state.now + ms; state.now < end; state.now++)
@@ -27,7 +27,7 @@ function throttleAt(firstStep: number) {
   return { world, admitted, events: state.effects.events };
 }
 
-test("large writes get 2 MB a second, then a sixteenth, and all pass when the backlog is gone", () => {
+test("large writes are limited to 2 MB/s at step 1, a sixteenth of that at step 2, and not at all without a backlog", () => {
   const { world, admitted } = throttleAt(1);
   expect(admitted(5000, mib)).toBe(10);
   world.step = 2;
@@ -38,7 +38,7 @@ test("large writes get 2 MB a second, then a sixteenth, and all pass when the ba
   expect(admitted(1, mib)).toBe(20);
 });
 
-test("no flood of one kind of writes stops another", () => {
+test("a flood of one kind of write does not starve the other kinds", () => {
   const { admitted } = throttleAt(2);
   expect([admitted(1, mib), admitted(1, 16_000), admitted(1, 100)]).toEqual([1, 2, 0]);
   expect(admitted(1, 100, { isCoordination: true })).toBe(20);
@@ -47,11 +47,11 @@ test("no flood of one kind of writes stops another", () => {
   ]);
 });
 
-test("a transaction pays for the versions of its steps", () => {
+test("a transaction is also charged for the versions that its steps create", () => {
   expect(throttleAt(1).admitted(1000, 4000, { steps: 400 })).toBe(37);
 });
 
-test("a slowdown that lasts is logged, once a minute", () => {
+test("sustained throttling is logged at most once a minute", () => {
   const { admitted, events } = throttleAt(1);
   admitted(900, mib);
   expect(events).toEqual([]);
@@ -59,14 +59,14 @@ test("a slowdown that lasts is logged, once a minute", () => {
   expect(events).toMatchObject([{ text: expect.stringContaining("until node 2 has caught up") }]);
 });
 
-test("only small writes for upkeep or coordination go before others", () => {
+test("only small upkeep and coordination writes have priority", () => {
   const { smallBytesMax } = throttleLimits;
   const kinds = [{ isUpkeep: true }, { isCoordination: true }, {}];
   expect(kinds.map((kind) => isPreferred(smallBytesMax, kind))).toEqual([true, true, false]);
   expect(kinds.some((kind) => isPreferred(smallBytesMax + 1, kind))).toBe(false);
 });
 
-test("a second slowdown begins without the debt of the first", () => {
+test("a new throttling period does not inherit the debt of the previous one", () => {
   const { world, admitted } = throttleAt(1);
   for (const step of [1, 0, 1]) {
     world.step = step;

@@ -1,4 +1,7 @@
-/** A disk loses synced writes, and a leader is elected without them. The node that still has them says so, and keeps them. */
+/**
+ * Tests the detection of lost commits. If a disk loses synced writes and a leader is elected
+ * without them, the node that still has those writes must report the loss and keep them.
+ */
 import { describe, expect, test } from "bun:test";
 import { formatAddress } from "../../../src/base/address.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -16,8 +19,12 @@ const statusOf = ({ replica }: SimServer) => parseNodeStatus(replica!.describe()
 const warningsOf = ({ events }: SimServer) => events.filter(({ code }) => code === "commits-lost");
 
 /**
- * While `lagging` is down, the two others commit 20 writes. Both stop, and the disk of `forgetful` loses those writes. With
- * `losesVote`, they were written in a new term, which it forgets too. `holder` stays down while the two others elect a leader.
+ * Sets up a cluster that has lost committed writes.
+ *
+ * While `lagging` is down, `holder` and `forgetful` commit 20 writes. Both then stop, and the disk
+ * of `forgetful` loses those writes. If `losesVote` is set, the writes happen in a new term, and
+ * that term is lost too. Finally, `forgetful` and `lagging` elect a leader while `holder` stays
+ * down.
  */
 function loseWrites({ seed = 1, losesVote = false, snapshots = {} } = {}) {
   const cluster = new SimCluster({ seed, servers: 3, settings: { snapshots } });
@@ -91,40 +98,43 @@ const beforeReturn: [string, Parameters<typeof loseWrites>[0], (scene: Scene) =>
   ["has other entries of the same term", { losesVote: true }, ({ write }) => write(40)],
 ];
 
-describe.each(beforeReturn)("if the log of the cluster %s", (_, options, prepare) => {
-  test.each([1, 2, 3])("the node reports the lost writes, and keeps them (seed %i)", (seed) => {
-    const scene = loseWrites({ ...options, seed });
-    const { cluster, holder, commit, write, diagnose } = scene;
-    prepare(scene);
-    holder.start();
-    cluster.clock.advance(2500);
-    expect(holder.failure).toBeNull();
-    const leader = cluster.leaders()[0].id;
-    expect(statusOf(holder).lostCommits).toEqual([{ node: holder.id, leader, commit }]);
-    expect(readinessProblem(statusOf(holder), ["journal"])).toContain("the leader lacks");
-    expect(diagnose()).toEqual({
-      state: "degraded",
-      text: expect.stringContaining(`node ${holder.id} has committed entries up to ${commit}`),
-    });
+describe.each(beforeReturn)("if the cluster's log %s", (_, options, prepare) => {
+  test.each([1, 2, 3])(
+    "the returning node reports the lost writes and keeps them (seed %i)",
+    (seed) => {
+      const scene = loseWrites({ ...options, seed });
+      const { cluster, holder, commit, write, diagnose } = scene;
+      prepare(scene);
+      holder.start();
+      cluster.clock.advance(2500);
+      expect(holder.failure).toBeNull();
+      const leader = cluster.leaders()[0].id;
+      expect(statusOf(holder).lostCommits).toEqual([{ node: holder.id, leader, commit }]);
+      expect(readinessProblem(statusOf(holder), ["journal"])).toContain("the leader lacks");
+      expect(diagnose()).toEqual({
+        state: "degraded",
+        text: expect.stringContaining(`node ${holder.id} has committed entries up to ${commit}`),
+      });
 
-    write(70);
-    replaceLeader(scene);
-    write(1);
-    const [warning, ...more] = warningsOf(holder);
-    expect([isWarning(warning.code), more]).toEqual([true, []]);
-    expect(warning.text).toContain(`cluster recover --data saved --from ${holder.id}`);
-    expect(statusOf(holder)).toMatchObject({
-      role: "follower",
-      leader: null,
-      commit,
-      last: commit,
-    });
-    holder.kill();
-    expect(readCandidate(holder.disk, holder.id, restoreStore).last.index).toBe(commit);
-  });
+      write(70);
+      replaceLeader(scene);
+      write(1);
+      const [warning, ...more] = warningsOf(holder);
+      expect([isWarning(warning.code), more]).toEqual([true, []]);
+      expect(warning.text).toContain(`cluster recover --data saved --from ${holder.id}`);
+      expect(statusOf(holder)).toMatchObject({
+        role: "follower",
+        leader: null,
+        commit,
+        last: commit,
+      });
+      holder.kill();
+      expect(readCandidate(holder.disk, holder.id, restoreStore).last.index).toBe(commit);
+    },
+  );
 });
 
-test("the node reports it again after a restart, and also while there is no leader", () => {
+test("the node reports lost writes again after a restart, and even while there is no leader", () => {
   const { cluster, holder, diagnose } = loseWrites();
   for (const starts of [1, 2]) {
     holder.start();
@@ -141,7 +151,7 @@ test("the node reports it again after a restart, and also while there is no lead
   });
 });
 
-test("the leader reports a follower that is ahead, until that is removed", () => {
+test("the leader reports a follower whose commit index is ahead of its log, until that follower is removed", () => {
   const { cluster, holder, commit } = loseWrites({ losesVote: true });
   holder.start();
   cluster.clock.advance(2500);

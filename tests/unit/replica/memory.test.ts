@@ -1,4 +1,7 @@
-/** The memory and the files of a server follow the size of its store: after deletes, with a long log, and while it receives a snapshot. */
+/**
+ * Tests that a server's memory use and file sizes stay proportional to the size of its store: after
+ * deletes, with a long log, and while it receives a snapshot.
+ */
 
 import { expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -65,7 +68,7 @@ class Trio {
   }
 }
 
-test("within a minute after one large delete, and without further writes, memory and files are small", () => {
+test("memory and files shrink within a minute of a large delete, even without further writes", () => {
   const trio = new Trio({ everyBytes: 100_000 });
   trio.put(40, 20_000);
   const sizesOf = (server: SimServer) => ({
@@ -78,7 +81,7 @@ test("within a minute after one large delete, and without further writes, memory
   trio.until(() => isSmall(trio.leader) && isSmall(trio.follower), 60_000);
 });
 
-test("the log in memory is bounded without a snapshot, also after a restart", () => {
+test("the in-memory log stays bounded without a snapshot, even after a restart", () => {
   const trio = new Trio(noSnapshots);
   trio.put(40);
   trio.catchUp();
@@ -94,7 +97,7 @@ test("the log in memory is bounded without a snapshot, also after a restart", ()
   ]);
 });
 
-test("a follower that is down holds no log and causes no snapshot, and gets a new one when it is back", () => {
+test("a follower that is down neither pins the log nor triggers snapshots, and gets a fresh snapshot when it returns", () => {
   const trio = new Trio({ ...noSnapshots, keptEntriesMax: 0 });
   const { leader, follower } = trio;
   const { snapshots, counters } = replicaOf(leader);
@@ -115,7 +118,7 @@ test("a follower that is down holds no log and causes no snapshot, and gets a ne
   expect(counters.get("snapshots-taken")).toBe(2);
 });
 
-test("a repair gets entries that its peers have only on disk", () => {
+test("a repair can fetch entries that the peers have only on disk", () => {
   const trio = new Trio(noSnapshots);
   trio.put(40);
   trio.catchUp();
@@ -131,7 +134,7 @@ test("a repair gets entries that its peers have only on disk", () => {
   trio.catchUp();
 });
 
-test("a follower keeps its store until a large snapshot is complete, and answers no read while it loads it", () => {
+test("a follower keeps its old store until a large snapshot has arrived, and rejects reads while loading it", () => {
   const trio = new Trio({ ...noSnapshots, secondStateBytesMax: 0, chunkBytes: 500 });
   const { follower, cluster } = trio;
   trio.put(3);
@@ -161,14 +164,15 @@ test("a follower keeps its store until a large snapshot is complete, and answers
   };
   trio.until(() => (replica.snapshots.inProgress.receiving?.receivedBytes ?? 0) > 10_000);
   expect([readStale(), restore.mock.calls.length]).toEqual(["found", 0]);
-  // Holds the first read of the file back, so that the leader sends entries meanwhile.
+  // Delay the first read of the snapshot file, so that the leader sends more entries during the
+  // load.
   const { chunkReader } = replica.snapshots;
   const onRead = spyOn(chunkReader, "onRead").mockReturnValue();
   trio.until(() => onRead.mock.calls.length > 0);
   trio.put(2);
   trio.until(() => replica.state.commitIndex > replica.applied);
   expect([readStale(), storeOf(replica).keys.size]).toEqual(["busy", 0]);
-  // The first service refers to the old store.
+  // The service must be recreated, because the first one still references the old store.
   expect(createService).toHaveBeenCalledTimes(2);
   expect(replica.describe()).toContain("(loading-snapshot");
   expect(replica.describe()).not.toContain("(space");
@@ -179,7 +183,7 @@ test("a follower keeps its store until a large snapshot is complete, and answers
   expect(readStale()).toBe("found");
 });
 
-test("a transfer that is too slow releases the log, and the follower gets a newer snapshot", () => {
+test("a stalled snapshot transfer stops pinning the log, and the follower gets a newer snapshot", () => {
   const trio = new Trio({ ...noSnapshots, backlogBytesMax: 20 * valueBytes });
   const { leader, follower } = trio;
   follower.kill();
@@ -198,7 +202,7 @@ test("a transfer that is too slow releases the log, and the follower gets a newe
   trio.catchUp();
 });
 
-test("a server has applied its committed log before its first turn, and can take a snapshot in that turn", () => {
+test("a server applies its committed log before its first turn, and can take a snapshot in that turn", () => {
   const trio = new Trio(noSnapshots);
   const { follower } = trio;
   trio.put(40);
@@ -217,7 +221,7 @@ test("a server has applied its committed log before its first turn, and can take
     expect(this.applied).toBe(this.state.commitIndex);
     expect(this.state.log.base.index).toBeGreaterThan(0);
     this.snapshots.request(this.applied);
-    // With an input, a follower postpones applying entries.
+    // Add an input, because a follower postpones applying entries in a turn that has input.
     return handle.call(this, now, [
       ...inputs,
       { kind: "transfer-leadership", target: follower.id },

@@ -1,4 +1,7 @@
-/** Servers that return at other addresses, as containers do. Only their flags and their names say where they are. */
+/**
+ * Tests servers that restart at a different address, as containers do. The new addresses are only
+ * available from command-line flags and host names.
+ */
 
 import { describe, expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
@@ -14,7 +17,7 @@ import { fromClient } from "../../harness/lone-replica.ts";
 const leaderWithinMs = 10_000;
 const ids = [1, 2, 3].map(nodeId);
 
-/** Host `generation`.`id` on the network of the cluster. */
+/** Returns the address of server `id` after it has moved `generation` times. */
 const addressAt = (generation: number, id: NodeId): Address => ({
   host: `10.0.${generation}.${id}`,
   port: 7101,
@@ -36,7 +39,7 @@ function workingLeader(cluster: SimCluster): SimServer {
   return must(found(), `there is a leader within ${leaderWithinMs} ms`);
 }
 
-/** Waits until all servers have applied all entries of the leader. */
+/** Waits until every server has applied the leader's whole log. */
 function expectAllToFollow(cluster: SimCluster): void {
   const { state } = must(workingLeader(cluster).replica, "the leader is running");
   const follows = ({ replica }: SimServer): boolean =>
@@ -44,7 +47,9 @@ function expectAllToFollow(cluster: SimCluster): void {
   expect(cluster.runUntil(() => [...cluster.servers.values()].every(follows), 5000)).toBe(true);
 }
 
-/** Sends the change to the leader, again and again until its log has a newer configuration. */
+/**
+ * Sends `change` to the leader repeatedly, until the leader's log contains a newer configuration.
+ */
 function changeMembers(cluster: SimCluster, change: ConfigurationChange): void {
   const { state } = must(workingLeader(cluster).replica, "the leader is running");
   const { configurationIndex } = state.membership;
@@ -60,7 +65,10 @@ function changeMembers(cluster: SimCluster, change: ConfigurationChange): void {
   expectAllToFollow(cluster);
 }
 
-/** The learners of these tests do not run. Only a cluster of the first level adds them without an answer. */
+/**
+ * These tests add learners that never run. That requires feature level 1, because at higher levels
+ * the leader waits for a new member to respond.
+ */
 const settings = { supportedLevel: firstLevel };
 
 const learner = (id: number): ConfigurationChange => ({
@@ -81,13 +89,13 @@ function startedAt(generation: number): SimCluster {
   return cluster;
 }
 
-test("servers with names move one after the other and then all at once: only their names change", () => {
+test("servers that use host names can move one at a time or all at once, with only their DNS records updated", () => {
   const cluster = new SimCluster({ seed: 2, servers: 3, settings });
   const names = new Map<string, string>();
   const move = (id: NodeId, generation: number): unknown =>
     names.set(`db-${id}`, addressAt(generation, id).host);
   const resolveHost = (host: string): readonly string[] => [names.get(host) ?? host];
-  /** The own address is numeric: it is the one that the server listens on. */
+  /** Each server has host names for its peers, but a numeric listen address for itself. */
   const flagsOf = (own: NodeId, generation: number) => ({
     resolveHost,
     addresses: new Map(
@@ -116,8 +124,8 @@ test("servers with names move one after the other and then all at once: only the
   expectAllToFollow(cluster);
 });
 
-describe("if the log contains older addresses than the flags,", () => {
-  test("all servers restarted with right flags elect a leader", () => {
+describe("if the addresses in the log are out of date,", () => {
+  test("the servers elect a leader after they are all restarted with the correct flags", () => {
     const cluster = startedAt(0);
     changeMembers(cluster, learner(4));
     for (const server of cluster.servers.values()) server.kill();
@@ -127,13 +135,13 @@ describe("if the log contains older addresses than the flags,", () => {
     }
     workingLeader(cluster);
     const events = [...cluster.servers.values()].flatMap((server) => server.events);
-    // Which servers wait for which others depends on the elections.
+    // Accept any node number, because the elections determine which server looks for which.
     expect(events.map(({ text }) => text).join("\n")).toMatch(
       /is trying several addresses for n(\d): 10\.0\.0\.\1:7101, 10\.0\.1\.\1:7101/,
     );
   });
 
-  test("a server that knows members only from --join finds them at these addresses", () => {
+  test("the servers find each other at the addresses given with --join", () => {
     const cluster = startedAt(0);
     changeMembers(cluster, learner(4));
     for (const server of cluster.servers.values()) server.kill();
@@ -147,7 +155,7 @@ describe("if the log contains older addresses than the flags,", () => {
   });
 });
 
-test("a server that moved is found by its datagrams", () => {
+test("the other servers learn a moved server's new address from its datagrams", () => {
   const cluster = new SimCluster({ seed: 3, servers: 3, host: "10.0.0.1", settings });
   for (const server of cluster.servers.values()) server.changeAddresses(flagsAt(0));
   cluster.start();
@@ -160,7 +168,7 @@ test("a server that moved is found by its datagrams", () => {
   expectAllToFollow(cluster);
 });
 
-test("a server tells its address for clients to the others, which pass it on as long as it is in use", () => {
+test("every server reports another server's advertised client address for as long as it is in use", () => {
   const cluster = new SimCluster({ seed: 7, servers: 3, settings });
   const clientAddress = { host: "db.example.org", port: 17_101 };
   cluster.server(1).changeAddresses({ ...flagsAt(0), clientAddress });

@@ -1,4 +1,4 @@
-/** A cluster on links with the delay, bandwidth and MTU of a real network. */
+/** Tests a cluster on simulated links with realistic latency, bandwidth and MTU. */
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
@@ -28,7 +28,7 @@ function start({ roundTripMs = 20, bytesPerMs = 125_000, snapshots = {}, oldNode
   };
   for (const id of oldNodes) cluster.server(id).changeRelease(firstLevel);
   cluster.start();
-  /** Returns the milliseconds until the operation has succeeded. */
+  /** Runs an operation, checks that it commits, and returns its latency in milliseconds. */
   const run = (client, operation, timeoutMs = 5000): number => {
     const request = client.submit(operation, { timeoutMs });
     cluster.runUntil(() => request.result !== null, timeoutMs + 1);
@@ -43,7 +43,7 @@ function start({ roundTripMs = 20, bytesPerMs = 125_000, snapshots = {}, oldNode
   return { cluster, link, run, connect };
 }
 
-test("at 20 ms, a put of 1 MiB crosses the network three times, and delays small writes by at most two round trips", () => {
+test("at 20 ms RTT, a 1 MiB put crosses the network only three times and delays small writes by at most two round trips", () => {
   const { cluster, link, run, connect } = start();
   const [client, other] = [connect(), connect()];
   const usualMs = run(other, putOperation("small", small));
@@ -66,7 +66,7 @@ test("at 20 ms, a put of 1 MiB crosses the network three times, and delays small
   expect([...link.kinds]).not.toContain("client-chunk");
 });
 
-test("on a slow link, neither the client nor Raft repeats a put that is being delivered", () => {
+test("on a slow link, neither the client nor Raft resends a put that is still in transit", () => {
   const { cluster, link, run, connect } = start({ bytesPerMs: 250 });
   const client = connect();
   const value = large.subarray(0, 140_000);
@@ -78,7 +78,7 @@ test("on a slow link, neither the client nor Raft repeats a put that is being de
   }
 });
 
-test("appends are not sent again while the disks of the followers are slow", () => {
+test("appends are not resent just because the followers' disks are slow", () => {
   const { cluster, link, run, connect } = start();
   const client = connect();
   for (const server of cluster.servers.values()) server.nextSyncMs = () => 400;
@@ -88,7 +88,7 @@ test("appends are not sent again while the disks of the followers are slow", () 
   expect(link.bytes / mebibyte).toBeLessThan(3.3);
 });
 
-test("a follower that no commit needs gets few appends, and takes over if the other one stalls", () => {
+test("a follower that is not needed for the quorum receives fewer appends, but steps in if the other follower stalls", () => {
   const { cluster, run, connect } = start({ roundTripMs: 0 });
   const client = connect();
   const [leader] = cluster.leaders();
@@ -112,14 +112,14 @@ test("a follower that no commit needs gets few appends, and takes over if the ot
   expect(run(client, putOperation("small", small))).toBeLessThan(16);
 });
 
-test("a large response is not requested again because small ones have overtaken it", () => {
+test("a client does not retry a large response just because small responses have overtaken it", () => {
   const { cluster, link, run, connect } = start({ bytesPerMs: 1250 });
   run(connect(), putOperation("large", large.subarray(0, 600_000)));
-  // It has measured only short round trips.
+  // Use a new client, which has only measured short round trips so far.
   const client = connect();
   cluster.clock.advance(1000);
   link.bytes = 0;
-  // The leader gets all requests in one turn.
+  // Pause the leader, so that it receives all the requests in one turn.
   cluster.leaders()[0].pause();
   const gets = ["large", ...Array(200).fill("ready")].map((key) =>
     client.submit(getOperation(key)),
@@ -131,7 +131,7 @@ test("a large response is not requested again because small ones have overtaken 
   expect(link.bytes / 600_000).toBeLessThan(1.5);
 });
 
-test("at 200 ms, a get of 1 MiB succeeds, and is not answered again and again", () => {
+test("at 200 ms RTT, a 1 MiB get succeeds and its response is sent only once", () => {
   const { cluster, link, run, connect } = start({ roundTripMs: 200 });
   const client = connect();
   run(client, putOperation("large", large));
@@ -153,7 +153,7 @@ test("small responses do not wait behind large ones", () => {
   expect(get.result).toBeNull();
 });
 
-test("a lost request is repeated while large responses keep arriving", () => {
+test("a lost request is retried even while large responses keep arriving", () => {
   const { cluster, link, run, connect } = start({ bytesPerMs: 2500 });
   const client = connect();
   run(client, putOperation("large", large.subarray(0, 50_000)));
@@ -166,7 +166,7 @@ test("a lost request is repeated while large responses keep arriving", () => {
   expect(cluster.runUntil(() => lost.result !== null, 1000)).toBe(true);
 });
 
-test("events that a slow link is still delivering are not sent again", () => {
+test("watch events are not resent while they are still in transit on a slow link", () => {
   const { cluster, run, connect } = start({ bytesPerMs: 250 });
   const client = connect();
   run(client, putOperation("large", large.subarray(0, 120_000)));
@@ -181,7 +181,7 @@ test("events that a slow link is still delivering are not sent again", () => {
   expect(client.watchCounters.duplicates).toBe(0);
 });
 
-test("a snapshot fills a link of 100 Mbit/s at 40 ms, and causes no election", () => {
+test("a snapshot transfer uses most of a 100 Mbit/s link at 40 ms RTT without triggering an election", () => {
   const snapshots = { everyEntries: 10, keptEntriesMax: 0 };
   const { cluster, link, run, connect } = start({ bytesPerMs: 12_500, snapshots });
   const client = connect();
@@ -202,7 +202,7 @@ test("a snapshot fills a link of 100 Mbit/s at 40 ms, and causes no election", (
 });
 
 test.each([[[1]], [[1, 2]], [[1, 2, 3]]])(
-  "large values pass if the nodes %j have a release without streams",
+  "large values can be written and read when nodes %j run a release without streams",
   (oldNodes) => {
     const { link, run, connect } = start({ roundTripMs: 2, oldNodes });
     const client = connect();
