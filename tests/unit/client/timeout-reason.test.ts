@@ -110,8 +110,8 @@ test.each([
 ] as const)(
   "if %s, the error codes and the reason say so",
   (_, stopped, leader, library, commandLine, text) => {
-    // Reads are tested only without a leader, because a follower in this cluster serves reads as long
-    // as it knows of one.
+    // This cluster's followers serve reads while they know of a leader, so that case tests only
+    // writes.
     for (const operation of leader === null ? [get, put("v")] : [put("v")]) {
       const cluster = clusterOf(3, get);
       cluster.elect(leader);

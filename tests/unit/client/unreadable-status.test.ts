@@ -1,4 +1,7 @@
-/** A request that depends on the release of a node fails if the status of that node cannot be read. */
+/**
+ * Tests that a request that depends on a node's release fails if the node's status cannot be
+ * parsed.
+ */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
@@ -29,7 +32,7 @@ test.each([
   [readOfLevel3, "(node 1"],
   [readOfLevel3, "(node 1 (supported-level x))"],
   [readOfEtcdUser, "{}"],
-])("%j is refused at once after the status %j", (request, text) => {
+])("the request %j is rejected immediately after the unparsable status %j", (request, text) => {
   const { sent, result } = submit(request)(text);
   expect(sent).toEqual([]);
   expect(classifyResult(result)).toMatchObject({
@@ -39,14 +42,14 @@ test.each([
   });
 });
 
-test("a status that can be read decides by its level", () => {
+test("if the status can be parsed, its supported level decides whether the request is sent", () => {
   const { result } = submit(readOfLevel3)("(node 1 (supported-level 2))");
   expect(result.reason).toEqual({ kind: "level-too-low", level: 3 });
   expect(submit(readOfLevel3)("(node 1 (supported-level 3))").sent).toEqual(["request-batch"]);
   expect(submit(readOfEtcdUser)("(node 1)").sent).toEqual(["request-batch"]);
 });
 
-test("a large command is refused only by a status that is not older than the command", () => {
+test("an unparsable status rejects a large command only if the status is not older than the command", () => {
   const pending = { submittedAt: 7, openAttempts: [], mayHaveApplied: false, requestId: null };
   const leader = { supportedLevel: null, statusAt: 0 };
   expect(checkLargeCommand({ ...leader, unreadableStatusAt: 6 }, pending)).toBe("ask-status");

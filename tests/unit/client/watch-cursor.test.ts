@@ -1,15 +1,15 @@
-/** The cursors with which a watch continues. */
+/** Tests the cursors that are used to resume a watch. */
 
 import { expect, test } from "bun:test";
 import { parseCursor, toRevisions } from "../../../src/client/watches/watch-cursor.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 
-test("a revision and a position inside it can have several digits", () => {
+test("a cursor's revision and position can both have multiple digits", () => {
   expect(parseCursor("120")).toEqual({ from: 121, seen: null });
   expect(parseCursor("120.34.z9")).toEqual({ from: 120, seen: "120.34.z9" });
 });
 
-test("a watch continues after any cursor, also inside the second revision of a batch", () => {
+test("a watch can resume after any cursor, even in the middle of a batch's second revision", () => {
   const events = [5, 6].flatMap((revision) =>
     [..."abc"].map((key) => keyVersion(key, revision, "")),
   );

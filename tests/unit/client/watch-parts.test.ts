@@ -1,4 +1,4 @@
-/** A large revision reaches a watch in parts, of which any can be lost. */
+/** Tests how a watch receives a large revision that is sent in parts, any of which can be lost. */
 import { expect, test } from "bun:test";
 import { millis, nodeId, revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -21,10 +21,10 @@ function startWatch() {
   const request = client.drainOutput().datagrams.find(({ kind }) => kind === "watch-request")!;
   const { id } = watchRequestSchema.decode(request.body)!;
   const sender = { cluster, node: node.id, incarnation: 1, role: "client" } as const;
-  // The client takes events only from a node whose status it has seen.
+  // The client accepts events only from nodes whose status it has seen.
   const status = statusResponseSchema.encode({ id: 0, text: "(node 1)" });
   client.receive({ from: node.address, sender, kind: "status-response", body: status }, now);
-  /** Receives the parts at these positions, and returns the keys that the watch reports. */
+  /** Delivers the parts at the given positions and returns the keys that the watch reports. */
   return (positions: readonly number[]): readonly string[] => {
     for (const position of positions) {
       const events = [keyVersion(keys[position]!, at, "v")];
@@ -39,7 +39,7 @@ function startWatch() {
 }
 
 test.each(["123", "023", "013", "03", "012", "0213"])(
-  "after the parts %s nothing is reported, and after the repetition each change once",
+  "nothing is reported after receiving the parts %s, and a full retransmission reports each change once",
   (positions) => {
     const receive = startWatch();
     expect(receive([...positions].map(Number))).toEqual([]);

@@ -1,4 +1,7 @@
-/** The watches of one client, and what it sends to a node that knows filters and to one that does not. */
+/**
+ * Tests how a client manages multiple watches, and what it sends to nodes with and without support
+ * for filters.
+ */
 import { expect, test } from "bun:test";
 import { addMs, millis, nodeId, revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -19,7 +22,10 @@ import { keyVersion } from "../../harness/key-versions.ts";
 
 const address = { host: "127.0.0.1", port: 7101 };
 
-/** One node that ignores filters, and answers every request with all changes below its prefix. */
+/**
+ * A client and a single node. The node ignores filters, and answers each watch request with all
+ * changes under the request's prefix.
+ */
 class Harness {
   now = millis(0);
   readonly core = new ClientCore(
@@ -100,7 +106,7 @@ class Harness {
   }
 }
 
-test("watches that begin one by one soon share a few subscriptions, and lose no change meanwhile", () => {
+test("watches that start one at a time are soon merged into a few subscriptions, without losing any changes", () => {
   const harness = new Harness();
   const watches = Array.from({ length: 1000 }, (_, at) => {
     const watch = harness.watch(`w/${at}/`);
@@ -120,7 +126,7 @@ test("watches that begin one by one soon share a few subscriptions, and lose no 
   expect(harness.subscriptions.size).toBe(0);
 });
 
-test("a release without filters gets none, and each watch still gets only its keys", () => {
+test("filters are not sent to a release that does not support them, and each watch still receives only its own keys", () => {
   const harness = new Harness(null);
   const watches = [harness.watch("a"), harness.watch("b")];
   for (const key of ["a", "c", "b"]) harness.put(key);
@@ -130,7 +136,7 @@ test("a release without filters gets none, and each watch still gets only its ke
   expect(keys).toMatchObject([[{ key: "a" }], [{ key: "b" }]]);
 });
 
-test("the filters are sent again when other changes arrive, without those of watches that have ended", () => {
+test("when an unwanted change arrives, the filters are resent without those of the removed watches", () => {
   const harness = new Harness();
   const [, ended] = [harness.watch("a"), harness.watch("b")];
   harness.advance(2000);
@@ -142,7 +148,7 @@ test("the filters are sent again when other changes arrive, without those of wat
   expect(harness.sent.filter((kind) => kind === "watch-filters")).toHaveLength(2);
 });
 
-test("a watch that is not read holds little memory, delays no other one, and misses nothing", () => {
+test("a watch that is not being read uses little memory, does not delay other watches, and misses no events", () => {
   const harness = new Harness();
   const [slow, fast] = [harness.watch("k"), harness.watch("k")];
   const read = (watch: typeof slow) => harness.core.watches.drainEvents(watch, harness.now).length;
@@ -161,7 +167,7 @@ test("a watch that is not read holds little memory, delays no other one, and mis
   expect(buffered + readFor(slow)).toBe(100);
 });
 
-test("a read of a later level goes only to a node whose status has shown it, also after an upgrade", () => {
+test("a read that needs a higher feature level is sent only once the node reports that level, such as after an upgrade", () => {
   const harness = new Harness(null);
   const count = () => {
     const operation = { ...listAllKeys, kind: "count" } as never;
@@ -180,7 +186,7 @@ test("a read of a later level goes only to a node whose status has shown it, als
   expect(harness.sent.slice(1)).toEqual(["status-request", "request-batch"]);
 });
 
-test("an old release is not sent the caller of etcd's API, but the same node is after an upgrade", () => {
+test("the etcd caller's identity is not sent to an old release, but is sent once the node has been upgraded", () => {
   const harness = new Harness(null);
   const isCallerSent = () => {
     const deadline = addMs(harness.now, 100);
@@ -196,7 +202,7 @@ test("an old release is not sent the caller of etcd's API, but the same node is 
   expect(isCallerSent()).toBe(true);
 });
 
-test("many watches that begin together are split into full subscriptions, each watch in one", () => {
+test("many watches that start together are split into full subscriptions, with each watch in exactly one", () => {
   const harness = new Harness();
   const { filterBytesMax } = subscriptionLimits;
   try {
@@ -215,7 +221,7 @@ test("many watches that begin together are split into full subscriptions, each w
   }
 });
 
-test("a watch far behind gets a subscription of its own, even if its revision has fewer digits", () => {
+test("a watch that is far behind gets its own subscription, even if its revision has fewer digits", () => {
   const harness = new Harness();
   for (const from of [9, 5000, 5001])
     harness.core.watches.add({ prefix: `${from}`, from }, harness.now);

@@ -1,4 +1,7 @@
-/** When a client gives its core a turn, and what it passes between the core and the socket. Both are played. */
+/**
+ * Tests when Client runs a turn of its core, and what it passes between the core and the socket.
+ * Both the core and the socket are stubs.
+ */
 import { afterEach, expect, mock, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import * as cores from "../../../src/client/client-core.ts";
@@ -59,7 +62,7 @@ async function open(target = {}) {
 
 const done = (handle) => ({ handle, result: { kind: "committed" } });
 
-test("the core can probe ports, open streams and resolve the configured names", async () => {
+test("the core can probe ports, open streams and resolve the configured host names", async () => {
   const { options, socket } = await open({ namedNodes: [address(2)] });
   options.probePort("a");
   options.streamTo("b", 1);
@@ -76,51 +79,62 @@ test.each([
   ["its result", ({ core }) => Object.assign(core, { hasResults: true }), ["lone"], [0]],
   ["a second request", ({ client }) => client.submit({}), [], [0]],
   ["the close", ({ client }) => client.close(), [], []],
-])("a lone request is followed by %s", async (_, follow, datagrams, delays) => {
-  const played = await open();
-  const { client, clock, core, sent } = played;
-  client.submit({});
-  follow(played);
-  clock.beforeInput.mock.lastCall[0]();
-  expect([sent(), clock.delays]).toEqual([datagrams, delays]);
-  if (datagrams.length === 0) return;
-  expect(
-    [core.tick, core.stalls.onTurn, core.stalls.expectTurnAt].map(({ mock }) => mock.calls.flat()),
-  ).toEqual([[1000], [1000], [1000, 1050]]);
-});
+])(
+  "sends the right datagrams and sets the right timers when a lone request is followed by %s",
+  async (_, follow, datagrams, delays) => {
+    const played = await open();
+    const { client, clock, core, sent } = played;
+    client.submit({});
+    follow(played);
+    clock.beforeInput.mock.lastCall[0]();
+    expect([sent(), clock.delays]).toEqual([datagrams, delays]);
+    if (datagrams.length === 0) return;
+    expect(
+      [core.tick, core.stalls.onTurn, core.stalls.expectTurnAt].map(({ mock }) =>
+        mock.calls.flat(),
+      ),
+    ).toEqual([[1000], [1000], [1000, 1050]]);
+  },
+);
 
 test.each([
   [1, []],
   [2, [0]],
-])("after %d results, the next request sets the timers %j", async (count, delays) => {
-  const { client, clock, early } = await open();
-  for (let handle = 1; handle <= count; handle++) {
-    void client.submitToNode({});
-    early.push(done(handle));
-  }
-  expect(client.hasPendingRequests).toBe(false);
-  await clock.advance();
-  client.timeOutAll();
-  client.submit({});
-  expect([clock.delays, client.hasPendingRequests]).toEqual([delays, true]);
-  client.close();
-  expect(client.hasPendingRequests).toBe(false);
-});
+])(
+  "after a turn with %d result(s), the next request sets timers with the delays %j",
+  async (count, delays) => {
+    const { client, clock, early } = await open();
+    for (let handle = 1; handle <= count; handle++) {
+      void client.submitToNode({});
+      early.push(done(handle));
+    }
+    expect(client.hasPendingRequests).toBe(false);
+    await clock.advance();
+    client.timeOutAll();
+    client.submit({});
+    expect([clock.delays, client.hasPendingRequests]).toEqual([delays, true]);
+    client.close();
+    expect(client.hasPendingRequests).toBe(false);
+  },
+);
 
 test.each([
   ["early", []],
   ["late", [0]],
-])("a request after a result that is %s in the turn sets the timers %j", async (when, delays) => {
-  const { client, clock, core, ...results } = await open();
-  client.submit({}, () => client.submit({}));
-  results[when].push(done(1));
-  client.timeOutAll();
-  expect([clock.delays, clock.beforeInput.mock.calls.length]).toEqual([delays, 1]);
-  expect(core.stalls.expectTurnAt.mock.calls.flat()).toEqual([1000, 1000, Infinity]);
-  expect(core.stalls.onTurn.mock.calls).toEqual([[1000]]);
-});
+])(
+  "a request submitted from a result that arrives %s in the turn sets timers with the delays %j",
+  async (when, delays) => {
+    const { client, clock, core, ...results } = await open();
+    client.submit({}, () => client.submit({}));
+    results[when].push(done(1));
+    client.timeOutAll();
+    expect([clock.delays, clock.beforeInput.mock.calls.length]).toEqual([delays, 1]);
+    expect(core.stalls.expectTurnAt.mock.calls.flat()).toEqual([1000, 1000, Infinity]);
+    expect(core.stalls.onTurn.mock.calls).toEqual([[1000]]);
+  },
+);
 
-test("each use of a watch is followed by a turn", async () => {
+test("every operation on a watch schedules a turn", async () => {
   const { client, clock, core, watch } = await open();
   const stream = client.watch({});
   watch.next = 2;
@@ -141,7 +155,7 @@ test("each use of a watch is followed by a turn", async () => {
   ]);
 });
 
-test("a turn delivers the updates of watches before it sends, and those that arise then", async () => {
+test("a turn delivers watch updates before it sends, and also delivers updates that occur while it sends", async () => {
   const { client, socket, watch, updated, sent } = await open();
   const sendsBefore = [];
   client.watch({}).onUpdate = () => sendsBefore.push(sent().length);
@@ -151,7 +165,7 @@ test("a turn delivers the updates of watches before it sends, and those that ari
   expect(sendsBefore).toEqual([0, 1]);
 });
 
-test("the close cancels the subscriptions once, and ends earlier and later watches", async () => {
+test("closing the client cancels its subscriptions once, and closes both existing and later watches", async () => {
   const { client, clock, core, socket, sent } = await open();
   const stream = client.watch({});
   core.watches.subscriptionCount = 1;
@@ -163,7 +177,7 @@ test("the close cancels the subscriptions once, and ends earlier and later watch
   expect([sent(), socket.close.mock.calls, core.tick.mock.calls]).toEqual([["turn"], [[]], []]);
 });
 
-test("a listener hears once of another store, unless it was removed", async () => {
+test("a listener is notified once when the store is replaced, unless the listener was removed", async () => {
   const { client, core } = await open();
   const heard = [];
   client.onStoreReplaced(() => heard.push(client.store));

@@ -1,4 +1,7 @@
-/** Client on a real socket: batching within a turn of the event loop, and what callbacks may do. */
+/**
+ * Tests Client on a real socket: how requests are batched within an event loop iteration, and what
+ * callbacks are allowed to do.
+ */
 
 import { afterEach, expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
@@ -42,7 +45,8 @@ function replyTo(body: RequestBody): Reply {
 }
 
 /**
- * A node that responds to every request as a leader. `batches`: number of requests per datagram.
+ * Starts a node that responds to every request as the leader. `batches` records the number of
+ * requests in each datagram.
  */
 async function startNode(): Promise<{ address: Address; batches: number[] }> {
   const batches: number[] = [];
@@ -81,7 +85,7 @@ async function connect(address: Address): Promise<Client> {
     datagramBytesMax: 9000,
   });
   toClose.push(client);
-  // Afterwards the session and the leader are known.
+  // This request registers a session and finds the leader before the test begins.
   await client.request(put(client.now));
   return client;
 }
@@ -91,7 +95,7 @@ const put = (now: Millis): Request => ({
   ...{ consistency: "linearizable", deadline: addMs(now, 5000), retryOf: null },
 });
 
-test("requests submitted by callbacks are sent in the same turn, in one datagram", async () => {
+test("requests submitted from callbacks are sent in the same turn, in a single datagram", async () => {
   const { address, batches } = await startNode();
   const client = await connect(address);
   batches.length = 0;
@@ -110,7 +114,7 @@ test("requests submitted by callbacks are sent in the same turn, in one datagram
   expect(batches).toEqual([10, 10]);
 });
 
-test("callbacks of the same turn see the same time, and the clock continues afterwards", async () => {
+test("all callbacks in a turn see the same time, and the clock advances again afterwards", async () => {
   const { address } = await startNode();
   const client = await connect(address);
   const times: Millis[] = [];
@@ -145,7 +149,7 @@ test("a callback may close the client, and nothing is sent afterwards", async ()
   expect(client.counters().attempts).toBe(tries);
 });
 
-test("the socket of a client can reach all of its nodes", () => {
+test("the client binds to a local address that can reach all of its nodes", () => {
   const boundTo = (...hosts: readonly string[]): string =>
     localAddressFor({ nodes: hosts.map((host) => ({ id: null, address: { host, port: 1 } })) })
       .host;
@@ -155,7 +159,7 @@ test("the socket of a client can reach all of its nodes", () => {
   expect(boundTo("::1")).toBe("::1");
   expect(boundTo("::1", "127.0.0.1")).toBe("::");
   expect(boundTo("fd00::1")).toBe("::");
-  // The node can move, and then its name has an address elsewhere.
+  // A named node can move, so its name may later resolve to a non-local address.
   const nodes = [{ id: null, address: { host: "127.0.0.1", port: 1 } }];
   expect(localAddressFor({ nodes, namedNodes: [{ host: "db-1", port: 1 }] }).host).toBe("::");
 });

@@ -1,4 +1,7 @@
-/** Which nodes an observer asks, and what it reports of each. A status is an object here, and not text. */
+/**
+ * Tests which nodes ClusterObserver queries and what it reports about each. The parser is stubbed,
+ * so a status is an object instead of a string.
+ */
 import { afterEach, expect, test } from "bun:test";
 import * as statuses from "../../../src/client/status/node-status.ts";
 import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
@@ -16,7 +19,10 @@ const running = (id, fields = {}) => ({
 const format = (messages) =>
   messages.map(({ node, address, error }) => `${node}@${address.split(":")[1]} ${error ?? "ok"}`);
 
-/** `ports`: what answers at each port. The other ports refuse. */
+/**
+ * Creates an observer with stubbed connections. `ports` describes the node at each port. All other
+ * ports refuse connections.
+ */
 function observing(ports, nodes, options = {}) {
   const seen = { asked: [], closed: [] };
   stub(statuses, "parseNodeStatus", (status) => status);
@@ -52,7 +58,7 @@ function observing(ports, nodes, options = {}) {
   };
 }
 
-test("each node has a status or a reason, in the order of the ids", async () => {
+test("every node is reported with a status or an error, sorted by ID", async () => {
   const reachability = { kind: "other-secret" };
   const ports = {
     1: running(1),
@@ -84,7 +90,7 @@ test("each node has a status or a reason, in the order of the ids", async () => 
   expect(closed.sort()).toEqual([1, 2, 4, 5, 6]);
 });
 
-test("members are asked once, at a second address only if the first is silent", async () => {
+test("each member is queried once, and at a second address only if the first does not respond", async () => {
   const addresses = [node(1, 11), node(2, 12), node(3), node(4)];
   const ports = { 1: running(1, { addresses }), 12: running(2), 4: running(4) };
   const { observe, asked } = observing(ports, [node(null, 1), node(2), node(null, 3)]);
@@ -105,7 +111,7 @@ test("at most 64 nodes are observed", async () => {
   ).toHaveLength(64);
 });
 
-test("a stopped node is forgotten if the leader does not name it as a member", async () => {
+test("a stopped node is dropped if the leader does not list it as a member", async () => {
   const members = { voters: [2, 3], outgoing: [4], learners: [5] };
   const ports = { 1: running(1), 2: running(2, { role: "leader", members }) };
   const { observer, closed } = observing(
@@ -116,7 +122,7 @@ test("a stopped node is forgotten if the leader does not name it as a member", a
   expect(closed).toEqual([6]);
 });
 
-test("gateways are asked only while no node is known", async () => {
+test("gateways are queried only while no nodes are known", async () => {
   const ask = stub(search, "askGateways", async () => ({ nodes: [node(1)] }));
   expect(await observing({}, []).observe()).toEqual([]);
   const { observe } = observing({}, [], { gateways: ["g"] });
@@ -126,7 +132,7 @@ test("gateways are asked only while no node is known", async () => {
 
 const last = 2 ** 48 - 1;
 
-test("observations at the same time share a request, and a closed observer calls no listener", async () => {
+test("concurrent observations share one request, and a closed observer does not call its listener", async () => {
   stub(performance, "now", () => 5);
   const messages = [];
   const { observer, observe, asked, open } = observing({ 1: running(1) }, [node(1)], {
@@ -144,7 +150,7 @@ test("observations at the same time share a request, and a closed observer calls
   expect(open.mock.calls).toEqual([[address(1), { cluster: 7, keys: "keys" }]]);
 });
 
-test("events are requested after eight clock probes, and from the start after a restart", async () => {
+test("events are requested after eight clock probes, and again from the beginning after a restart", async () => {
   const ports = { 1: running(1) };
   const { observe, asked } = observing(ports, [node(1)], { wantsEvents: true });
   await observe();
@@ -153,7 +159,7 @@ test("events are requested after eight clock probes, and from the start after a 
   expect(asked.map(({ after }) => after)).toEqual([...Array(8).fill(last), 0, 4, 0]);
 });
 
-test("a socket that opens after `close` is closed, and asks nothing", async () => {
+test("a socket that opens after `close` is closed without sending a request", async () => {
   const { observer, open, asked, closed } = observing({ 1: running(1) }, [node(1)]);
   const observed = observer.observe();
   expect(open).toHaveBeenCalledTimes(1);
@@ -162,7 +168,7 @@ test("a socket that opens after `close` is closed, and asks nothing", async () =
   expect({ asked, closed }).toEqual({ asked: [], closed: [1] });
 });
 
-test("node 10 comes after node 9", async () => {
+test("nodes are sorted numerically, so node 10 comes after node 9", async () => {
   const { observe } = observing({ 9: running(9), 10: running(10) }, [node(10), node(9)]);
   expect(await observe()).toEqual(["9@9 ok", "10@10 ok"]);
 });

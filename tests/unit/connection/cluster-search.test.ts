@@ -1,4 +1,7 @@
-/** Where a client looks for its cluster, and what it says if it finds none. Nothing is sent. */
+/**
+ * Tests where a client looks for its cluster, and the errors it reports if it finds none. These
+ * tests send nothing over the network.
+ */
 import { afterEach, expect, onTestFinished, test } from "bun:test";
 import * as dns from "node:dns/promises";
 import { exitCodes } from "../../../src/base/error.ts";
@@ -42,7 +45,7 @@ async function expectFailure(call, details) {
   return error;
 }
 
-test("named nodes come before cluster.json, and that before the default address", () => {
+test("an explicit node list takes precedence over cluster.json, which takes precedence over the default address", () => {
   stub(localHosts, "loopbackHost", () => "127.0.0.1");
   const found = {
     gateways: [],
@@ -65,7 +68,7 @@ test("named nodes come before cluster.json, and that before the default address"
   expect([find(given), find({ ...noFile, ...given })]).toMatchObject([given, given]);
 });
 
-test("a list has addresses or URLs", () => {
+test("a node list may contain either node addresses or gateway URLs, and anything else is rejected", () => {
   expect(parse(["node12  =  udp://127.0.0.1:1/ ,", "3=127.0.0.1:2", "127.0.0.1:3"]).nodes).toEqual([
     node(12, 1),
     node(3, 2),
@@ -77,7 +80,7 @@ test("a list has addresses or URLs", () => {
   expect(() => parse("a:1,ws://b")).toThrow("<ws://b>");
 });
 
-test("a blank variable is not set", () => {
+test("a blank environment variable is treated as unset", () => {
   expect(["a", "b", "c"].map((name) => readVariable({ a: "x", b: " " }, name))).toEqual([
     "x",
     undefined,
@@ -91,7 +94,7 @@ const withoutCluster = {
   readJournalCluster: () => null,
 };
 
-test("the secret in a named folder, or an id, stands for its cluster at the default address", () => {
+test("the default address is used for an explicit data folder if the folder has a secret or a cluster ID is given", () => {
   const withId = { findSecretFile: () => null, clusterId: 9 };
   expect([find(withoutCluster), find({ ...withoutCluster, ...withId })]).toMatchObject([
     { isDefaultAddress: true, clusterId: 0, secretFile: "d/secret" },
@@ -103,15 +106,19 @@ test.each([
   [3000, undefined, 4],
   [3000, 2000, "no-cluster"],
   [5200, 60_000, "no-cluster"],
-])("a folder gets its node after %d ms, with the timeout %p: %p", async (ms, timeoutMs, result) => {
-  const time = stubTime();
-  const readJournalCluster = () => (time.now() >= ms ? 4 : null);
-  const search = () => find({ ...withoutCluster, findSecretFile: () => null, readJournalCluster });
-  const found = await time.finish(awaitFolder(search, timeoutMs));
-  expect(found.clusterId ?? found.details.code).toBe(result);
-});
+])(
+  "waiting for a node that appears in the folder after %d ms, with a timeout of %p, results in %p",
+  async (ms, timeoutMs, result) => {
+    const time = stubTime();
+    const readJournalCluster = () => (time.now() >= ms ? 4 : null);
+    const search = () =>
+      find({ ...withoutCluster, findSecretFile: () => null, readJournalCluster });
+    const found = await time.finish(awaitFolder(search, timeoutMs));
+    expect(found.clusterId ?? found.details.code).toBe(result);
+  },
+);
 
-test("a named folder must have a cluster", () =>
+test("fails if an explicit data folder contains no cluster", () =>
   expectFailure(() => find({ ...withoutCluster, secretFile: "of another folder" }), {
     code: "no-cluster",
     message: "there is no cluster in d",
@@ -122,7 +129,7 @@ test("a named folder must have a cluster", () =>
     ],
   }));
 
-test("one host name must have an address", async () => {
+test("at least one host name must resolve", async () => {
   stub(hosts, "resolveAddress", async ({ port }) => (port === 3 ? address(13) : null));
   const resolve = (...ids) =>
     resolveCluster({ nodes: ids.map((id) => node(id, id)), gateways: [], clusterId: 7 });
@@ -142,7 +149,7 @@ test("one host name must have an address", async () => {
   });
 });
 
-test("a lookup that hangs ends at the caller's timeout", async () => {
+test("a DNS lookup that hangs is abandoned at the caller's timeout", async () => {
   const lookup = stub(dns, "lookup", () => new Promise(() => {}));
   const named = { id: 2, address: { host: "db-2", port: 7101 }, pid: null };
   const resolve = (...nodes) => resolveCluster({ nodes, gateways: [], clusterId: 7 }, 5);
@@ -152,7 +159,7 @@ test("a lookup that hangs ends at the caller's timeout", async () => {
   expect(lookup).toHaveBeenCalledTimes(2);
 });
 
-test("the gateway that answers names the nodes, and is used first", async () => {
+test("the gateway that responds supplies the node list and is tried first afterwards", async () => {
   stub(sockets, "readGreeting", async () => ({
     gateway: "b",
     greeting: { nodes: ["127.0.0.1:1"], datagramBytesMax: 900 },
@@ -174,7 +181,7 @@ test("the gateway that answers names the nodes, and is used first", async () => 
   expect(network.mock.calls).toEqual([[["b", "a"], "events"]]);
 });
 
-test("if no gateway can be reached, the error has each reason once", async () => {
+test("if no gateway can be reached, the error lists each distinct reason once", async () => {
   const cause = new AggregateError(["x", "y", "x"].map((text) => new Error(text)));
   stub(sockets, "readGreeting", () => Promise.reject(cause));
   const ask = () => askGateways(["a", "b"]);

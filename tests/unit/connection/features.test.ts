@@ -1,4 +1,4 @@
-/** What a connection knows of the cluster's feature level. */
+/** Tests how a connection tracks the cluster's feature level. */
 import { expect, test } from "bun:test";
 import { addMs } from "../../../src/base/ids.ts";
 import { Connection } from "../../../src/connection/connection.ts";
@@ -14,11 +14,14 @@ const examples = {
   jump: { kind: "jump", revision: 5, compactsAlways: false },
 };
 
-test.each(Object.entries(examples))("the table has the level of %s", (feature, operation) => {
-  expect(featureLevels[feature]).toBe(levelOfOperation(operation));
-});
+test.each(Object.entries(examples))(
+  "the feature table lists the same level for %s as its operation requires",
+  (feature, operation) => {
+    expect(featureLevels[feature]).toBe(levelOfOperation(operation));
+  },
+);
 
-test("a refused feature is not tried again until a status shows the upgrade", async () => {
+test("a rejected feature is not tried again until a status shows that the cluster was upgraded", async () => {
   const { cluster, client, store, servers } = await simulatedEtcd(1, 1);
   const connection = new Connection(client);
   let attempts = 0;
@@ -50,7 +53,7 @@ test("a refused feature is not tried again until a status shows the upgrade", as
   cluster.close();
 });
 
-test("only the refusal of a level selects a fallback", async () => {
+test("only a level-too-low error triggers the fallback", async () => {
   for (const refusal of [{ code: "level-too-low" }, { details: { code: "level-too-low" } }])
     expect(await ifSupported(Promise.reject(refusal))).toBeNull();
   for (const error of [{ code: "outcome-unknown" }, new Error("level-too-low"), undefined])

@@ -1,4 +1,4 @@
-/** Which files of a data folder tell its cluster. */
+/** Tests which files in a data folder are used to identify its cluster. */
 import { expect, spyOn, test } from "bun:test";
 import * as fs from "node:fs";
 import { readJournalCluster } from "../../../src/connection/journal-cluster.ts";
@@ -13,7 +13,7 @@ test.each([
   ["node1.2.log", false],
   ["old-node1.log", false],
   ["node1.log.old", false],
-])("%s is a journal: %p", (name, isJournal) => {
+])("whether %s is recognized as a journal: %p", (name, isJournal) => {
   using folder = new Folder();
   fs.copyFileSync(`${fixture}/node1.log`, folder.file(name));
   using close = spyOn(fs, "closeSync");
@@ -21,13 +21,13 @@ test.each([
   expect(close).toHaveBeenCalledTimes(Number(isJournal));
 });
 
-test("an empty journal and a missing folder have no cluster", () => {
+test("no cluster is found in an empty journal or a missing folder", () => {
   using folder = new Folder();
   fs.writeFileSync(folder.file("node1.log"), "");
   expect([folder.path, folder.file("missing")].map(readJournalCluster)).toEqual([null, null]);
 });
 
-test("the journal of another user is a cluster whose id is not checked", () => {
+test("another user's unreadable journal counts as a cluster whose ID is not checked", () => {
   using folder = new Folder();
   fs.copyFileSync(`${fixture}/node1.log`, folder.file("node1.log"));
   using _ = spyOn(fs, "openSync").mockImplementation(() => {

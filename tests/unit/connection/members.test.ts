@@ -1,4 +1,7 @@
-/** How a client finds the members of a cluster, its leader, and the moment at which it answers. */
+/**
+ * Tests how a client discovers a cluster's members, finds its leader, and waits for the cluster to
+ * start responding.
+ */
 import { describe, expect, spyOn, test } from "bun:test";
 import { classifyResult } from "../../../src/client/failure.ts";
 import { ClusterStart } from "../../../src/connection/cluster-start.ts";
@@ -10,7 +13,7 @@ import { SimClock } from "../../../src/simulator/clock.ts";
 
 const address = (port: number) => ({ host: "127.0.0.1", port });
 
-describe("the members", () => {
+describe("the cluster's members", () => {
   const node = (id, port, kind) => ({ id, address: address(port), reachability: { kind } });
 
   function clientOf(nodes, responseOf = (_port) => new Promise(() => {})) {
@@ -25,7 +28,7 @@ describe("the members", () => {
     return { clock, asked, now: 0, confirmedAt: -Infinity, report: () => nodes, submitToNode };
   }
 
-  test("have one address each, one that responds if there is one", () => {
+  test("are listed with one address each, preferring an address that responds", () => {
     const nodes = [
       ...[node(1, 1, "silent"), node(1, 2, "answered"), node(1, 3, "silent")],
       ...[node(null, 4, "silent"), node(null, 5, "silent")],
@@ -34,7 +37,7 @@ describe("the members", () => {
     expect(known.map(({ address }) => address.port)).toEqual([2, 4, 5]);
   });
 
-  test("are asked every two seconds, one question at a time, until the close", async () => {
+  test("are polled every two seconds, one request at a time, until close is called", async () => {
     const client = clientOf([node(1, 1, "silent")], async () => ({ kind: "rejected" }));
     const members = new Members(client, { asksAtOnce: false });
     client.clock.advance(1999);
@@ -49,7 +52,7 @@ describe("the members", () => {
     expect(client.asked).toHaveLength(2);
   });
 
-  test("are not asked for while the leader replies, and again a second after its last reply", () => {
+  test("are not polled while the leader is replying, and are polled again one second after its last reply", () => {
     const client = clientOf([node(1, 1, "silent")]);
     new Members(client, { asksAtOnce: false });
     for (let step = 0; step < 100; step++) {
@@ -62,7 +65,7 @@ describe("the members", () => {
     expect(client.asked).toHaveLength(1);
   });
 
-  test("are known after the first response, and not after the first failure", async () => {
+  test("are refreshed by the first successful response, not by the first failure", async () => {
     const responses = [1, 2, 3].map(() => Promise.withResolvers());
     const nodes = [0, 1, 2].map((port) => node(port + 1, port, "silent"));
     const client = clientOf(nodes, (port) => responses[port].promise);
@@ -77,15 +80,18 @@ describe("the members", () => {
   });
 });
 
-test("a feature is supported from its level on", () => {
+test("a feature is supported at its own level but not below it", () => {
   for (const [feature, level] of Object.entries(featureLevels)) {
     const supportsAt = (levelMax) => new Connection({ levelMax }).supports(feature);
     expect([supportsAt(level - 1), supportsAt(level)]).toEqual([false, true]);
   }
 });
 
-describe("a change of the members", () => {
-  /** Each request takes a second, and gets the next outcome. null: no response. */
+describe("a membership change", () => {
+  /**
+   * Runs a membership change. Each request takes one second and receives the next item of
+   * `outcomes`, where null means no response.
+   */
   async function change(outcomes: (object | null)[], timeoutMs = 60_000) {
     let now = 0;
     const requests = [];
@@ -113,7 +119,7 @@ describe("a change of the members", () => {
   const pending = (reason) => ({ kind: "pending", reason });
   const conflict = { kind: "version-conflict", configurationIndex: 7, term: 2 };
 
-  test("follows a redirect, and stays with the leader", async () => {
+  test("follows a redirect and keeps using the leader", async () => {
     const outcomes = [notLeader("127.0.0.1:9"), conflict, pending("started"), { kind: "done" }];
     expect(await change(outcomes)).toEqual({
       result: { kind: "done" },
@@ -122,7 +128,7 @@ describe("a change of the members", () => {
     });
   });
 
-  test("goes to the next node after silence, or if a node names no other leader", async () => {
+  test("moves on to the next node if a node does not respond or does not redirect to a different node", async () => {
     const refused = { kind: "refused", reason: "no-successor" };
     const outcomes = [notLeader(null), notLeader("127.0.0.1:2"), pending("a"), null, refused];
     expect(await change(outcomes)).toMatchObject({
@@ -131,14 +137,14 @@ describe("a change of the members", () => {
     });
   });
 
-  test("times out with what the leader last waited for", async () => {
+  test("reports what the leader was last waiting for if it times out", async () => {
     const { result, requests } = await change([pending("a"), pending("b")], 2000);
     expect([result, requests.length]).toEqual([{ kind: "timed-out", reason: "b" }, 2]);
     expect((await change([null], 1000)).result).toEqual({ kind: "timed-out", reason: null });
   });
 });
 
-describe("the start of an embedded node's cluster", () => {
+describe("waiting for an embedded node's cluster to start", () => {
   const nodes = [{ id: 2, address: address(2), reachability: { kind: "refused" } }];
   const timedOut = { kind: "rejected", reason: { kind: "unreachable" }, nodes, requestId: null };
 
@@ -153,7 +159,7 @@ describe("the start of an embedded node's cluster", () => {
     return { start, requests, warnings, closed };
   }
 
-  test("is awaited until it answers, with a warning every ten seconds if a call waits", () => {
+  test("continues until the cluster responds, with a warning every ten seconds if a call is blocked", () => {
     const { start, requests, warnings } = begin();
     expect(requests).toMatchObject([{ consistency: "linearizable", deadline: 10_005 }]);
     requests[0].respond(timedOut);
@@ -166,7 +172,7 @@ describe("the start of an embedded node's cluster", () => {
     expect([start.isPending, start.join(), requests.length]).toEqual([false, false, 3]);
   });
 
-  test("is not awaited after the close", () => {
+  test("stops once the node is closed", () => {
     const { start, requests, closed } = begin();
     closed.abort();
     requests[0].respond(timedOut);

@@ -1,4 +1,7 @@
-/** Status requests to played nodes: the result for each kind of failure, and which channels stay open. */
+/**
+ * Tests status requests against stubbed nodes: the result for each kind of failure, and which
+ * channels stay open.
+ */
 import { afterEach, expect, mock, test } from "bun:test";
 import * as denials from "../../../src/client/denial.ts";
 import * as statuses from "../../../src/client/status/node-status.ts";
@@ -55,7 +58,7 @@ test.each([
     { kind: "other-secret", lacksNamedKeys: true },
   ],
   [{ kind: "denied", reason: "it is revoked" }, { kind: "unknown", denial: "revoked" }, {}],
-])("the channel is closed after the result %j", async (expected, result, reachability) => {
+])("a status query returns %j and closes its channel", async (expected, result, reachability) => {
   stub(denials, "explainDenial", (denial) => `it is ${denial}`);
   const { events, submitToNode } = playNode(result, reachability);
   expect(await queryStatus(query)).toEqual([expected]);
@@ -63,12 +66,12 @@ test.each([
   expect(events).toEqual(["open", "time out", "close"]);
 });
 
-test("a role key has no name", async () => {
+test("an other-secret result has no key name if the client uses a role key", async () => {
   playNode(failed, { kind: "other-secret" });
   expect(await queryStatus({ ...query, keys: keysOf() })).toEqual([{ kind: "other-secret" }]);
 });
 
-test("a poller keeps one channel to a node while the node responds", async () => {
+test("a poller reuses one channel to a node as long as the node responds", async () => {
   const { events, submitToNode } = playNode(answered);
   const poller = new StatusPoller();
   await Promise.all([poller.query(query), poller.query(query)]);
@@ -80,7 +83,7 @@ test("a poller keeps one channel to a node while the node responds", async () =>
   expect(events).toEqual(["time out", "close", "open"]);
 });
 
-test("a client resolves the name of a node unless a gateway does", async () => {
+test("a client resolves a node's host name itself, unless it connects through a gateway", async () => {
   playNode(failed);
   stub(hosts, "resolveAddress", async () => null);
   expect(await NodeClient.open(address(1), {})).toBeNull();
@@ -91,7 +94,7 @@ test("a client resolves the name of a node unless a gateway does", async () => {
 
 const node = (id, port = id) => ({ id, address: address(port) });
 
-test("the status of a cluster has one report for each member, by id", async () => {
+test("the cluster status has one report for each member, sorted by ID", async () => {
   stub(statuses, "parseNodeStatus", (status) => status);
   const addresses = [node(1, 11), node(2, 12), node(3)];
   const running = (id) => ({ kind: "answered", cluster: 7, text: { id, term: 1, addresses } });
@@ -104,7 +107,7 @@ test("the status of a cluster has one report for each member, by id", async () =
   expect(status.nodes.filter(hasDenied)).toMatchObject([{ error: "revoked", isDenied: true }]);
 });
 
-test("gateways name the nodes only if the caller does not", async () => {
+test("gateways are asked for the nodes only if the caller provides none", async () => {
   stub(search, "askGateways", async () => ({ nodes: [node(2)], machine: "relay" }));
   const ask = mock(async () => []);
   for (const cluster of [
@@ -119,7 +122,7 @@ test("gateways name the nodes only if the caller does not", async () => {
   ]);
 });
 
-test("an upgrade is retried every 50 ms while no node is known or resolved", async () => {
+test("an upgrade is retried every 50 ms while no node is known or can be resolved", async () => {
   const time = stubTime();
   const { open, submitToNode } = playNode({
     ...answered,
@@ -141,7 +144,7 @@ test("an upgrade is retried every 50 ms while no node is known or resolved", asy
   ]);
 });
 
-test("a transfer repeats its term until the leader has started it, and ends at a refusal", async () => {
+test("a leadership transfer resends its expected term until the leader starts the transfer, and stops when it is rejected", async () => {
   const time = stubTime();
   const { submitToNode } = playNode(failed);
   const refused = { kind: "refused", reason: "not-a-voter" };
@@ -168,7 +171,7 @@ test("a transfer repeats its term until the leader has started it, and ends at a
   ]);
 });
 
-test("reports are in the numeric order of the ids", async () => {
+test("reports are sorted numerically by node ID", async () => {
   const nodes = [node(10), node(9), node(100)];
   const status = await queryCluster({ nodes, clusterId: 7 }, 70, async () => []);
   expect(status.nodes.map(({ id }) => id)).toEqual([9, 10, 100]);

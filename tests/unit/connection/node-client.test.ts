@@ -1,4 +1,4 @@
-/** Status requests over a real socket. */
+/** Tests status requests over a real socket. */
 
 import { afterEach, expect, test } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
@@ -21,7 +21,10 @@ afterEach(() => {
   for (const socket of sockets.splice(0)) socket.close();
 });
 
-/** A node with the datagrams of a real network. It answers status requests with `text`. */
+/**
+ * Starts a node that answers status requests with `text`. Its datagrams are limited to 1,200 bytes,
+ * as on a real network.
+ */
 async function startNode(text: string): Promise<Address> {
   const me = { cluster: 7, node: nodeId(1), incarnation: 1 };
   const transport = new ReplicaTransport({
@@ -51,13 +54,13 @@ async function startNode(text: string): Promise<Address> {
 
 const access = { keys: wellKnownKeys, timeoutMs: 10_000 };
 
-test("a status that is larger than a datagram arrives", async () => {
+test("a status that is larger than a datagram is received in full", async () => {
   const text = `(node 1 (counters ${"(x 1) ".repeat(2_000)}))`;
   const [result] = await queryStatus({ ...access, nodes: [await startNode(text)] });
   expect(result).toMatchObject({ kind: "answered", text, cluster: 7 });
 });
 
-test("the result says at once that no process listens, and for which node", async () => {
+test("a closed port is reported for the right node without waiting for the timeout", async () => {
   const first = await startNode("(node 1)");
   const closed = await startNode("(node 2)");
   sockets.pop()?.close();

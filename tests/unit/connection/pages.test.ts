@@ -1,4 +1,4 @@
-/** Calls that take several requests, against nodes that are played by lists of keys. */
+/** Tests calls that need multiple requests, against fake nodes that are backed by lists of keys. */
 import { describe, expect, test } from "bun:test";
 import { readPrincipals, readUsers } from "../../../src/connection/named-keys.ts";
 import {
@@ -16,7 +16,7 @@ import { prefixInterval } from "../../../src/store/operations/rights.ts";
 
 const tooOld = () => Promise.reject({ code: "level-too-low" });
 
-/** A node of level 1 at revision 9. The value of a key is the key. */
+/** Returns a fake node at feature level 1 and revision 9. Each key's value is the key itself. */
 function oldNode(keys: string[], pageKeys = 1000) {
   const requests = [];
   const isIn = ({ prefix, from, to }, key) =>
@@ -33,7 +33,7 @@ function oldNode(keys: string[], pageKeys = 1000) {
   return { list, requests, isIn };
 }
 
-describe("a reversed list on nodes that list only forwards", () => {
+describe("a reverse list on nodes that can only list forward", () => {
   async function read(keys: string, first: object, options: object = {}) {
     const node = oldNode([...keys]);
     const operation = { ...listAllKeys, limit: 2, includeValues: true, ...first };
@@ -54,11 +54,14 @@ describe("a reversed list on nodes that list only forwards", () => {
     ["abcde", {}, { keysMax: 3 }, ["ED+", "C+"]],
     ["abcde", { to: "e" }, {}, ["DC+", "BA"]],
     ["", {}, {}, [""]],
-  ])("of %j with %j and %j gives %j", async (keys, first, options, expected) => {
-    expect((await read(keys, first, options)).texts).toEqual(expected);
-  });
+  ])(
+    "of the keys %j, with the request %j and the options %j, returns the pages %j",
+    async (keys, first, options, expected) => {
+      expect((await read(keys, first, options)).texts).toEqual(expected);
+    },
+  );
 
-  test("reads only the values that it returns, at the revision of the keys", async () => {
+  test("reads only the values that it returns, at the same revision as the keys", async () => {
     const { withValues } = await read("abcde", {}, { keysMax: 3 });
     expect(withValues.map(({ from, to, revision }) => [from, to, revision])).toEqual([
       ["d", "", 9],
@@ -74,26 +77,29 @@ test.each([
   [100, [5, 4, 3, 2, 1], ["0 100", "4 98", "2 96"]],
   [4, [5, 4, 3, 2], ["0 4", "4 2"]],
   [3, [5, 4, 3], ["0 3", "4 1"]],
-])("a history of at most %d versions is %j", async (versionsMax, revisions, expected) => {
-  const requests = [];
-  async function read({ before, limit }) {
-    requests.push(`${before} ${limit}`);
-    const older = [5, 4, 3, 2, 1].filter((revision) => before === 0 || revision < before);
-    const items = older.slice(0, Math.min(2, limit)).map((revision) => ({ revision }));
-    return { items, hasMore: items.length < older.length };
-  }
-  const { items } = await readHistory(read, "k", versionsMax);
-  expect([items.map(({ revision }) => revision), requests]).toEqual([revisions, expected]);
-});
+])(
+  "a history limited to %d versions returns the revisions %j",
+  async (versionsMax, revisions, expected) => {
+    const requests = [];
+    async function read({ before, limit }) {
+      requests.push(`${before} ${limit}`);
+      const older = [5, 4, 3, 2, 1].filter((revision) => before === 0 || revision < before);
+      const items = older.slice(0, Math.min(2, limit)).map((revision) => ({ revision }));
+      return { items, hasMore: items.length < older.length };
+    }
+    const { items } = await readHistory(read, "k", versionsMax);
+    expect([items.map(({ revision }) => revision), requests]).toEqual([revisions, expected]);
+  },
+);
 
-test("a count in one request is null if it is incomplete or unsupported", async () => {
+test("a single-request count returns null if it is incomplete or unsupported", async () => {
   const counted = (continueAfter) => async () => ({ keys: 3, continueAfter });
   expect(await countAtOnce(counted(null), {})).toBe(3);
   expect(await countAtOnce(counted("c"), {})).toBeNull();
   expect(await countAtOnce(tooOld, {})).toBeNull();
 });
 
-test("a put that keeps a TTL is an update, unless the key has none or the nodes are old", async () => {
+test("a put that keeps its TTL is sent as an update, unless the key has no TTL or the nodes are too old", async () => {
   const put = { kind: "put", key: "k", value: "v", condition: "c", expiry: { kind: "lease" } };
   const update = { ...put, kind: "update", expiry: { kind: "keep" } };
   const echo = async (operation) => operation;
@@ -106,7 +112,7 @@ test("a put that keeps a TTL is an update, unless the key has none or the nodes 
 test.each([
   [1, ["a", "b", "c"]],
   [2, ["a", "bc"]],
-])("with pages of %d keys, a large range is deleted as %j", async (pageKeys, parts) => {
+])("with a page size of %d, a large range is deleted in the parts %j", async (pageKeys, parts) => {
   const keys = ["a", "b", "c"];
   const node = oldNode(keys, pageKeys);
   async function remove(range) {
@@ -118,7 +124,7 @@ test.each([
   expect(await Array.fromAsync(deleted)).toEqual(parts);
 });
 
-describe("sizes by prefix on nodes that cannot measure", () => {
+describe("sizes by prefix on nodes that do not support the sizes operation", () => {
   async function measure(prefix: string, readable: string[] | null) {
     const { list } = oldNode(["a/1", "a/2", "b/1", "c/1", "c/2", "c/3"], 2);
     let attempts = 0;
@@ -140,7 +146,7 @@ describe("sizes by prefix on nodes that cannot measure", () => {
   }
   const size = (prefix, keys) => ({ prefix, keys, bytes: keys * itemBytes(3, 3) });
 
-  test("come from the values, with one refused attempt and progress after each page", async () => {
+  test("are computed from the values after one rejected attempt, with progress reported after each page", async () => {
     expect(await measure("", null)).toEqual({
       items: [size("c/", 3), size("a/", 2), size("b/", 1)],
       total: size("", 6),
@@ -150,13 +156,13 @@ describe("sizes by prefix on nodes that cannot measure", () => {
     });
   });
 
-  test("cover what a named key may read, and say whether that is all", async () => {
+  test("cover only what a named key may read, and indicate whether the result is partial", async () => {
     expect(await measure("", ["a/", "b/"])).toMatchObject({ total: size("", 3), isPartial: true });
     expect(await measure("c/", ["c/"])).toMatchObject({ total: size("c/", 3), isPartial: false });
   });
 });
 
-describe("the value before a change", () => {
+describe("the previous value of a changed key", () => {
   function follow(reply: object = { kind: "found" }) {
     const reads = [];
     const values = new PreviousValues(async ({ key, revision }) => {
@@ -173,7 +179,7 @@ describe("the value before a change", () => {
     return { reads, values, change };
   }
 
-  test("is null for an absent key, and undefined after a compaction", async () => {
+  test("is null if the key did not exist, and undefined if it has been compacted", async () => {
     for (const [kind, expected] of [
       ["absent", null],
       ["compacted", undefined],
@@ -183,7 +189,7 @@ describe("the value before a change", () => {
     }
   });
 
-  test("is remembered up to 4096 bytes, and at any size for a single key", async () => {
+  test("is cached if it is at most 4096 bytes, or at any size if only one key is changing", async () => {
     const { values, change, reads } = follow();
     await values.of([change("alone", 5000), change("alone", 5000)]);
     await values.of([change("fits", 4096), change("large", 4097)]);
@@ -191,7 +197,7 @@ describe("the value before a change", () => {
     expect(reads).toEqual(["alone@10", "fits@12", "large@13", "large@15"]);
   });
 
-  test("is remembered for the last 256 keys", async () => {
+  test("is cached for the 256 most recent keys", async () => {
     const { values, change, reads } = follow();
     expect(await values.of(Array.from({ length: 257 }, (_, at) => change(`${at}`)))).toHaveLength(
       257,
@@ -225,18 +231,21 @@ test.each([
   [0.5, "c"],
   [0.75, "b"],
   [2, "b"],
-])("a part whose keys each have %p of the limit of bytes ends before %s", async (share, end) => {
-  const keys = [..."abcd"].map((letter) => letter.repeat(share * storeLimits.deletedKeyBytesMax));
-  let attempts = 0;
-  const remove = async ({ to }) => (attempts++ === 0 ? null : to[0]);
-  const parts = deleteInParts(
-    { remove, list: oldNode(keys).list },
-    { prefix: "", from: "", to: "" },
-  );
-  expect((await parts.next()).value).toBe(end);
-});
+])(
+  "if each key is %p times the byte limit, the first part of a delete ends before the key %s",
+  async (share, end) => {
+    const keys = [..."abcd"].map((letter) => letter.repeat(share * storeLimits.deletedKeyBytesMax));
+    let attempts = 0;
+    const remove = async ({ to }) => (attempts++ === 0 ? null : to[0]);
+    const parts = deleteInParts(
+      { remove, list: oldNode(keys).list },
+      { prefix: "", from: "", to: "" },
+    );
+    expect((await parts.next()).value).toBe(end);
+  },
+);
 
-test("a count goes on by a list, at the same revision, if it reaches an old node", async () => {
+test("a count that reaches an old node continues as a list at the same revision", async () => {
   const { list, requests } = oldNode([..."abcde"], 2);
   const count = async ({ after }) =>
     after === "" ? { keys: 2, revision: 9, continueAfter: "b" } : tooOld();
@@ -244,7 +253,7 @@ test("a count goes on by a list, at the same revision, if it reaches an old node
   expect(requests).toMatchObject(["b", "d"].map((after) => ({ kind: "list", after, revision: 9 })));
 });
 
-test("nodes that can measure are asked for each page of sizes", async () => {
+test("nodes that support the sizes operation are queried page by page", async () => {
   const requests = [];
   const sizes = async (operation) => ({
     items: [],

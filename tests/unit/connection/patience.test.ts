@@ -1,4 +1,7 @@
-/** Requests to single nodes get through a slow link within the caller's timeout, and never outlast it. */
+/**
+ * Tests that requests to individual nodes succeed over a slow link if the caller's timeout allows
+ * it, and that they stop at that timeout.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { BackupSource } from "../../../src/backup/source.ts";
 import {
@@ -21,7 +24,10 @@ const statusOf = (id: number) => ({
     (log (last 1)) (members (voters 1 2 3)) (supported-level 4))`,
 });
 
-/** `responseMs`: the time that each node takes to respond. Node 1 leads. */
+/**
+ * Stubs the links to the nodes. `responseMs` is the time that each node takes to respond. Node 1 is
+ * the leader.
+ */
 function playLinks(...responseMs: number[]) {
   const time = stubTime();
   const respond = async (id: number, query, timeoutMs: number) => {
@@ -67,18 +73,18 @@ test.each([
   ["all nodes are far", [4000, 4000, 4000]],
   ["only the leader is far", [4000, 1, 1]],
   ["another node is dead", [4000, 4000, Infinity]],
-])("the leader is reached if %s", async (_, responseMs) => {
+])("the leader is reached even if %s", async (_, responseMs) => {
   const { time } = playLinks(...responseMs);
   expect(await time.finish(upgrade(30_000))).toEqual({ kind: "done" });
   expect((await time.finish(query(30_000, isQuorumKnown))).leader).toBe(1);
 });
 
-test("a backup finds nodes that are far", async () => {
+test("a backup finds nodes that are slow to respond", async () => {
   const { time, access } = playLinks(4000, 4000, Infinity);
   expect(await time.finish(backupNodes(access, 30_000))).toHaveLength(2);
 });
 
-test("a dead node costs only the first attempt", async () => {
+test("a dead node delays a query only until the first attempt times out", async () => {
   const { time, access } = playLinks(1, 1, Infinity);
   await time.finish(query(60_000, isQuorumKnown));
   expect(time.now()).toBe(300);
@@ -87,7 +93,7 @@ test("a dead node costs only the first attempt", async () => {
 });
 
 test.each([400, 10_000])(
-  "without a response, each call ends after its %d ms",
+  "if no node responds, each call gives up after its timeout of %d ms",
   async (timeoutMs) => {
     const { time, access } = playLinks(Infinity, Infinity, Infinity);
     for (const call of [upgrade, (ms) => query(ms, hasResponse), (ms) => backupNodes(access, ms)]) {
@@ -98,13 +104,13 @@ test.each([400, 10_000])(
   },
 );
 
-test("an attempt that the deadline cuts short does not hide the nodes that have responded", async () => {
+test("an attempt that is cut short by the deadline does not hide the nodes that have already responded", async () => {
   const { time } = playLinks(Infinity, 500, 500);
   const { nodes: reports } = await time.finish(query(1000, isQuorumKnown));
   expect(reports.map(({ status }) => status !== null)).toEqual([false, true, true]);
 });
 
-test("a limited step ends early, and what it learns about the link stays", () => {
+test("a step with its own time limit ends early, and the longer attempt timeout that it learned is kept", () => {
   let now = 0;
   const patience = new Patience({ timeoutMs: 10_000, firstAttemptMs: 300, now: () => now });
   const step = patience.limitedTo(1000);

@@ -1,4 +1,4 @@
-/** How a client reacts to what its socket reports about a node. */
+/** Tests how a client reacts to the events that its socket reports about a node. */
 import { afterEach, expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { Client } from "../../../src/connection/client.ts";
@@ -10,7 +10,9 @@ afterEach(restoreStubs);
 
 const node = address(1);
 
-/** A client that has sent one read to its only node, and is waiting for the response. */
+/**
+ * Returns a client that has sent a status request to its only node and is waiting for the response.
+ */
 async function waitingClient() {
   const clock = new ManualClock();
   const sent = [];
@@ -35,13 +37,13 @@ test.each([
   ["onDropped", ["wrong-key", node], { kind: "other-secret" }],
   ["onDropped", ["no-named-keys", node], { kind: "other-secret", lacksNamedKeys: true }],
   ["onDropped", ["replayed", node], { kind: "not-asked" }],
-])("after %s with %j, the node counts as %j", async (event, given, reachability) => {
+])("after %s is called with %j, the node is reported as %j", async (event, given, reachability) => {
   const { client, events } = await waitingClient();
   events[event](...given);
   expect(client.report()[0].reachability).toEqual(reachability);
 });
 
-test("a request is sent again at once each time that its channel is lost", async () => {
+test("a request is resent immediately every time its channel is lost", async () => {
   const { clock, sent, events } = await waitingClient();
   for (const _ of ["first loss", "second loss"]) {
     events.onChannelLost(node);
@@ -50,7 +52,7 @@ test("a request is sent again at once each time that its channel is lost", async
   }
 });
 
-test("a refused connection is handled at once, not at the next timeout", async () => {
+test("a refused connection is handled immediately, not at the next timeout", async () => {
   const { clock, events } = await waitingClient();
   events.onConnectionRefused(node);
   expect(clock.delays).toContain(0);

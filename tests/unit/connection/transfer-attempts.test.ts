@@ -1,11 +1,17 @@
-/** Each attempt of a leadership transfer pauses the writes, so a client makes few. */
+/**
+ * Tests that a client makes only a few attempts at a leadership transfer, because each attempt
+ * pauses writes.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { NodeClient, runAdminRequest } from "../../../src/connection/node-client.ts";
 
 const started = { kind: "pending", reason: "started" };
 const refused = { kind: "refused", reason: "no-successor" };
 
-/** Each request takes 1.5 s. `outcomeAt` answers those that carry the term; their times are returned. */
+/**
+ * Runs a leadership transfer in which each request takes 1.5 s. `outcomeAt` answers the requests
+ * that include the expected term. Returns the result and the times of those requests.
+ */
 async function transfer(outcomeAt: (now: number) => object) {
   let now = 0;
   const times: number[] = [];
@@ -26,17 +32,17 @@ async function transfer(outcomeAt: (now: number) => object) {
   return { result, times };
 }
 
-test("a target that does not win gets three attempts, with pauses between them", async () => {
+test("a transfer whose target does not win the election is attempted three times, with delays in between", async () => {
   expect(await transfer(() => started)).toEqual({ result: refused, times: [3000, 7500, 12_000] });
 });
 
-test("a silent target has two seconds to respond", async () => {
+test("a silent target is given two seconds to respond", async () => {
   expect(await transfer(() => refused)).toEqual({ result: refused, times: [3000, 4500, 6000] });
   const { result } = await transfer((now) => (now < 4000 ? refused : { kind: "done" }));
   expect(result).toEqual({ kind: "done" });
 });
 
-test("a target that falls silent again after an attempt has two more seconds", async () => {
+test("a target that goes silent again after an attempt is given another two seconds", async () => {
   const outcomes = [refused, started, refused, refused, { kind: "done" }];
   expect((await transfer(() => outcomes.shift())).result).toEqual({ kind: "done" });
 });

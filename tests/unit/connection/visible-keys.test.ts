@@ -1,4 +1,7 @@
-/** A list or a count within the rights of a key equals that of a store that has only the readable keys. */
+/**
+ * Tests that a list or count that is restricted to a key's rights returns the same result as a
+ * store that contains only the readable keys.
+ */
 import { expect, test } from "bun:test";
 import { withinRights } from "../../../src/connection/visible-keys.ts";
 import { listAllKeys, storeLimits } from "../../../src/store/operations/command.ts";
@@ -24,26 +27,29 @@ function playNode({ pageKeys = 100, value = null, failsAt = 0 } = {}) {
   return { requests, read: (fields) => read({ ...listAllKeys, ...fields }) };
 }
 
-test.each([1, 2, 3, 100])("pages of %d keys have each readable key once", async (pageKeys) => {
-  const { read } = playNode({ pageKeys });
-  async function readAll(fields, after = "") {
-    const page = await read({ ...fields, after });
-    return [
-      page,
-      ...(page.continueAfter === null ? [] : await readAll(fields, page.continueAfter)),
-    ];
-  }
-  const visible = keys.filter((key) => /[ace]/.test(key));
-  for (const limit of [1, 2, 3, 5, 100])
-    for (const isReversed of [false, true]) {
-      const pages = await readAll({ limit, isReversed });
-      expect(pages.flatMap(({ items }) => items.map(({ key }) => key))).toEqual(
-        isReversed ? visible.toReversed() : visible,
-      );
-      for (const { items } of pages) expect(items.length).toBeWithin(1, limit + 1);
+test.each([1, 2, 3, 100])(
+  "with a page size of %d, each readable key is returned exactly once",
+  async (pageKeys) => {
+    const { read } = playNode({ pageKeys });
+    async function readAll(fields, after = "") {
+      const page = await read({ ...fields, after });
+      return [
+        page,
+        ...(page.continueAfter === null ? [] : await readAll(fields, page.continueAfter)),
+      ];
     }
-  expect((await readAll({ kind: "count" })).reduce((sum, { keys }) => sum + keys, 0)).toBe(6);
-});
+    const visible = keys.filter((key) => /[ace]/.test(key));
+    for (const limit of [1, 2, 3, 5, 100])
+      for (const isReversed of [false, true]) {
+        const pages = await readAll({ limit, isReversed });
+        expect(pages.flatMap(({ items }) => items.map(({ key }) => key))).toEqual(
+          isReversed ? visible.toReversed() : visible,
+        );
+        for (const { items } of pages) expect(items.length).toBeWithin(1, limit + 1);
+      }
+    expect((await readAll({ kind: "count" })).reduce((sum, { keys }) => sum + keys, 0)).toBe(6);
+  },
+);
 
 test.each([
   [{}, "[a,b)@0 [c,d)@9 [e,)@9"],
@@ -54,7 +60,7 @@ test.each([
   [{ prefix: "a" }, "a[,)@0"],
   [{ prefix: "b" }, "[0,0)@0"],
   [{ kind: "sizes" }, "[,)@0"],
-])("%j reads %s", async (fields, expected) => {
+])("the request %j reads the ranges %s", async (fields, expected) => {
   const { read, requests } = playNode();
   await read(fields);
   expect(
@@ -64,15 +70,18 @@ test.each([
   ).toBe(expected);
 });
 
-test("a page ends with the part that reaches the limit of bytes", async () => {
+test("a page ends after the range in which it reaches the byte limit", async () => {
   const endAt = async (length) => (await playNode({ value: { length } }).read({})).continueAfter;
   const half = storeLimits.listBytesMax / 2;
   expect([await endAt(half - 2), await endAt(half - 3)]).toEqual(["a2", "c3"]);
 });
 
-test.each(["list", "count"])("the refusal of any part is the reply to a %s", async (kind) => {
-  for (const failsAt of [1, 2, 3])
-    expect(await playNode({ failsAt }).read({ kind })).toStrictEqual({
-      kind: "revision-unavailable",
-    });
-});
+test.each(["list", "count"])(
+  "a %s fails if the request for any of its ranges fails",
+  async (kind) => {
+    for (const failsAt of [1, 2, 3])
+      expect(await playNode({ failsAt }).read({ kind })).toStrictEqual({
+        kind: "revision-unavailable",
+      });
+  },
+);

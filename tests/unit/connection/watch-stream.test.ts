@@ -1,4 +1,4 @@
-/** The updates of a stream for each state of its watch. */
+/** Tests the updates that a WatchStream reports for each state of its watch. */
 import { expect, mock, test } from "bun:test";
 import { noStore } from "../../../src/base/ids.ts";
 import { watchWindowBytes } from "../../../src/client/watches/watch.ts";
@@ -34,7 +34,7 @@ function open() {
   return { clock, host, stream, change };
 }
 
-test("a silence counts from the last service or the last report", async () => {
+test("silence is measured from when the watch was last served or from the last silence report", async () => {
   const { clock, stream, change } = open();
   const first = stream.accepted(70);
   change({ servedAt: 1010 });
@@ -48,7 +48,7 @@ test("a silence counts from the last service or the last report", async () => {
   expect([await second, clock.delays]).toEqual([{ kind: "accepted" }, []]);
 });
 
-test("progress counts only if the consumer has handled all events", async () => {
+test("the stream's position advances only after the consumer has handled all events", async () => {
   const { stream, change, host } = open();
   change({ next: 8 });
   expect([stream.nextRevision, stream.progressSince(4)]).toEqual([8, 4]);
@@ -61,7 +61,7 @@ test("progress counts only if the consumer has handled all events", async () => 
   expect(host.askForProgress).toHaveBeenCalled();
 });
 
-test("a stream has the store and the end of its watch, and closes once", async () => {
+test("a stream exposes its watch's store and the reason it ended, and closes only once", async () => {
   const { stream, change, host } = open();
   expect([stream.storeId, stream.pin, stream.isConnected]).toEqual([noStore, {}, true]);
   change({ store: { id: 3 } });
@@ -79,7 +79,7 @@ test("a stream has the store and the end of its watch, and closes once", async (
 });
 
 test.each([true, false])(
-  "a lock hears of the end of its watch unless it has closed it (%p)",
+  "a lock is notified when its watch ends, unless the lock closed the watch itself (closed: %p)",
   async (closes) => {
     const { clock, stream, change, host } = open();
     const heard = [];

@@ -1,4 +1,4 @@
-/** The cipher of the library in browsers, compared with that of the nodes. */
+/** Compares the cipher that the library uses in browsers with the cipher that the nodes use. */
 import { expect, test } from "bun:test";
 import { createSecretKey } from "node:crypto";
 import { concat } from "../../../src/base/bytes.ts";
@@ -23,7 +23,7 @@ function decrypt(sealed: Uint8Array): Uint8Array {
 }
 
 test.each([0, 1, 16, 17, 60_000])(
-  "%d bytes at an odd offset are encrypted and decrypted as by a node",
+  "%d bytes at an odd offset are encrypted and decrypted the same way as on a node",
   (length) => {
     const plaintext = bytesOf(length + 1).subarray(1);
     const cipher = createCipheriv("aes-256-gcm", key, nonce);
@@ -33,7 +33,7 @@ test.each([0, 1, 16, 17, 60_000])(
   },
 );
 
-test("a change of any byte is detected", () => {
+test("a change to any byte is detected", () => {
   const sealed = encryptAsNode(bytesOf(20));
   for (const [at, byte] of sealed.entries())
     expect(() => decrypt(sealed.with(at, byte ^ 1))).toThrow("the datagram was changed");
