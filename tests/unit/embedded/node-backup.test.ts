@@ -136,7 +136,7 @@ test("a failed backup restarts after 10 s, and each new error is logged once", a
   expect(await errorNow()).toBeNull();
 });
 
-test("a follower warns once when the backup is a minute behind", async () => {
+test("a follower warns once if the backup is more than a minute behind", async () => {
   const { start, time, lines } = instance(follower);
   await start();
   await time.advance(60_000);

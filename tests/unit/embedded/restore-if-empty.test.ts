@@ -1,4 +1,7 @@
-/** The decisions of `restoreIfEmpty`, with a store, a target and a restore that the test plays. */
+/**
+ * Tests the decisions that `restoreIfEmpty` makes. The store, the backup target and the restore
+ * itself are fakes.
+ */
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { Destination } from "../../../src/backup/destination.ts";
 import * as restoring from "../../../src/backup/restore/restore.ts";
@@ -22,8 +25,11 @@ const saved = (id) => ({ isBlank: false, owner: { id, parent: null }, fulls: [] 
 const restored = { revision: 7, timeMs: 0, counts: { added: 2, unchanged: 1 } };
 
 /**
- * Each look at the store takes `lookMs`, and finds the next of `looks`; the last one stays. A look
- * has the `keys` and the `revision` of the store, its `lack` of saved data, the next `identities`, or an `error`.
+ * Runs `restoreIfEmpty` against a scripted store. Each check of the store takes `lookMs` and sees
+ * the next item of `looks`, and the last item repeats.
+ *
+ * An item can set the store's `keys` and `revision`, a description of the backup data that the
+ * store is missing (`lack`), the `identities` that successive reads return, or an `error`.
  */
 async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}) {
   const { hasPeers = false, isInCharge = true, isChecked = false } = options;
@@ -90,7 +96,7 @@ const result = `was restored from ${source}: 3 keys at revision 7 (1970-01-01T00
 const waits = (reason) => `warn: open is waiting because of \`restoreIfEmpty\`: ${reason}`;
 const used = (keys) => ({ revision: 4, lack: "it lacks something", keys });
 
-test("a restore reports its warnings, its progress every ten seconds, and its result", async () => {
+test("a restore logs its warnings, its progress every ten seconds, and its result", async () => {
   function restore({ target, onWarning, onProgress }, pass) {
     expect(target.store).toBe(9);
     onWarning("a warning");
@@ -112,7 +118,7 @@ test("a restore reports its warnings, its progress every ten seconds, and its re
   ]);
 });
 
-test("a store whose keys were all deleted loses its history, and the log says so", async () => {
+test("restoring over a store whose keys were all deleted drops its history and logs a warning", async () => {
   expect((await run([used([])])).log.at(-1)).toBe(
     `warn: the folder contained a different store whose keys had all been deleted; its history was dropped, and it ${result}`,
   );
@@ -121,24 +127,27 @@ test("a store whose keys were all deleted loses its history, and the log says so
 test.each([
   [["a", "b", "c"], '"a", "b", "c"'],
   [["a", "b", "c", "d"], '"a", "b", "c" and more'],
-])("the keys %j of another store are named, and stay", async (keys, named) => {
-  const { error, restoredAt } = await run([used(keys)]);
-  expect(restoredAt).toEqual([]);
-  expect(error.details).toMatchObject({
-    code: "backup-of-other-store",
-    message: "/data is missing data from the backup in /backup",
-    reason: `it lacks something. A restore would delete the keys in the folder (${named}), so nothing was changed`,
-    suggestions: [
-      expect.stringMatching(/^to restore the backup, stop the applications/),
-      expect.stringContaining("the same `backup` and `restoreIfEmpty`"),
-      expect.stringMatching(/^to keep this store instead/),
-    ],
-  });
-  const { reason } = (await run([{ keys }])).error.details;
-  expect(reason).toStartWith("the folder has a new store. A restore");
-});
+])(
+  "if the folder has a different store with the keys %j, the error lists them and nothing is restored",
+  async (keys, named) => {
+    const { error, restoredAt } = await run([used(keys)]);
+    expect(restoredAt).toEqual([]);
+    expect(error.details).toMatchObject({
+      code: "backup-of-other-store",
+      message: "/data is missing data from the backup in /backup",
+      reason: `it lacks something. A restore would delete the keys in the folder (${named}), so nothing was changed`,
+      suggestions: [
+        expect.stringMatching(/^to restore the backup, stop the applications/),
+        expect.stringContaining("the same `backup` and `restoreIfEmpty`"),
+        expect.stringMatching(/^to keep this store instead/),
+      ],
+    });
+    const { reason } = (await run([{ keys }])).error.details;
+    expect(reason).toStartWith("the folder has a new store. A restore");
+  },
+);
 
-test("fewer than 100 locks of another store get 20 s to end", async () => {
+test("if a different store contains only locks, and fewer than 100, they get 20 s to expire", async () => {
   const locks = (count) => Array.from({ length: count }, (_, at) => `lock/${at}/000000000001`);
   const held = await run([used(locks(99))], { lookMs: 10_000 });
   const reason = waits("the folder contains a different store whose locks are still held");
@@ -149,7 +158,7 @@ test("fewer than 100 locks of another store get 20 s to end", async () => {
   expect((await run([used([...locks(1), "key"])])).looks).toBe(1);
 });
 
-test("an instance that does not lead restores after 15 s without a write", async () => {
+test("an instance that is not the leader takes over the restore after 15 s without a write", async () => {
   const looks = [used([]), used([]), { ...used([]), revision: 5 }];
   const { restoredAt, log } = await run(looks, { lookMs: 7500, isInCharge: false });
   const waiting = waits("another instance is restoring the store");
@@ -160,21 +169,21 @@ test("an instance that does not lead restores after 15 s without a write", async
 });
 
 test.each(["cluster-not-empty", "store-replaced", "outcome-unknown", "outcome-expired"])(
-  "a restore that fails with %s has lost a race, and the target is listed again",
+  "a restore that fails with %s is treated as a lost race, and the target is listed again",
   async (code) => {
     const seen = await run([{}, { revision: 4 }], { restores: [failure(code)] });
     expect(seen).toMatchObject({ error: undefined, lists: 2, restoredAt: [0] });
   },
 );
 
-test("other errors of the store or of the restore end the wait", async () => {
+test("any other error from the store or the restore is returned immediately", async () => {
   for (const error of [failure("not-permitted"), new RangeError()]) {
     expect((await run([{ error }])).error).toBe(error);
     expect((await run([{}], { restores: [error] })).error).toBe(error);
   }
 });
 
-test("a store that cannot be read is waited for, with the reason", async () => {
+test("`open` waits while the store is unreadable, and logs the reason", async () => {
   const looks = [{ error: away }, { error: failure("restore-incomplete") }, { revision: 4 }];
   expect(await run(looks, { lookMs: 10_000 })).toMatchObject({
     error: undefined,
@@ -196,14 +205,17 @@ test.each([
   ["is new", { identity, revision: 1 }, [saved(5)], false],
   ["is being restored", { identity: { ...identity, restoreMark: "" }, revision: 2 }, [], false],
   ["does not respond", null, [saved(0)], false],
-])("without a leader, an instance whose store %s", async (_, status, catalogs, opens) => {
-  const stop = new RangeError();
-  const options = { hasPeers: true, status, list: async () => catalogs };
-  const { error } = await run([{ error: away }, { error: stop }], options);
-  expect(error).toBe(opens ? undefined : stop);
-});
+])(
+  "without a leader, an instance opens only if its store is safe to use: the store %s",
+  async (_, status, catalogs, opens) => {
+    const stop = new RangeError();
+    const options = { hasPeers: true, status, list: async () => catalogs };
+    const { error } = await run([{ error: away }, { error: stop }], options);
+    expect(error).toBe(opens ? undefined : stop);
+  },
+);
 
-test("a target without keys is reported, unless the store was compared with it before", async () => {
+test("an empty backup causes a warning, unless the store has data and was already checked against that target", async () => {
   const list = async () => [{ ...saved(9), isBlank: true }];
   const log = ["warn: /backup contains no backup with keys, so there is nothing to restore"];
   expect((await run([{}], { list, isChecked: true })).log).toEqual(log);
@@ -211,7 +223,7 @@ test("a target without keys is reported, unless the store was compared with it b
   expect((await run([{ revision: 2 }], { list, isChecked: true })).log).toEqual([]);
 });
 
-test("only a store that was compared before opens without its target", async () => {
+test("if the target is unreachable, a store opens only if it has data and was already checked against that target", async () => {
   const error = new Error();
   const list = () => Promise.reject(error);
   expect((await run([{ revision: 2 }], { list, isChecked: true })).error).toBeUndefined();
@@ -233,7 +245,7 @@ test.each([
     source,
   ],
   ["foreign", {}, "the backup in /backup"],
-])("the restore with the mark %s is finished", async (restoreMark, view, from) => {
+])("an interrupted restore with the mark %s is completed", async (restoreMark, view, from) => {
   function restore({ target }) {
     expect("store" in target ? { store: target.store } : {}).toStrictEqual(view);
     return restored;
@@ -243,7 +255,7 @@ test.each([
 });
 
 test.each([{ id: 6 }, { restoreMark: "m" }])(
-  "keys that are read before %j are those of a restore",
+  "if the store's identity changes to %j while its keys are being read, they are attributed to another instance's restore",
   async (change) => {
     const looks = [
       { keys: ["a"], identities: [{}, change] },
@@ -258,7 +270,7 @@ test.each([{ id: 6 }, { restoreMark: "m" }])(
   },
 );
 
-test("the time without a leader does not count for a take-over, and a restore outlasts it", async () => {
+test("time without a leader does not count toward a takeover, and a restore is retried if the cluster is unreachable", async () => {
   const options = { lookMs: 10_000, isInCharge: false, restores: [away, restored] };
   expect((await run([{}, { error: away }, {}], options)).restoredAt).toEqual([40_000, 50_000]);
 });
@@ -268,7 +280,7 @@ test.each([
   [true, true, 0],
   [false, true, 9000],
 ])(
-  "checked before: %p; a request is repeated: %p; the target gets %d ms",
+  "listing a slow target is cut short only for a checked store (checked: %p, request retried: %p, wait: %d ms)",
   async (isChecked, retries, ms) => {
     const list = ({ signal, onRetry }) =>
       new Promise((resolve, reject) => {
@@ -283,7 +295,7 @@ test.each([
   },
 );
 
-test("without a leader, a missing folder is no backup, and a target that is down is waited for", async () => {
+test("without a leader, a missing target folder means that there is no backup, but an unavailable target makes `open` wait", async () => {
   const [stop, bug] = ["stop", "bug"].map((text) => new Error(text));
   const [missing, down] = ["ENOENT", "EIO"].map((code) => new TargetError("list", "b", { code }));
   const errorWith = async (cause, hasPeers = true) =>
@@ -297,13 +309,13 @@ test("without a leader, a missing folder is no backup, and a target that is down
   ]);
 });
 
-test("without a leader, a store that a restore has replaced does not open", async () => {
+test("without a leader, a store does not open if a restore has replaced it", async () => {
   stub(checks, "findReplacement", () => saved(9));
   const looks = [{ error: away, revision: 2 }, { error: "stop" }];
   expect((await run(looks, { hasPeers: true, list: async () => [saved(5)] })).error).toBe("stop");
 });
 
-test("an abort ends a wait, a listing and a restore with its reason", async () => {
+test("an abort cancels a wait, a listing or a restore, and the abort reason is returned", async () => {
   const stopping = new AbortController();
   stopping.abort("why");
   for (const [looks, options] of [

@@ -1,4 +1,7 @@
-/** How `SharedNode` becomes a guest or takes over, with stand-ins for the thread and the other processes, in simulated time. */
+/**
+ * Tests how `SharedNode` connects to another process's node as a client, or takes the node over.
+ * The thread and the other processes are fakes, and time is simulated.
+ */
 import { afterEach, expect, mock, test } from "bun:test";
 import { getEventListeners } from "node:events";
 import { NodeThread } from "../../../src/embedded/node-thread.ts";
@@ -14,7 +17,11 @@ const access = { nodes, cluster: 7, hasPort: false, secretFile: null };
 const withPort = { ...access, hasPort: true, secretFile: "key" };
 const free = { isHeld: false, found: "free" };
 
-/** By default, another process serves node 3. `isHeld` is what a thread finds, and `found` what a guest finds. */
+/**
+ * Creates a `SharedNode` in a fake environment where, by default, another process serves node 3.
+ * `isHeld` controls whether a new thread finds the folder locked, and `found` is the result of
+ * searching for the serving process.
+ */
 function opener(given = {}, task = {}) {
   const time = stubTime();
   const state = { isHeld: true, found: "serving", welcome: {}, own: access, ...given };
@@ -66,7 +73,7 @@ function opener(given = {}, task = {}) {
 }
 
 test.each([true, undefined])(
-  "a free folder is served; awaitsRestore: %p",
+  "a process that finds the folder free runs the node itself (awaitsRestore: %p)",
   async (awaitsRestore) => {
     const { node, threads, time, failed, stopping } = opener(free, { awaitsRestore, backup: "b" });
     expect(node.makesBackup()).toBe(false);
@@ -86,7 +93,7 @@ test.each([true, undefined])(
   },
 );
 
-test("a guest tells its options, and leaves after its last work without a take-over", async () => {
+test("a client sends its options to the owner, and on stop finishes its pending work and disconnects without taking over", async () => {
   const settings = { listen: "a:1", heartbeatMs: 5 };
   const guest = opener({ welcome: { backup: "b" } }, { settings, backup: "b" });
   const { node, time, connections, network, threads } = guest;
@@ -113,21 +120,28 @@ test("a guest tells its options, and leaves after its last work without a take-o
 test.each([
   [{}, { listen: "a:1", id: 3 }, access],
   [{ advertise: "a:1" }, { advertise: "a:1" }, { ...withPort, secretFile: "other" }],
-])("a guest with the options %j takes over with %j", async (settings, used, own) => {
-  const welcome = { access: withPort, settings: { listen: "a:1" }, tuning: { memoryBytes: 5 } };
-  const guest = opener({ welcome, own }, { settings, awaitsRestore: true });
-  await guest.node.start();
-  guest.node.admitOpeners();
-  await guest.disconnect({ welcome: { access: withPort } });
-  await guest.disconnect(free);
-  const { task } = guest.threads[1];
-  expect(task.settings).toEqual({ data: "/d", ...used });
-  expect(task).toMatchObject({ cluster: 7, lastTuning: { memoryBytes: 5 }, awaitsRestore: false });
-  expect(guest.lines).toEqual(["info this process has taken over the node"]);
-  expect([guest.lock.mock.calls, guest.release.mock.calls]).toEqual([[["/d", 3]], [[]]]);
-});
+])(
+  "a client with the options %j takes over the node with the options %j",
+  async (settings, used, own) => {
+    const welcome = { access: withPort, settings: { listen: "a:1" }, tuning: { memoryBytes: 5 } };
+    const guest = opener({ welcome, own }, { settings, awaitsRestore: true });
+    await guest.node.start();
+    guest.node.admitOpeners();
+    await guest.disconnect({ welcome: { access: withPort } });
+    await guest.disconnect(free);
+    const { task } = guest.threads[1];
+    expect(task.settings).toEqual({ data: "/d", ...used });
+    expect(task).toMatchObject({
+      cluster: 7,
+      lastTuning: { memoryBytes: 5 },
+      awaitsRestore: false,
+    });
+    expect(guest.lines).toEqual(["info this process has taken over the node"]);
+    expect([guest.lock.mock.calls, guest.release.mock.calls]).toEqual([[["/d", 3]], [[]]]);
+  },
+);
 
-test("a guest waits 3 s for another guest that takes over", async () => {
+test("a client waits up to 3 s for another client that is taking over", async () => {
   const guest = opener();
   await guest.node.start();
   guest.lock.mockResolvedValue(null);
@@ -138,7 +152,7 @@ test("a guest waits 3 s for another guest that takes over", async () => {
   expect([guest.threads.map(({ at }) => at), guest.failed.isSettled]).toEqual([[0, 3000], false]);
 });
 
-test("a guest that gets the lock after another take-over starts no thread", async () => {
+test("a client does not start a thread if another client has taken over by the time it gets the lock", async () => {
   const guest = opener();
   await guest.node.start();
   guest.lock.mockImplementation(async () => Object.assign(guest, { found: "serving" }));
@@ -146,7 +160,7 @@ test("a guest that gets the lock after another take-over starts no thread", asyn
   expect([guest.threads.length, guest.connections.length]).toEqual([1, 2]);
 });
 
-test("a stop ends the wait for a take-over at the next check", async () => {
+test("stopping cancels the wait for a takeover at the next poll", async () => {
   const { node, lock, disconnect, time, threads, failed } = opener();
   await node.start();
   lock.mockResolvedValue(null);
@@ -156,7 +170,7 @@ test("a stop ends the wait for a take-over at the next check", async () => {
 });
 
 test.each([{ found: "free" }, { welcome: null }])(
-  "with %j, the pauses double up to 1 s",
+  "if connecting keeps failing with %j, the retry delay doubles up to 1 s",
   async (given) => {
     const { node, time, threads, stopping } = opener(given);
     const starting = node.start();
@@ -169,7 +183,7 @@ test.each([{ found: "free" }, { welcome: null }])(
 );
 
 test.each([0, 1])(
-  "an abort after the start of %d threads leaves no thread running",
+  "an abort after %d threads have started leaves no thread running",
   async (count) => {
     const { node, threads, stopping, time } = opener(free);
     if (count === 0) stopping.abort();
@@ -180,7 +194,7 @@ test.each([0, 1])(
   },
 );
 
-test("a wait of 5 s for the serving process is logged", async () => {
+test("a warning is logged after waiting 5 s for the folder's owner", async () => {
   const { node, time, lines } = opener({ suspended: new Promise(() => {}) });
   void node.start();
   await time.advance(4999);
@@ -191,7 +205,7 @@ test("a wait of 5 s for the serving process is logged", async () => {
   ]);
 });
 
-test("a guest knows while a node replays its log after a take-over, in another process or in its own", async () => {
+test("after a takeover, a client can tell that the node is replaying its log, whether in another process or in its own", async () => {
   const state = opener();
   const { node, time, lines, enter } = state;
   await time.finish(node.start());
@@ -227,19 +241,22 @@ const unshared = `node 3 is already running on /d: its process cannot share it, 
 test.each([
   ["different options", { welcome: { access: withPort } }, otherOptions],
   ["no support for guests", { found: "unshared" }, unshared],
-])("a node with %s is refused, at the start and later", async (_, change, message) => {
-  const first = opener(change, { settings: { insecure: true } });
-  const refusal = { name: "BoatError", code: "folder-locked", message };
-  expect(await first.time.finish(first.node.start())).toMatchObject(refusal);
-  for (const { close } of first.connections) expect(close).toHaveBeenCalled();
-  restoreStubs();
-  const { node, disconnect, failed } = opener();
-  await node.start();
-  await disconnect(change);
-  expect(failed.value).toMatchObject(refusal);
-});
+])(
+  "a client rejects a node with %s, both on its first connection and on a reconnect",
+  async (_, change, message) => {
+    const first = opener(change, { settings: { insecure: true } });
+    const refusal = { name: "BoatError", code: "folder-locked", message };
+    expect(await first.time.finish(first.node.start())).toMatchObject(refusal);
+    for (const { close } of first.connections) expect(close).toHaveBeenCalled();
+    restoreStubs();
+    const { node, disconnect, failed } = opener();
+    await node.start();
+    await disconnect(change);
+    expect(failed.value).toMatchObject(refusal);
+  },
+);
 
-test("a guest fails if the folder has got another cluster", async () => {
+test("a client fails with folder-lost if the folder's cluster ID changes", async () => {
   const { node, disconnect, failed } = opener();
   await node.start();
   await disconnect({ welcome: { access: { ...access, cluster: 8 } } });

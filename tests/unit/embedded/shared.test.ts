@@ -1,4 +1,7 @@
-/** `open({ shared: true })` and the folder's socket, in one process. `bun run verify frameworks` adds processes and crashes. */
+/**
+ * Tests `open({ shared: true })` and the folder's socket within one process.
+ * `bun run verify frameworks` also covers multiple processes and crashes.
+ */
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import type { Socket } from "node:net";
@@ -27,10 +30,10 @@ afterAll(() => rmSync(folder, { recursive: true }));
 const at = (name: string): string => join(folder, name);
 const common = { shared: true, timeoutMs: 60_000, log: () => {} };
 
-test("through two take-overs, each write counts once, a lock holds, and a watch misses nothing", async () => {
+test("across two takeovers, each write is applied once, a lock stays held, and a watch misses no changes", async () => {
   const lines: string[] = [];
   const log = ({ message }: LogEntry): void => void lines.push(message);
-  // The path is too long for the address of a socket.
+  // This path is too long to be a socket address.
   const options = { ...common, data: at("x".repeat(120)), log };
   const first = await open(options);
   const [second, last] = await Promise.all([open(options), open(options)]);
@@ -59,7 +62,7 @@ test("through two take-overs, each write counts once, a lock holds, and a watch 
   expect(readdirSync(options.data).filter((name) => name.startsWith("."))).toEqual([]);
 });
 
-test("one of four guests starts a thread for the take-over", async () => {
+test("only one of four clients starts a thread to take over the node", async () => {
   const options = { ...common, data: at("turn") };
   const holder = await open(options);
   const guests = await Promise.all([1, 2, 3, 4].map(() => open(options)));
@@ -73,7 +76,7 @@ test("one of four guests starts a thread for the take-over", async () => {
 });
 
 posixTest(
-  "a holder without the option serves guests and the command line, and names the option",
+  "an owner without `shared` still serves clients and the CLI, and a second unshared `open` suggests the option",
   async () => {
     const data = at("plain");
     const holder = await open({ ...common, data, shared: false });
@@ -118,7 +121,7 @@ posixTest(
   },
 );
 
-test("a guest without options takes over a node that has a port, with that port", async () => {
+test("a client without network options keeps the node's port when it takes over", async () => {
   const data = at("port");
   const holder = await open({
     ...common,
@@ -139,11 +142,11 @@ test("a guest without options takes over a node that has a port, with that port"
 
 const mib = 2 ** 20;
 
-/** The size of the store for which the node has room. */
+/** Returns the maximum store size that the node can hold, in bytes. */
 const capacityOf = async (boat: Boat): Promise<number> =>
   Number(/^rusty_boat_capacity_bytes\S* (\d+)$/m.exec(await boat.metrics())![1]);
 
-test("the memory that one opener gives applies whoever came first, and after it has ended", async () => {
+test("one caller's `memoryBytes` applies even if another caller opened the folder first, and stays in effect after it closes", async () => {
   const options = { ...common, data: at("memory") };
   await using first = await open(options);
   await using second = await open(options);
@@ -164,7 +167,7 @@ test("the memory that one opener gives applies whoever came first, and after it 
   expect(await capacityOf(second)).toBe(await capacityOf(alone));
 });
 
-test("of two values, the larger memory and the slower timing apply, and a timing stays a pair", () => {
+test("merging options picks the larger memory limit and the slower timing, and keeps heartbeatMs and electionMs together", () => {
   const one = { memoryBytes: 200, heartbeatMs: 20, electionMs: 300 };
   const other = { memoryBytes: 300, heartbeatMs: 50 };
   const merged = { ...one, memoryBytes: 300 };
@@ -177,7 +180,7 @@ test("of two values, the larger memory and the slower timing apply, and a timing
   expect(inheritTuning({ memoryBytes: 100 }, { last: one })).toEqual({ ...one, memoryBytes: 100 });
 });
 
-test("the node of a script gets the port and the secret of the application that comes later", async () => {
+test("a node that a script started adopts the port and secret of an application that opens the folder later", async () => {
   const data = at("later port");
   const secretFile = at("secret");
   writeFileSync(secretFile, `peer:${"5a".repeat(32)}\n`, { mode: 0o600 });
@@ -187,7 +190,8 @@ test("the node of a script gets the port and the secret of the application that 
     code: "folder-locked",
     message: expect.stringContaining("different options"),
   };
-  // Another guest without a port could not follow.
+  // The options are rejected while a second client is connected without a port, because that client
+  // would lose access to the node.
   const guest = await open({ ...common, data });
   await expect(open(withPort)).rejects.toMatchObject(otherOptions);
   await guest.dispose();
@@ -201,7 +205,10 @@ test("the node of a script gets the port and the secret of the application that 
     expect(await boat.increment("calls")).toBe(index + 2);
 });
 
-/** A lock whose holder is `serve`, and the place for a guest that needs the proofs of Windows. */
+/**
+ * Creates a folder and locks it, with `serve` handling connections to the lock. Returns the
+ * location for a client to connect to, which requires proofs of write access as on Windows.
+ */
 async function withHolder(name: string, serve?: (frames: Frames) => unknown) {
   mkdirSync(at(name));
   const onConnection = serve && ((socket: Socket) => void serve(new Frames(socket)));
@@ -210,7 +217,7 @@ async function withHolder(name: string, serve?: (frames: Frames) => unknown) {
   return { folder: at(name), node: nodeId(1), needsProof: true, [Symbol.dispose]: release };
 }
 
-test("a holder that accepts no guests is an error, not a wait", async () => {
+test("`open` fails instead of waiting if the folder's owner does not accept clients", async () => {
   using place = await withHolder("old");
   await expect(open({ ...common, data: place.folder })).rejects.toMatchObject({
     code: "folder-locked",
@@ -222,25 +229,28 @@ test.each([
   ["both prove that they may write the folder", true, true, "welcome"],
   ["the guest proves nothing", true, false, null],
   ["the holder proves nothing", false, true, "refused"],
-])("on a named pipe, %s", async (name, holderProves, guestProves, expected) => {
-  const { signal } = new AbortController();
-  using place = await withHolder(name, async (frames) => {
-    if (await receiveGuest(frames, { ...place, needsProof: holderProves }))
-      frames.sendMessage({ text: "welcome" });
-    else frames.close();
-  });
-  const holder = await findServingProcess(place, signal);
-  if (holder.kind !== "serving") throw new Error(holder.kind);
-  const result = await enter(holder, { ...place, needsProof: guestProves }, signal).then(
-    (welcome) => (welcome as { text?: string } | null)?.text ?? null,
-    () => "refused",
-  );
-  holder.frames.close();
-  expect(result).toBe(expected);
-  expect(readdirSync(place.folder)).toEqual([".node1.lock"]);
-});
+])(
+  "on a named pipe, the handshake succeeds only with two proofs of access: %s",
+  async (name, holderProves, guestProves, expected) => {
+    const { signal } = new AbortController();
+    using place = await withHolder(name, async (frames) => {
+      if (await receiveGuest(frames, { ...place, needsProof: holderProves }))
+        frames.sendMessage({ text: "welcome" });
+      else frames.close();
+    });
+    const holder = await findServingProcess(place, signal);
+    if (holder.kind !== "serving") throw new Error(holder.kind);
+    const result = await enter(holder, { ...place, needsProof: guestProves }, signal).then(
+      (welcome) => (welcome as { text?: string } | null)?.text ?? null,
+      () => "refused",
+    );
+    holder.frames.close();
+    expect(result).toBe(expected);
+    expect(readdirSync(place.folder)).toEqual([".node1.lock"]);
+  },
+);
 
-test("a folder in a build's output is warned of; when it is deleted, no write is acknowledged and no guest begins an empty store", async () => {
+test("a folder inside build output causes a warning, and if it is deleted, writes fail and no client starts an empty store", async () => {
   const data = at(".next/state");
   const warnings: string[] = [];
   const log = ({ level, message }: LogEntry) => void (level === "warn" && warnings.push(message));
@@ -257,7 +267,7 @@ test("a folder in a build's output is warned of; when it is deleted, no write is
   expect(readdirSync(at(".next"))).toEqual([]);
 });
 
-test("one opener makes the backup: the holder, or one guest whose target the holder does not have", async () => {
+test("each backup target is handled by one process: the owner, or one client if the owner has a different target", async () => {
   const settings = { data: at("backup") };
   const start = async (backup: string | null) => {
     const node = new SharedNode({ settings, backup }, common, {

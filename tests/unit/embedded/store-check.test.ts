@@ -1,4 +1,7 @@
-/** Which store has replaced the store of a folder, and the record that a store was compared with a target. */
+/**
+ * Tests how a folder's store is compared with the stores in a backup target, and the marker file
+ * that records a completed check.
+ */
 import { afterAll, afterEach, beforeEach, expect, test } from "bun:test";
 import { createHash } from "node:crypto";
 import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
@@ -40,17 +43,20 @@ test.each([
   ["a later restore of its parent", [saved(4, null, 30), parent, saved(3, 1, 21)], replaced],
   ["an earlier restore of its parent", [parent, saved(3, 1, 20)], null],
   ["a store that never had keys", [saved(3, 1, 1)], null],
-])("what store 2 at revision 20 lacks if the target has %s", async (_, catalogs, lack) => {
-  expect(await lackOf(catalogs)).toEqual(lack);
-});
+])(
+  "store 2 at revision 20 is checked for missing data against a target that has %s",
+  async (_, catalogs, lack) => {
+    expect(await lackOf(catalogs)).toEqual(lack);
+  },
+);
 
-test("a failed comparison is no result", async () => {
+test("an error during the comparison is thrown instead of being treated as a result", async () => {
   let reads = 0;
   const revision = async () => (reads++ === 0 ? Promise.reject("down") : 20);
   await expect(lackOf([saved(2, 1, 20)], revision)).rejects.toBe("down");
 });
 
-test("the record is an empty file of the folder's owner, for one store and one target", () => {
+test("the marker is an empty file that belongs to the folder's owner and is specific to one store and one target", () => {
   const inherit = stub(owners, "inheritOwner", () => {});
   const checked = (location) => new CheckedStores({ folder, location });
   for (const location of ["/a/b//", "/a/b"]) checked(location).add(5);

@@ -1,4 +1,4 @@
-/** The addresses under which an embedded node sees its clients. */
+/** Tests the addresses by which an embedded node identifies its clients. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { ClientNetwork, NodeNetwork } from "../../../src/embedded/thread-network.ts";
 import { restoreStubs } from "../../harness/stubs.ts";
@@ -8,7 +8,7 @@ afterEach(restoreStubs);
 const to = { host: "a", port: 1 };
 const listener = () => ({ onDatagram: mock(), onConnectionRefused: mock() });
 
-test("the node sees each link as a host, and each client and destination as a port", async () => {
+test("each link appears to the node as a separate host, and each pair of client and destination as a separate port", async () => {
   const network = new NodeNetwork();
   const received = [];
   const node = await network.openSocket(to, {
@@ -54,7 +54,7 @@ test("the node sees each link as a host, and each client and destination as a po
   expect(all.map((one) => one.onConnectionRefused.mock.calls.length)).toEqual([1, 0, 1]);
 });
 
-test("when all ports of a link are in use, a client gets port 0 until one is free", async () => {
+test("if all ports of a link are in use, a client gets port 0 until a port is released", async () => {
   const clients = new ClientNetwork();
   const ports = [];
   clients.link((batch) => ports.push(Buffer.from(batch).readUInt16LE()));

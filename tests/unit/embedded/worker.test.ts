@@ -1,4 +1,7 @@
-/** The program of the node's thread. It runs in this thread, with stand-ins for its port, the lock and the node. */
+/**
+ * Tests the code of the node's worker thread. Here it runs in the test's thread, with a fake
+ * message port, folder lock and node.
+ */
 import { afterEach, expect, mock, test } from "bun:test";
 import * as fs from "node:fs";
 import * as threads from "node:worker_threads";
@@ -23,9 +26,12 @@ const joins = { ...withPort, join: { addresses: ["seed"] } };
 const never = new Promise(() => {});
 let runCount = 0;
 
-/** Node 1 on /d. By default it is alone, has no port, and is admitted at once. */
+/**
+ * Runs the worker code for node 1 in /d. By default, the node is the only member, has no port, and
+ * is admitted immediately.
+ */
 async function run({ task = {}, config = {}, members = [1], level = latestLevel, ...given } = {}) {
-  // A spy takes the place of an export that is no function, too.
+  // A spy can also replace an export that is not a function.
   const stubValue = (name, fields) =>
     Object.assign(
       stub(threads, name, () => {}),
@@ -108,11 +114,11 @@ test.each([
     { error: new Error("EIO"), task: { isShared: true } },
     [failed({ message: "EIO" })],
   ],
-])("the messages of a node that %s", async (_, given, expected) => {
+])("the worker posts the right messages for a node that %s", async (_, given, expected) => {
   expect((await run(given)).posted).toMatchObject(expected);
 });
 
-test("a member without a port stops, and does not try to transfer its leadership", async () => {
+test("a member of a larger cluster stops if it has no port, without trying to transfer leadership", async () => {
   const { posted, stops } = await run({ members: [1, 2] });
   expect([posted, stops]).toMatchObject([
     [failed({ details: { code: "listen-required" } })],
@@ -121,7 +127,7 @@ test("a member without a port stops, and does not try to transfer its leadership
 });
 
 test.each([{}, withPort])(
-  "the node with %j gets the claim, a socket and the log",
+  "a node configured with %j receives the folder claim, a socket and the logger",
   async (config) => {
     const { start, claim, guests, posted, free } = await run({ config });
     const [[, log, { machine, ownsThreadPool, claimFolder }]] = start.mock.calls;
@@ -137,7 +143,7 @@ test.each([{}, withPort])(
 );
 
 test.each([true, undefined])(
-  "guests get the current options; awaitsRestore: %p",
+  "clients are sent the node's current options (awaitsRestore: %p)",
   async (awaitsRestore) => {
     const { guests, send, posted } = await run({
       task: { awaitsRestore, isShared: true, backup: "b" },
@@ -173,7 +179,7 @@ test.each([
   ],
   ["no admission", { admitted: never }, false, false],
 ])(
-  "whether a node with %s raises its level, and serves before a stop",
+  "the worker decides whether to raise the level and to serve before it is stopped, for a node with %s",
   async (_, given, raises, serves) => {
     const { raise, posted, send } = await run(given);
     await send("stop");
@@ -185,7 +191,7 @@ test.each([
 );
 
 test.each([true, false])(
-  "a copy is accepted under a claim, if its folder exists: %p",
+  "acceptCopiedData claims the folder and accepts the copy only if the folder exists (exists: %p)",
   async (exists) => {
     stub(fs, "existsSync", () => exists);
     stub(copies, "acceptCopy", () => true);
@@ -195,14 +201,15 @@ test.each([true, false])(
   },
 );
 
-test("on Bun, the package runs the file of the program if that is at its place", () => {
+test("on Bun, the package starts the worker from its own file if that file exists", () => {
   const defined = { moduleFolder: "/package", bunWorkerFile: "worker.js" };
   Object.assign(globalThis, defined);
   try {
     stub(threads, "Worker", (file, options) => ({ file, options }));
     stub(fs, "existsSync", () => false).mockReturnValueOnce(true);
     expect(startWorker("options")).toEqual({ file: "/package/worker.js", options: "options" });
-    // Only a build has the module with the program as a string.
+    // The fallback fails here, because the module that contains the worker's code as a string
+    // exists only in a build.
     expect(() => startWorker({})).toThrow("embedded-worker.cjs");
   } finally {
     for (const name of Object.keys(defined)) delete globalThis[name];

@@ -1,4 +1,7 @@
-/** Who may use the HTTP server: keys, other sites, and names that lead to this machine. */
+/**
+ * Tests access control for the HTTP server: keys, cross-origin requests, and host names that
+ * resolve to this machine.
+ */
 import { expect, test } from "bun:test";
 import {
   includesRole,
@@ -17,7 +20,7 @@ const secret = createSecret();
 const access = { keys: keysOf(secret), token: "t0ken" };
 const bearer = (text: string) => roleOf(`Bearer ${text}`, access);
 
-test("the role of a request is that of its key", () => {
+test("a request has the role of its key", () => {
   expect(bearer(formatSecret(secret))).toBe("operator");
   for (const role of ["operator", "client", "reader"] as const)
     expect(bearer(formatSecret(deriveSecret(secret.bytes, role)))).toBe(role);
@@ -35,14 +38,14 @@ test("requests without a valid key have no role", () => {
   expect(roleOf("Bearer null", { ...access, token: null })).toBeNull();
 });
 
-test("an operator may do everything, a reader only read", () => {
+test("the operator role includes the client role, but no role includes a higher one", () => {
   expect(includesRole("operator", "client")).toBe(true);
   expect(includesRole("client", "operator")).toBe(false);
   expect(includesRole("reader", "client")).toBe(false);
   expect(includesRole(null, "reader")).toBe(false);
 });
 
-test("on loopback, a request for another name is refused: the name of another site can lead here", () => {
+test("on loopback, a request for a foreign host name is rejected, because another site's name could resolve to this machine", () => {
   for (const host of ["localhost:7100", "127.0.0.1:7100", "[::1]:7100", "localhost"])
     expect(isOwnHost(host, true)).toBe(true);
   for (const host of ["evil.example:7100", "127.0.0.1.evil.example", "", null])
@@ -50,7 +53,7 @@ test("on loopback, a request for another name is refused: the name of another si
   expect(isOwnHost("boat.example", false)).toBe(true);
 });
 
-test("a listed name is accepted with any port and in any case, but no other name of its domain", () => {
+test("a listed host name is accepted with any port and in any letter case, but its subdomains and parent domain are not", () => {
   const isAccepted = (host: string) => isOwnHost(host, true, ["boat.example:8443", "[fd00::1]"]);
   for (const host of ["boat.example", "Boat.Example:443", "boat.example.", "[fd00::1]:80"])
     expect(isAccepted(host)).toBe(true);
@@ -59,12 +62,13 @@ test("a listed name is accepted with any port and in any case, but no other name
 });
 
 test.each([
-  // Loopback, certificate; whether a program and a page may use a name that is not listed.
+  // Columns: on loopback, has a certificate, a non-browser client may use an unlisted host name, a
+  // web page may use an unlisted host name.
   [true, false, false, false],
   [false, false, true, false],
   [false, true, true, true],
 ])(
-  "etcd's JSON API on loopback %p, with a certificate %p",
+  "etcd's JSON API checks the Host and Origin headers (on loopback: %p, has a certificate: %p)",
   (isLocal, hasCertificate, program, page) => {
     const isPermitted = (host: string, origin: string | null) =>
       isEtcdRequestPermitted({ host, origin }, { isLocal, hasCertificate, names: ["listed"] });
@@ -80,7 +84,7 @@ test.each([
   },
 );
 
-test("a request from a page of another site is refused", () => {
+test("a cross-origin request is rejected", () => {
   const from = (origin: string) => isOwnOrigin(new Headers({ origin, host: "127.0.0.1:7100" }));
   expect(from("http://127.0.0.1:7100")).toBe(true);
   for (const origin of ["http://127.0.0.1:8080", "https://evil.example", "null"])
@@ -88,7 +92,7 @@ test("a request from a page of another site is refused", () => {
   expect(isOwnOrigin(new Headers({ host: "127.0.0.1:7100" }))).toBe(true);
 });
 
-test("a page may be a client if its site is named or on loopback, and only if the cluster has a secret", () => {
+test("a web page may connect as a client only if its origin is listed or on loopback, and the cluster has a secret", () => {
   const server = { origins: ["https://app.example"], hasSecret: true, isLocal: true };
   for (const origin of ["https://app.example", "http://localhost:5173", "http://[::1]:5173"]) {
     expect(isClientOrigin(origin, server)).toBe(true);

@@ -1,4 +1,4 @@
-/** The Prometheus alert rules in docs/deploy/alerts.yaml. */
+/** Tests the Prometheus alert rules in docs/deploy/alerts.yaml. */
 import { describe, expect, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -18,7 +18,10 @@ test("the rules use only metrics that exist", () => {
   );
 });
 
-/** For each alert: a time series, its values in a healthy cluster, and its values in a faulty one. */
+/**
+ * The input for each alert. Each row has a time series, its values in a healthy cluster, and its
+ * values in a faulty cluster.
+ */
 const cases = {
   RustyBoatNodeDown: [['up{node="1"}', "1x30", "0x30"]],
   RustyBoatMajorityDown: [
@@ -60,7 +63,7 @@ function promtool(...args) {
 describe.skipIf(lacksProgram("promtool"))("promtool", () => {
   test("accepts the file", () => promtool("check", "rules", file));
 
-  test("each alert fires for its fault, and not in a healthy cluster", () => {
+  test("confirms that each alert fires for its fault, and not in a healthy cluster", () => {
     const tests = rules.flatMap(({ alert }) =>
       [false, true].map((isFaulty) => ({
         interval: "1m",

@@ -1,4 +1,4 @@
-/** Which certificate files a gateway accepts, at the start and when they change. */
+/** Tests which certificate files a gateway accepts, at startup and when the files change. */
 import { afterAll, afterEach, beforeAll, describe, expect, setSystemTime, test } from "bun:test";
 import { createPrivateKey } from "node:crypto";
 import { copyFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -51,14 +51,14 @@ describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
     ],
     ["is encrypted", () => ({ key: fileWith(encryptedKey()) })],
     ["the flag is missing", () => ({ key: undefined })],
-  ])("are refused: %s", (reason, change) => {
+  ])("are rejected with the reason: %s", (reason, change) => {
     const details = expect.objectContaining({ reason: expect.stringContaining(reason) });
     expect(() => readCertificates({ flag: "etcd", ...first, ...change() })).toThrow(
       expect.objectContaining({ details }),
     );
   });
 
-  test("can be one file with the key and a chain, with the line ends of Windows", () => {
+  test("can be a single file that contains the key and a certificate chain, with Windows line endings", () => {
     const all = [first.key, first.certificate, second.certificate].map(read).join("");
     const path = fileWith(all.replaceAll("\n", "\r\n"));
     expect(readCertificates({ flag: "http", certificate: path, key: path })).not.toBeNull();
@@ -67,7 +67,7 @@ describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
   test.each([
     [2, "expired at"],
     [-1, "is not valid before"],
-  ])("fail the check of the dates after %d days", (days, message) => {
+  ])("fail the validity check if the clock is moved by %d days", (days, message) => {
     const files = { flag: "http", ...first } as const;
     setSystemTime(Date.now() + days * dayMs);
     expect(() => checkValidity(readCertificates(files)!, files)).toThrow(message);
@@ -84,7 +84,7 @@ describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
     return { files, follower, used, lines };
   }
 
-  test("are used again when both have changed; until then, there is one warning", () => {
+  test("are reloaded once both have changed, with a single warning while they do not match", () => {
     const { files, follower, used, lines } = follow();
     follower.refresh();
     copyFileSync(second.key, files.key);
@@ -99,7 +99,7 @@ describe.skipIf(lacksProgram("openssl"))("certificate files", () => {
     expect(used).toEqual([read(second.certificate)]);
   });
 
-  test("are a problem when the certificate in use expires", () => {
+  test("cause a problem report when the certificate in use expires", () => {
     const { follower } = follow();
     setSystemTime(Date.now() + 2 * dayMs);
     expect(follower.problem).toContain("expired at");

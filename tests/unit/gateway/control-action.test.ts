@@ -1,4 +1,4 @@
-/** Which JSON values are actions of an operator. */
+/** Tests which JSON values `parseControlAction` accepts as operator actions. */
 import { expect, test } from "bun:test";
 import { parseControlAction } from "../../../src/gateway/control-action.ts";
 
@@ -13,7 +13,7 @@ test.each([
   { kind: "transfer", node: 3 },
   partition([[1], [2, 3]]),
   partition([[1], [2]], true),
-])("%j is an action", (json) => {
+])("%j is a valid action", (json) => {
   expect(parseControlAction(json)).toEqual(json as never);
 });
 
@@ -25,6 +25,6 @@ test.each([
   partition([[1], []]),
   partition([[1, 0]]),
   partition([1]),
-])("%j is not an action", (json) => {
+])("%j is not a valid action", (json) => {
   expect(parseControlAction(json)).toBeNull();
 });

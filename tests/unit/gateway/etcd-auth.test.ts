@@ -1,6 +1,9 @@
 /**
- * etcd's Auth API on a simulated cluster. The cases of the first test are derived from the list of all methods, so a new method
- * fails it until it has a decision. `bun run verify etcd-commands` compares the responses with those of etcd.
+ * Tests etcd's Auth API on a simulated cluster. `bun run verify etcd-commands` compares the
+ * responses with etcd's.
+ *
+ * The first test covers the list of all methods, so it fails for a new method until that method has
+ * an entry in `decisions`.
  */
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -27,13 +30,16 @@ const methods = new Map(
   [...methodsByGrpcPath].map(([path, method]) => [path.split(".").at(-1)!, method]),
 );
 
-/** A token, or the name in a certificate. */
+/** A caller, identified by a token or by the common name in a client certificate. */
 type Who = { token?: string; name?: string };
 const [root, alice, nobody]: Who[] = [{ name: "root" }, { name: "alice" }, {}];
 
 const bytesFields = /^(key|range_?end|value)$/i;
 
-/** From the JSON form, with text in the place of base64. */
+/**
+ * Builds a request for the method `name` from its JSON form, except that byte fields are given as
+ * plain text instead of base64.
+ */
 function toRequest(name: string, fields: object) {
   const isNamedByBytes = /^(Lock|Election)\//.test(name);
   const json = JSON.stringify(fields, (field, value) =>
@@ -82,7 +88,10 @@ async function startCluster(nodes = 1) {
       finish();
       return Object.assign(stream, { cancel: () => call.cancel() });
     };
-    /** Returns the responses and the error. A watch is refused by a response. */
+    /**
+     * Calls a method and returns its responses and its error. A rejected watch reports its error in
+     * a response.
+     */
     const ask = async (who: Who, name: string, fields?: object) => {
       const stream = open(who, name, fields);
       await (/Watch|Observe/.test(name) ? cluster.advance("100ms") : stream.ended);
@@ -114,7 +123,11 @@ async function startCluster(nodes = 1) {
   return { ...simulated, ...gateway, startGateway, grant, enable, revoke };
 }
 
-/** Leases: 1 is Alice's, 2 has a key of `b/`, 3 is root's and has no key, 4 is Alice's and has a key of `b/`. */
+/**
+ * Lease IDs. Lease 1 belongs to Alice. She may not use the others: lease 2 has a key under `b/`,
+ * lease 3 belongs to root and has no keys, and lease 4 was granted by Alice but has a key under
+ * `b/`.
+ */
 const [own, foreign] = [1, [2, 3, 4]];
 const long = "x".repeat(2000);
 const ranges = [
@@ -147,8 +160,13 @@ const comparisons = ["VERSION", "CREATE", "MOD", "VALUE", "LEASE"].flatMap((targ
 const leader = { name: "a/vote", key: "a/vote/1", lease: own, rev: 0 };
 
 /**
- * "open": it needs no user. "user": every user, and it shows no keys. "root": only root. Otherwise requests that Alice may send; each
- * of their keys and leases is then replaced in turn.
+ * The access rule for each method:
+ *
+ * - "open": no user is required.
+ * - "user": any user may call it, and it reveals no keys.
+ * - "root": only root may call it.
+ * - A list: requests that Alice may send. The test then replaces each key and lease in turn with
+ *   one that she may not use.
  */
 const decisions: Record<string, "open" | "user" | "root" | readonly object[]> = {
   "KV/Range": [...reads, { ...prefix("a/"), sortTarget: "VALUE", sortOrder: "DESCEND" }],
@@ -203,7 +221,10 @@ const decisions: Record<string, "open" | "user" | "root" | readonly object[]> = 
   "Health/Watch": "open",
 };
 
-/** The request with one of its ranges, names or leases replaced by one that is not Alice's. */
+/**
+ * Yields variants of `request` in which one range, name or lease is replaced with one that Alice
+ * may not use.
+ */
 function* trespasses(request: object): Generator<object> {
   for (const [field, value] of Object.entries(request)) {
     const replace = (other: unknown) =>
@@ -212,14 +233,14 @@ function* trespasses(request: object): Generator<object> {
     else if (field === "rangeEnd") yield* ["b0", "\0"].map(replace);
     else if (value === "alice" || value === "team") yield replace("root");
     else if (field === "lease" || field === "ID")
-      // A lease without keys has none to show.
+      // Skip lease 3 when the request lists a lease's keys, because it has no keys to reveal.
       yield* foreign.filter((id) => id !== 3 || !("keys" in request)).map(replace);
     else if (`${value}`.startsWith("a/"))
       yield JSON.parse(JSON.stringify(request).replaceAll('"a/', '"b/').replace('"a0"', '"b0"'));
   }
 }
 
-test("a user for a/ sees no name or value of b/, and changes nothing there", async () => {
+test("a user with access to a/ cannot read or change any key or value under b/", async () => {
   const { cluster, must, ask, enable, logIn, store, boat } = await startCluster();
   expect(Object.keys(decisions).sort()).toEqual([...methods.keys()].sort());
   await enable();
@@ -268,7 +289,7 @@ test("a user for a/ sees no name or value of b/, and changes nothing there", asy
   await Promise.all([must(root, "KV/Compact", { revision: 3 }), cluster.advance("2s")]);
 });
 
-test("a user that may only write gets no previous value, and its write has no effect", async () => {
+test("a write-only user's request for the previous value is denied, and the write is not applied", async () => {
   const { ask, must, grant, enable, store } = await startCluster();
   await grant("WRITE", prefix("w/"));
   await enable();
@@ -280,7 +301,7 @@ test("a user that may only write gets no previous value, and its write has no ef
   }
 });
 
-test("concurrent callers share no renewal and no read of an election", async () => {
+test("concurrent lease renewals and election reads are authorized separately for each caller", async () => {
   const { ask, must, enable } = await startCluster();
   await enable();
   for (const ID of [1, 2, 3])
@@ -299,40 +320,43 @@ test.each([
   ["a new password", badToken],
   ["a deleted user", badToken],
   ["the start of authentication", noUser],
-])("%s ends watches and observers at another gateway within a second", async (cause, error) => {
-  const { cluster, must, enable, revoke, logIn, startGateway } = await startCluster();
-  if (error !== noUser) await enable();
-  const who = error === noUser ? nobody : await logIn("alice", "wonder");
-  const { open } = startGateway();
-  const request = { createRequest: prefix("a/") };
-  const [watch, ofRoot] = [open(who, "Watch/Watch", request), open(root, "Watch/Watch", request)];
-  const observer = open(who, "Election/Observe", { name: "a/vote" });
-  // Another change ends nothing.
-  await must(root, "Auth/RoleAdd", { name: "other" });
-  await cluster.advance("2s");
-  await must(root, "KV/Put", { key: "a/vote/1", value: "before" });
-  await cluster.advance("10ms");
-  if (error === noUser) await enable();
-  else if (error === denied) await revoke();
-  else {
-    const name = cause === "a new password" ? "UserChangePassword" : "UserDelete";
-    await must(root, `Auth/${name}`, { name: "alice", hashedPassword: hashOf("new") });
-  }
-  await cluster.advance("1s");
-  await must(root, "KV/Put", { key: "a/vote/1", value: "after" });
-  await cluster.advance("1s");
-  expect(watch.responses.at(-1)).toMatchObject({ canceled: true });
-  expect(watch.responses.at(-1).cancelReason).toEndWith(` desc = ${error}`);
-  expect(observer.error).toBe(error);
-  const values = [watch, observer, ofRoot].map(({ responses }) =>
-    textOf(responses)
-      .match(/before|after/g)
-      ?.join(),
-  );
-  expect(values).toEqual(["before", "before", "before,after"]);
-});
+])(
+  "%s cancels watches and election observers on another gateway within a second",
+  async (cause, error) => {
+    const { cluster, must, enable, revoke, logIn, startGateway } = await startCluster();
+    if (error !== noUser) await enable();
+    const who = error === noUser ? nobody : await logIn("alice", "wonder");
+    const { open } = startGateway();
+    const request = { createRequest: prefix("a/") };
+    const [watch, ofRoot] = [open(who, "Watch/Watch", request), open(root, "Watch/Watch", request)];
+    const observer = open(who, "Election/Observe", { name: "a/vote" });
+    // An unrelated permission change must not cancel the streams.
+    await must(root, "Auth/RoleAdd", { name: "other" });
+    await cluster.advance("2s");
+    await must(root, "KV/Put", { key: "a/vote/1", value: "before" });
+    await cluster.advance("10ms");
+    if (error === noUser) await enable();
+    else if (error === denied) await revoke();
+    else {
+      const name = cause === "a new password" ? "UserChangePassword" : "UserDelete";
+      await must(root, `Auth/${name}`, { name: "alice", hashedPassword: hashOf("new") });
+    }
+    await cluster.advance("1s");
+    await must(root, "KV/Put", { key: "a/vote/1", value: "after" });
+    await cluster.advance("1s");
+    expect(watch.responses.at(-1)).toMatchObject({ canceled: true });
+    expect(watch.responses.at(-1).cancelReason).toEndWith(` desc = ${error}`);
+    expect(observer.error).toBe(error);
+    const values = [watch, observer, ofRoot].map(({ responses }) =>
+      textOf(responses)
+        .match(/before|after/g)
+        ?.join(),
+    );
+    expect(values).toEqual(["before", "before", "before,after"]);
+  },
+);
 
-test("a watch sends nothing while its permit cannot be confirmed, and all afterwards", async () => {
+test("a watch holds back events while its permission cannot be confirmed, and delivers them afterward", async () => {
   const { cluster, client, must, open, enable } = await startCluster();
   await enable();
   const streams = [
@@ -355,7 +379,7 @@ test("a watch sends nothing while its permit cannot be confirmed, and all afterw
   expect(hasValue()).toEqual([true, true]);
 });
 
-test("a token works at every gateway, costs no request, and ends with its password or user", async () => {
+test("a token works on every gateway without an extra request, until the password changes, auth is disabled or the user is deleted", async () => {
   const { ask, must, enable, logIn, startGateway, client } = await startCluster();
   const other = startGateway();
   const errorOf = async (who: Who) => (await other.ask(who, "KV/Put", { key: "a/key" })).error;
@@ -390,7 +414,7 @@ test("a token works at every gateway, costs no request, and ends with its passwo
     expect(await errorOf(who)).toBeNull();
 });
 
-test("users and named keys share their names, and a certificate cannot name a key", async () => {
+test("users and named keys share one namespace, and a certificate cannot authenticate as a named key", async () => {
   const { ask, must, boat, enable } = await startCluster();
   await boat.createKey("billing", { write: ["a/"] });
   await expect(boat.createKey("alice", { write: ["a/"] })).rejects.toThrow();
@@ -403,7 +427,7 @@ test("users and named keys share their names, and a certificate cannot name a ke
   expect((await ask(root, "Auth/RoleAdd", { name: long })).error).toContain("128 bytes");
 });
 
-test("a request without a user is refused by a cluster that has just restarted", async () => {
+test("an unauthenticated request is rejected even right after the cluster restarts", async () => {
   const { cluster, ask, enable } = await startCluster(3);
   await enable();
   for (const node of [1, 2, 3]) cluster.kill(node);
@@ -412,7 +436,7 @@ test("a request without a user is refused by a cluster that has just restarted",
     expect((await ask(nobody, name, { key: "a/key" })).error).toBe(noUser);
 });
 
-test("while authentication is disabled, a serializable read needs no leader", async () => {
+test("while authentication is disabled, a serializable read does not need a leader", async () => {
   const { cluster, must } = await startCluster(3);
   const leader = await cluster.killLeader();
   cluster.kill((leader % 3) + 1);
@@ -420,7 +444,7 @@ test("while authentication is disabled, a serializable read needs no leader", as
   await must(nobody, "KV/Range", { key: "a/key", serializable: true });
 });
 
-test("at feature level 1, there are no users, and a change names the level", async () => {
+test("at feature level 1, the user list is empty, and adding a role fails with the required level", async () => {
   const request = () => Promise.reject(new LevelTooLowError("unimplemented", ""));
   const store = { request } as unknown as EtcdStore;
   expect(await queryUsers(store, { kind: "users", after: "" })).toMatchObject({ items: [] });
@@ -428,7 +452,7 @@ test("at feature level 1, there are no users, and a change names the level", asy
   await expect(changeUsers(store, { kind: "add-role", role: "a" })).rejects.toThrow("level 2");
 });
 
-test("a token needs the operator key of its cluster, and ends an hour after its last use", () => {
+test("a token is verified with its cluster's operator key, and expires an hour after its last use", () => {
   let now = 0;
   const [one, other] = [0, 1].map(() => new Tokens(wellKnownKeys, () => now));
   const token = one.issue("/stamp/alice");
@@ -445,7 +469,7 @@ test("a token needs the operator key of its cluster, and ends an hour after its 
 });
 
 test.each([1, -1])(
-  "a token in constant use ends when its secret is replaced (the clock runs at %d)",
+  "a token in constant use becomes invalid when the secret is replaced (clock speed: %d)",
   (speed) => {
     let [now, keys] = [1e6, wellKnownKeys];
     const tokens = new Tokens({ of: (role) => keys.of(role) }, () => now);
@@ -467,7 +491,7 @@ test.each([1, -1])(
   },
 );
 
-test("only a certificate that the server has verified names a user", () => {
+test("a certificate identifies a user only if the server has verified it", () => {
   const getPeerCertificate = () => ({ subject: { CN: "root" } });
   const names = [true, false].map((authorized) =>
     commonNameOf({ authorized, getPeerCertificate } as never),
@@ -475,7 +499,7 @@ test("only a certificate that the server has verified names a user", () => {
   expect(names).toEqual(["root", ""]);
 });
 
-test("few passwords are checked at a time, and too many are refused at once", async () => {
+test("concurrent password checks are limited, and further checks are rejected immediately once the queue is full", async () => {
   const { runningMax, waitingMax } = passwordLimits;
   const done = Promise.withResolvers<boolean>();
   const verify = spyOn(Bun.password, "verify").mockReturnValue(done.promise);
@@ -489,14 +513,14 @@ test("few passwords are checked at a time, and too many are refused at once", as
   expect(await Promise.all(checks)).not.toContain(false);
 });
 
-test("a request without a user that follows `auth enable` in the log is refused", async () => {
+test("an unauthenticated request that follows `auth enable` in the log is rejected", async () => {
   const { store, ask } = await startCluster();
   const enabled = changeUsers(store, { kind: "enable-auth" });
   expect((await ask(nobody, "KV/Put", { key: "b/late" })).error).toBe(noUser);
   await enabled;
 });
 
-test("a watch that is resumed just after `auth enable` gets no change", async () => {
+test("an unauthenticated watch that is resumed right after `auth enable` receives no events", async () => {
   const { must, open, cluster } = await startCluster();
   await must(root, "KV/Put", { key: "b/secret" });
   const request = { createRequest: { ...prefix("b/"), startRevision: 1 } };
