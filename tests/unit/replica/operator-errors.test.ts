@@ -1,6 +1,7 @@
 /**
- * Every error with which a node stops or does not start: its code, the facts that it must name, and that all its parts are
- * complete. The command line and an embedded node show the same advice.
+ * Tests every error that stops a node or prevents it from starting. Each error must have the right
+ * code, mention the relevant facts and have no missing parts. The CLI and an embedded node must
+ * show the same advice.
  */
 import { expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
@@ -42,7 +43,10 @@ const each = (names: string, toCase) => names.split(/\s+/).map(toCase);
 const replace = "cluster replace 2";
 const damagedAt = "/d/node2.log is damaged at byte 77";
 
-/** The error, its code and exit code, and parts of its text. */
+/**
+ * Each case has the error, its code and exit code, and the strings or patterns that its text must
+ * contain.
+ */
 const cases = [
   [
     first,
@@ -227,7 +231,10 @@ const cases = [
   ],
 ];
 
-/** Neither empty, nor with a gap where a part is missing. */
+/**
+ * Matches a complete phrase: not empty, and with no sign of a missing value, such as "undefined" or
+ * a double space.
+ */
 const phrase = /^(?!.*(undefined|null|NaN|\[object| {2}| [,;:]|\(\)))[\w/].* .*[\w)/]$/;
 
 function linesOf({ message, reason, effect, suggestions }): string[] {
@@ -259,7 +266,8 @@ test.each(cases.map(([error, codes, ...parts]) => [error.message, error, codes, 
     const [head, ...advice] = embedded.message.split("\n  - ");
     expect(head).toStartWith(`${error.details.message}: `);
     expect(advice).toHaveLength(suggestions.length);
-    // `open` has no flags. Only a command names the folder with one.
+    // The embedded `open` has no command-line flags, so only a suggested CLI command may mention
+    // `--data`.
     for (const line of advice)
       expect(line.replace(/(rusty-boat cluster .*) --data \/d$/, "$1")).toMatch(
         /^(?!.*(undefined|cluster replace|--(data|repair|cluster-id|accept)| node\d\.log))\w.* /,

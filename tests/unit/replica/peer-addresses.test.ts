@@ -1,4 +1,4 @@
-/** Where a server sends the datagrams for its peers. */
+/** Tests which addresses a server uses to reach its peers. */
 
 import { describe, expect, test } from "bun:test";
 import { type Address, formatAddress } from "../../../src/base/address.ts";
@@ -29,14 +29,14 @@ function addressesOfTwo(
 const targets = (addresses: PeerAddresses): readonly string[] =>
   addresses.targetsOf(two).map(formatAddress);
 
-describe("a silent peer is sent datagrams at", () => {
-  test("its addresses in the log, in the settings, and in --join", () => {
+describe("datagrams for a silent peer are sent to", () => {
+  test("its addresses from the log, the settings and --join", () => {
     const joinAddresses = [at("10.0.0.3"), at("10.0.0.2")];
     const addresses = addressesOfTwo({ logged: "10.0.0.1", configured: "10.0.0.2", joinAddresses });
     expect(targets(addresses)).toEqual(["10.0.0.1:7101", "10.0.0.2:7101", "10.0.0.3:7101"]);
   });
 
-  test("all current addresses of its host name", () => {
+  test("every address that its host name currently resolves to", () => {
     const names = new Map([["db-2", ["10.0.0.1", "10.0.0.2"]]]);
     const resolveHost = (host: string) => names.get(host) ?? [];
     const addresses = addressesOfTwo({ logged: "db-2", resolveHost });
@@ -48,7 +48,7 @@ describe("a silent peer is sent datagrams at", () => {
   });
 });
 
-test("a peer that responds is sent datagrams only where they come from, until it is silent", () => {
+test("datagrams for a responsive peer go only to its source address, until it falls silent", () => {
   const addresses = addressesOfTwo({ logged: "10.0.0.1", configured: "10.0.0.2" });
   addresses.onDatagram(two, at("10.0.0.2"));
   expect(targets(addresses)).toEqual(["10.0.0.2:7101"]);
@@ -58,7 +58,7 @@ test("a peer that responds is sent datagrams only where they come from, until it
   expect(targets(addresses)).toEqual(["10.0.0.1:7101", "10.0.0.2:7101"]);
 });
 
-test("a peer whose datagrams come from many addresses is sent its own at four of them", () => {
+test("if a peer sends from many addresses, datagrams go to at most four of them", () => {
   const addresses = addressesOfTwo({ logged: "10.0.0.1" });
   addresses.onDatagram(two, at("10.0.0.1"));
   for (let host = 1; host <= 50; host++) addresses.onDatagram(two, at(`10.66.0.${host}`));
@@ -66,20 +66,20 @@ test("a peer whose datagrams come from many addresses is sent its own at four of
   expect(targets(addresses)).toContain("10.0.0.1:7101");
 });
 
-test("a peer that has moved is followed to an address that is not known from elsewhere", () => {
+test("a peer that has moved is reached at its new address even if that address is not configured anywhere", () => {
   const addresses = addressesOfTwo({ logged: "10.0.0.1", configured: "10.0.0.2" });
   addresses.onDatagram(two, at("10.66.0.1"));
   expect(targets(addresses)).toEqual(["10.66.0.1:7101"]);
 });
 
-test("a membership change does not interrupt the traffic for a peer at a new address", () => {
+test("a membership change does not interrupt traffic to a peer that has moved", () => {
   const addresses = addressesOfTwo({ logged: "10.0.0.1" });
   addresses.onDatagram(two, at("10.0.0.9"));
   addresses.setMembers(new Map([[two, { id: two, address: at("10.0.0.1"), incarnation: 5 }]]));
   expect(targets(addresses)).toContain("10.0.0.9:7101");
 });
 
-test("an announced address is confirmed when the peer responds there", () => {
+test("an announced address is confirmed once the peer responds from it", () => {
   const addresses = addressesOfTwo({ logged: "10.0.0.1" });
   addresses.onDatagram(two, at("10.0.0.1"));
   expect(addresses.confirm(two, at("10.0.0.2"))).toBe(false);
@@ -88,7 +88,7 @@ test("an announced address is confirmed when the peer responds there", () => {
   expect(addresses.confirm(two, at("10.0.0.2"))).toBe(true);
 });
 
-test("the log names the addresses of a silent peer once, and again when they change", () => {
+test("the addresses that are tried for a silent peer are logged once, and again when they change", () => {
   const names = new Map([["db-2", "10.0.0.2"]]);
   const resolveHost = (host: string) => [names.get(host) ?? host];
   const addresses = addressesOfTwo({ logged: "10.0.0.1", configured: "db-2", resolveHost });
@@ -103,7 +103,7 @@ test("the log names the addresses of a silent peer once, and again when they cha
   expect(must(logged(), "the new address is logged")).toContain("10.0.0.3");
 });
 
-test("an address belongs to a peer according to the log, the settings, or its datagrams", () => {
+test("an address belongs to a peer if it appears in the log, the settings or the peer's recent datagrams", () => {
   const resolveHost = (host: string) => (host === "db-2" ? ["10.0.0.1"] : [host]);
   const addresses = addressesOfTwo({ logged: "db-2", configured: "10.0.0.2", resolveHost });
   addresses.onDatagram(two, at("10.0.0.3"));

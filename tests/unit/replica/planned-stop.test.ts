@@ -1,4 +1,4 @@
-/** A leader transfers its leadership before it stops. */
+/** Tests the leadership transfer that a leader performs before it shuts down. */
 import { expect, test } from "bun:test";
 import { logIndex, nodeId, term } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
@@ -6,7 +6,7 @@ import { LoneReplica } from "../../harness/lone-replica.ts";
 
 const [one, two, three] = [nodeId(1), nodeId(2), nodeId(3)];
 
-test("a leader that stops does not transfer leadership to a follower that does not respond", () => {
+test("a leader that is shutting down does not transfer leadership to an unresponsive follower", () => {
   const replica = new LoneReplica();
   replica.winElection();
   const accepted = (from: typeof two, index: number): Message => ({

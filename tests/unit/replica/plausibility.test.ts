@@ -1,4 +1,7 @@
-/** Messages of a broken member: terms, log indexes and times far above everything known. */
+/**
+ * Tests that a server rejects messages from a faulty member whose terms, log indexes or times are
+ * implausibly high.
+ */
 import { describe, expect, test } from "bun:test";
 import { idLimits, logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
@@ -23,7 +26,7 @@ const heartbeat = (inTerm: number, clusterTime = 10): Message => ({
   clusterTime: millis(clusterTime),
 });
 
-/** A follower in term 5 with one entry. */
+/** Returns a follower in term 5 whose log has one entry. */
 function follower(): LoneReplica {
   const replica = new LoneReplica();
   replica.receive(appendOf(1, 10));
@@ -38,7 +41,7 @@ const stateOf = ({ replica: { state } }: LoneReplica) => ({
   clusterTime: state.lastClusterTime,
 });
 
-describe("a follower refuses", () => {
+describe("a follower rejects", () => {
   const snapshot = {
     last: { index: logIndex(highest), term: term(5) },
     ...{ bytes: 1, checksum: 1 },
@@ -74,27 +77,27 @@ describe("a follower refuses", () => {
   });
 });
 
-test("a member cannot raise the term step by step", () => {
+test("a member cannot get around the limit on term increases by raising the term in smaller steps", () => {
   const replica = follower();
   for (let step = 1; step <= 100; step++)
     replica.receive(heartbeat(5 + step * (plausibleIncrease.term / 2)));
   expect(replica.replica.state.term).toBe(term(5 + plausibleIncrease.term));
 });
 
-test("a new server accepts the numbers of an old cluster", () => {
+test("a new server accepts the high term and cluster time of a long-running cluster", () => {
   const replica = new LoneReplica({ joining: true });
   replica.receive(heartbeat(2 ** 45, 2 ** 42));
   expect(replica.replica.state.term).toBe(term(2 ** 45));
 });
 
-test("a server without entries accepts the term of an old cluster after a message of another new server", () => {
+test("a server with an empty log accepts a long-running cluster's term even after hearing from another new server", () => {
   const replica = new LoneReplica();
   replica.receive(heartbeat(1));
   replica.receive(heartbeat(2 ** 45));
   expect(replica.replica.state.term).toBe(term(2 ** 45));
 });
 
-test("a leader ignores acknowledgements of entries and heartbeats that do not exist", () => {
+test("a leader ignores acknowledgments for entries and heartbeats that it never sent", () => {
   const replica = new LoneReplica();
   replica.winElection();
   const { term: current } = replica.replica.state;

@@ -1,4 +1,7 @@
-/** The leader keeps the quota at the memory of the smallest member, and at the disks of a majority. */
+/**
+ * Tests how the leader sets the quota. It must fit in the memory of every member and on the disks
+ * of a majority.
+ */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { clusterSpace } from "../../../src/client/status/cluster-space.ts";
@@ -29,7 +32,7 @@ function startCluster(prepare: (cluster: SimCluster) => void = () => {}) {
   return { cluster, leader, follower: followers[0]!, other: followers[1]!, quotaAfter, statuses };
 }
 
-test("the quota follows the smallest memory, down and up, and the status names that member", () => {
+test("the quota shrinks and grows with the memory of the smallest member, and the status names that member", () => {
   const { follower, quotaAfter, statuses } = startCluster();
   follower.capacity = capacity(4000, 3000, 4500);
   expect(quotaAfter(2500)).toEqual(capacity(4000, 4000, 4500));
@@ -38,7 +41,7 @@ test("the quota follows the smallest memory, down and up, and the status names t
   expect(quotaAfter(2500)).toEqual(capacity(9000));
 });
 
-test("the quota follows the disks of a majority, of which a silent member is no part", () => {
+test("the disk quota is the space that a majority has available, not counting silent members", () => {
   const { follower, other, quotaAfter } = startCluster();
   follower.capacity = capacity(9000, 1000);
   expect(quotaAfter(2500)).toEqual(capacity(9000));
@@ -48,7 +51,7 @@ test("the quota follows the disks of a majority, of which a silent member is no 
   expect(quotaAfter(diskSilenceMsMax + 2000)).toEqual(capacity(9000, 1000));
 });
 
-test("small changes of the free space cause no log entry", () => {
+test("small changes in free space are not written to the log", () => {
   const { leader, follower, other, quotaAfter } = startCluster();
   other.capacity = capacity(9000, 0);
   follower.capacity = capacity(9000, 3000);
@@ -59,7 +62,7 @@ test("small changes of the free space cause no log entry", () => {
   expect(leader().replica!.state.log.lastIndex).toBe(lastIndex);
 });
 
-test("a stopped member limits the quota by its memory, also for a new process, but not by its disk", () => {
+test("a stopped member's memory still limits the quota, even after the others restart, but its disk does not", () => {
   const { cluster, follower, other, quotaAfter } = startCluster();
   follower.capacity = capacity(4000, 0);
   other.capacity = capacity(9000, 0);
@@ -84,7 +87,7 @@ test("a node warns once when the store is near its quota", () => {
   expect(warnings()).toBe(1);
 });
 
-test("a cluster at the first feature level has no quota, and its status says so", () => {
+test("a cluster at feature level 1 does not enforce a quota, and its status reports that", () => {
   const { quotaAfter, statuses } = startCluster((cluster) =>
     cluster.server(3).changeRelease(firstLevel),
   );

@@ -1,6 +1,9 @@
 /**
- * Damaged logs fetch missing entries from logs that differ from them, have gaps or begin later. The committed log has even
- * terms. A leader of an odd term has appended entries that were never committed.
+ * Randomized tests of journal repair. A damaged log fetches its missing entries from peers whose
+ * logs may differ from it, have gaps or start later.
+ *
+ * Committed entries have even terms. Entries with odd terms were appended by a leader but never
+ * committed.
  */
 
 import { expect, test } from "bun:test";
@@ -21,7 +24,10 @@ const entry = (index: number, inTerm: number): Entry => ({
   body: new Uint8Array([index, inTerm]),
 });
 
-/** One member: a part of the committed log, and perhaps entries of a leader that was replaced. */
+/**
+ * A member's log: a prefix of the committed log, possibly followed by uncommitted entries from a
+ * deposed leader.
+ */
 type Member = { readonly entries: readonly Entry[]; readonly commitIndex: number };
 
 function anyMember(random: Random, committed: readonly Entry[]): Member {
@@ -30,13 +36,17 @@ function anyMember(random: Random, committed: readonly Entry[]): Member {
   const next = committed[length];
   const last = must(common.at(-1), "a member has an entry");
   const isReplaced = next !== undefined && next.term > last.term && random.below(2) === 0;
-  // Until the committed log is longer, no server can tell that the last of these entries was replaced.
+  // Never extend past the end of the committed log, because no server could tell that such an entry
+  // was replaced.
   const count = isReplaced ? 1 + random.below(committed.length - length) : 0;
   const others = Array.from({ length: count }, (_, at) => entry(length + 1 + at, last.term + 1));
   return { entries: [...common, ...others], commitIndex: random.below(length + 1) };
 }
 
-/** The readable part of the member's log. */
+/**
+ * Returns the part of the member's log that is still readable after damage in up to `damages`
+ * random places.
+ */
 function readable(random: Random, { entries, commitIndex }: Member, damages: number): PartialLog {
   const log = new PartialLog({ index: noIndex, term: noTerm }, noIndex);
   let at = 0;
@@ -65,7 +75,10 @@ const openError = new OperatorError({
   ...{ code: "log-damaged", exitCode: 6, message: "damaged", reason: "seen", suggestions: [] },
 });
 
-/** Repairs the log and returns the duration. Peer n answers from the log `sources[n - 2]` without delay, or not at all. */
+/**
+ * Repairs the log and returns the elapsed milliseconds. Peer n responds instantly from
+ * `sources[n - 2]`, or not at all if there is no such source.
+ */
 function repair(log: PartialLog, sources: readonly PartialLog[], random: Random): number {
   const { last: previous, commitIndex } = log;
   const hardState = { term: previous.term, votedFor: null };
@@ -109,7 +122,7 @@ function repair(log: PartialLog, sources: readonly PartialLog[], random: Random)
   return Number.POSITIVE_INFINITY;
 }
 
-/** A committed log, whose terms are even. */
+/** Returns a random committed log in which every term is even. */
 function anyCommittedLog(random: Random): readonly Entry[] {
   let inTerm = 2;
   return Array.from({ length: 5 + random.below(40) }, (_, at) => {
@@ -118,7 +131,7 @@ function anyCommittedLog(random: Random): readonly Entry[] {
   });
 }
 
-test("a repaired log has every committed entry that it had, and no entry of another log among its own", () => {
+test("a repaired log keeps all of its committed entries and never mixes in uncommitted entries from another log", () => {
   let complete = 0;
   for (let seed = 1; seed <= 200; seed++) {
     const random = seededRandom(seed);
@@ -132,7 +145,8 @@ test("a repaired log has every committed entry that it had, and no entry of anot
     if (hasWhole) sources.push(readable(random, whole, 0));
     repair(log, sources, random);
     if (log.gap !== null) {
-      // A log that was never committed is in no other log.
+      // The repair may stall only if no peer has the whole committed log, since uncommitted entries
+      // may exist nowhere else.
       expect(hasWhole, `seed ${seed}`).toBe(false);
       continue;
     }
@@ -149,7 +163,7 @@ test("a repaired log has every committed entry that it had, and no entry of anot
   expect(complete).toBeGreaterThan(100);
 });
 
-test("a server that has all entries sends them without a pause between its answers", () => {
+test("if a peer has all the entries, the repair finishes without waiting for a retry", () => {
   for (let seed = 1; seed <= 50; seed++) {
     const random = seededRandom(seed);
     const entries = anyCommittedLog(random);

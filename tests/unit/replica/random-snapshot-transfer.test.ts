@@ -1,4 +1,7 @@
-/** A snapshot is sent over a network that loses, repeats and delays messages, to a follower that restarts. */
+/**
+ * Randomized test of a snapshot transfer. The network drops, duplicates and delays messages, and
+ * the follower occasionally restarts.
+ */
 
 import { expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
@@ -31,7 +34,7 @@ function snapshotWith(keys: number) {
   return { ...encodeSnapshot({ ...metadata, cluster }, storeSections(store)), metadata };
 }
 
-test("a snapshot arrives complete and unchanged", () => {
+test("a snapshot arrives intact despite message loss, duplication, delays and follower restarts", () => {
   for (let seed = 1; seed <= 80; seed++) {
     const random = seededRandom(seed);
     const { id, bytes, metadata } = snapshotWith(20 + random.below(200));
@@ -58,7 +61,10 @@ test("a snapshot arrives complete and unchanged", () => {
     const requests: SnapshotRequest[] = [];
     const responses: SnapshotResponse[] = [];
     let reads: { readonly at: number; readonly complete: () => void }[] = [];
-    /** Removes the messages that arrive now. Some arrive twice or never. */
+    /**
+     * Dequeues and returns the messages that arrive in this step. If `isFaulty` is set, some are
+     * dropped or duplicated.
+     */
     const arrive = <Message>(queue: Message[], isFaulty: boolean): readonly Message[] =>
       queue
         .splice(0, isFaulty ? random.below(queue.length + 1) : queue.length)

@@ -1,6 +1,7 @@
 /**
- * A follower that takes snapshots, receives others and appends entries, in any order, while its fsyncs complete in any
- * order. Afterwards it has the store of its leader and one snapshot, and nothing else.
+ * Randomized test of a follower that takes its own snapshots, receives snapshots and appends
+ * entries, while its fsyncs complete in random order. At the end, its store must match the
+ * leader's, and exactly one snapshot file must remain.
  */
 
 import { expect, test } from "bun:test";
@@ -63,10 +64,10 @@ class Leader {
     });
   }
 
-  /** Begins to send a snapshot that is newer than the log of the follower. */
+  /** Starts sending a snapshot that is ahead of the follower's log. */
   startTransfer(): void {
     const last = { index: logIndex(this.#commitIndex + 1 + this.#random.below(10)), term: term(1) };
-    // Each snapshot has other members.
+    // Give each snapshot a different configuration.
     const members = { ...configuration, learners: [nodeId(10 + last.index)] };
     const header = { last, time, configuration: members, cluster };
     this.#transfer = { ...encodeSnapshot(header, storeSections(storeAt(last.index))), offset: 0 };
@@ -76,12 +77,12 @@ class Leader {
     return this.#transfer !== null;
   }
 
-  /** Sends the next chunk. */
+  /** Sends the next chunk, with one bit flipped if `isCorrupted` is set. */
   continueTransfer(isCorrupted: boolean): void {
     const transfer = this.#transfer;
     if (transfer === null) return;
     const { id: snapshot, bytes } = transfer;
-    // The last bytes are repeated until the follower has installed the snapshot.
+    // Resend the last chunk until the follower has installed the snapshot.
     const offset = transfer.offset < bytes.length ? transfer.offset : bytes.length - 100;
     const chunk = bytes.slice(offset, offset + 100 + this.#random.below(400));
     if (isCorrupted) chunk[0]! ^= 1;
@@ -95,7 +96,7 @@ class Leader {
   }
 }
 
-test("a follower has the store of its leader and one snapshot, in whatever order things happen", () => {
+test("a follower ends up with the leader's store and exactly one snapshot, regardless of the order of events", () => {
   for (let seed = 1; seed <= 30; seed++) {
     const random = seededRandom(seed);
     const follower = new LoneReplica({

@@ -1,4 +1,6 @@
-/** A client repeats its registration while it gets no response. */
+/**
+ * Tests that a client does not create extra sessions when it retries an unanswered registration.
+ */
 
 import { expect, test } from "bun:test";
 import { Registrations } from "../../../src/replica/registrations.ts";
@@ -25,7 +27,7 @@ test.each<[string, Fault]>([
       return () => void cluster.network.rules.delete(rule);
     },
   ],
-])("ten clients take ten sessions if %s for 3 s", (_, begin) => {
+])("ten clients create exactly ten sessions even if %s for 3 s", (_, begin) => {
   const cluster = new SimCluster({ seed: 1, servers: 1 });
   cluster.start();
   const clients = Array.from({ length: 10 }, () => cluster.client());
@@ -42,7 +44,7 @@ test.each<[string, Fault]>([
   expect(storeOf(server.replica!).sessions.byId.size).toBe(10);
 });
 
-test("a node remembers a bounded number of registrations, and the newest ones", () => {
+test("a node remembers only the most recent registrations", () => {
   const registrations = new Registrations();
   const from = { host: "127.0.0.1", port: 1 };
   for (let nonce = 0; nonce < 10_000; nonce++)

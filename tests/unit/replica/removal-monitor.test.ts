@@ -1,4 +1,7 @@
-/** A removed server says so, serves none of its frozen data, and sends its clients to the members. */
+/**
+ * Tests that a removed server reports its removal, stops serving its outdated data, and redirects
+ * clients to the remaining members.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { readinessProblem } from "../../../src/client/status/health-checks.ts";
@@ -43,7 +46,7 @@ function start() {
   }
   const add = ({ id, replica }, incarnation = replica.memberInfo(id)?.incarnation ?? null) =>
     change({ kind: "add", member: { id, address: cluster.addressOf(id), incarnation } });
-  /** A client that is given only the address of this server. */
+  /** Returns a client that only knows this server's address. */
   const clientOf = ({ id, replica }) =>
     new SimClient({
       clock: cluster.clock,
@@ -63,7 +66,7 @@ const statusOf = ({ replica }) => parseNodeStatus(replica.describe())!;
 const warningsOf = ({ events }) => events.filter(({ code }) => code === "node-removed");
 
 test.each(["follower", "leader", "follower that was down", "follower that restarts"])(
-  "a removed %s says so, and a client that knows only it reads from a member",
+  "a removed %s reports its removal and redirects a client's read to a member",
   (who) => {
     const { cluster, leader, follower, resultOf, write, change, clientOf } = start();
     const server = who === "leader" ? leader : follower;
@@ -86,23 +89,26 @@ test.each(["follower", "leader", "follower that was down", "follower that restar
   },
 );
 
-test.each(["before", "after"])("a watch that begins %s the removal moves to a member", (when) => {
-  const { cluster, follower, write, change, clientOf } = start();
-  const values: string[] = [];
-  const onEvents = (events) => values.push(...events.map(({ value }) => decodeUtf8(value)));
-  const watch = () => clientOf(follower).watch({ prefix: "k", from: 1 }, { onEvents });
-  if (when === "before") watch();
-  cluster.clock.advance(100);
-  change({ kind: "remove", id: follower.id });
-  write("new");
-  expect(cluster.runUntil(() => warningsOf(follower).length > 0, 1200)).toBe(true);
-  if (when === "after") watch();
-  cluster.clock.advance(100);
-  expect(values).toEqual(["old", "new"]);
-  expect(follower.replica.describe()).toMatch(/\(watchers\s+0\)/);
-});
+test.each(["before", "after"])(
+  "a watch that starts %s its server is removed moves to a remaining member",
+  (when) => {
+    const { cluster, follower, write, change, clientOf } = start();
+    const values: string[] = [];
+    const onEvents = (events) => values.push(...events.map(({ value }) => decodeUtf8(value)));
+    const watch = () => clientOf(follower).watch({ prefix: "k", from: 1 }, { onEvents });
+    if (when === "before") watch();
+    cluster.clock.advance(100);
+    change({ kind: "remove", id: follower.id });
+    write("new");
+    expect(cluster.runUntil(() => warningsOf(follower).length > 0, 1200)).toBe(true);
+    if (when === "after") watch();
+    cluster.clock.advance(100);
+    expect(values).toEqual(["old", "new"]);
+    expect(follower.replica.describe()).toMatch(/\(watchers\s+0\)/);
+  },
+);
 
-test("a removed server gives a backup nothing", () => {
+test("a removed server does not serve backup requests", () => {
   const { cluster, follower, change } = start();
   change({ kind: "remove", id: follower.id });
   cluster.clock.advance(1200);
@@ -113,7 +119,7 @@ test("a removed server gives a backup nothing", () => {
   expect(onRequest).not.toHaveBeenCalled();
 });
 
-test("a server that is added again serves again, whatever a member that lags says", () => {
+test("a server that is added back resumes serving and ignores outdated removal notices", () => {
   const { cluster, leader, follower, change, add } = start();
   const { incarnation } = follower.replica.memberInfo(follower.id);
   change({ kind: "remove", id: follower.id });
@@ -132,7 +138,7 @@ test("a server that is added again serves again, whatever a member that lags say
   expect(statusOf(follower).role).toBe("follower");
 });
 
-test("a server that joins does not take the configurations before its own for a removal", () => {
+test("a joining server does not mistake older configurations for its own removal", () => {
   const { cluster, follower, change, add } = start();
   change({ kind: "remove", id: follower.id });
   const spare = cluster.server(4);
@@ -143,7 +149,7 @@ test("a server that joins does not take the configurations before its own for a 
   expect([statusOf(spare).role, warningsOf(spare)]).toEqual(["follower", []]);
 });
 
-test.each([1, 3])("the removal of server %i counts only when it is committed", (removed) => {
+test.each([1, 3])("the removal of server %i is recognized only once it is committed", (removed) => {
   const lone = new LoneReplica();
   const memberInfo = [1, 2, 3].map((id) => ({
     id,

@@ -1,4 +1,7 @@
-/** Answers to servers that repair their journals: only entries that certainly belong to the same log. */
+/**
+ * Tests how a server responds to a peer that is repairing its journal. It must only send entries
+ * that provably belong to the peer's log.
+ */
 import { describe, expect, mock, test } from "bun:test";
 import {
   type LogIndex,
@@ -43,7 +46,7 @@ const range = (from: number, to: number, termNumber: number) => ({
   ...{ from: logIndex(from), to: logIndex(to), term: term(termNumber) },
 });
 
-/** A log with entries of these terms after `base`. */
+/** Returns a repair source whose log has one entry for each of `terms`, starting after `base`. */
 function source(terms: readonly number[], { base = id(0, 0), commit = 0 } = {}) {
   const entries = terms.map((termNumber, at) => entry(base.index + at + 1, termNumber));
   return repairSourceOf(new Log(base, entries), logIndex(commit));
@@ -51,7 +54,10 @@ function source(terms: readonly number[], { base = id(0, 0), commit = 0 } = {}) 
 
 type KnownEntries = readonly ReturnType<typeof range>[];
 
-/** Requests entries 3 and 4. */
+/**
+ * Requests the entries after `previous` up to index 4, by default 3 and 4. Returns them as
+ * "index.term", or returns the answer if it has no entries.
+ */
 const request = (
   from: ReturnType<typeof source>,
   knownEntries: KnownEntries,
@@ -67,16 +73,16 @@ const request = (
     : answer;
 };
 
-describe("entries", () => {
-  test("are sent if the log has the same entry after the gap", () => {
+describe("missing entries", () => {
+  test("are sent if both logs have the same entry after the gap", () => {
     expect(request(source([1, 1, 1, 2, 2]), [range(5, 5, 2)])).toBe("3.1 4.2");
   });
 
-  test("are sent if the log has the same later entry but has compacted or lost the first anchor", () => {
+  test("are sent if the log has only some of the entries that the requester knows after the gap", () => {
     expect(request(source([1, 1, 1, 2, 2]), [range(5, 6, 2), range(7, 9, 3)])).toBe("3.1 4.2");
   });
 
-  test("are sent if the log has lost the first entry after the gap, but has a later one of its term", () => {
+  test("are sent if the log has lost the first entry after the gap but has a later entry from the same term", () => {
     const complete = source([1, 1, 1, 2, 2, 2]);
     const isLost = (at: LogIndex) => Number(at) === 5;
     const damaged = {
@@ -87,40 +93,40 @@ describe("entries", () => {
     expect(request(damaged, [range(5, 6, 2)])).toBe("3.1 4.2");
   });
 
-  test("are sent up to the size limit, but at least one", () => {
+  test("are sent up to the size limit, but at least one is always sent", () => {
     const knownEntries = [range(5, 5, 2)];
     const query = { kind: "entries", previous: id(2, 1), to: logIndex(4), knownEntries } as const;
     const answer = repairAnswer(source([1, 1, 1, 2, 2]), query, 1);
     expect(answer).toMatchObject({ kind: "entries", entries: [{ index: 3 }] });
   });
 
-  test("are sent up to the next gap of a server that repairs its own journal", () => {
+  test("are sent up to the responder's next gap if its own journal is damaged too", () => {
     const complete = source([1, 1, 1, 2, 2]);
     const entryAt = (at: LogIndex) => (at === 3 ? null : complete.entryAt(at));
     expect(request({ ...complete, entryAt }, [range(5, 5, 2)], id(1, 1))).toBe("2.1");
   });
 
-  test("are sent from the first one that is not damaged", () => {
+  test("are sent starting with the first undamaged one", () => {
     const complete = source([1, 1, 1, 2, 2]);
     const entryAt = (at: LogIndex) => (at === 3 ? null : complete.entryAt(at));
     expect(request({ ...complete, entryAt }, [range(5, 5, 2)])).toBe("4.2");
   });
 
-  test("are sent up to the last one of the log", () => {
+  test("are sent up to the end of the log", () => {
     expect(request(source([1, 1, 1, 2]), [range(4, 4, 2)])).toBe("3.1 4.2");
   });
 
-  test("are sent if the request does not know the term before the gap", () => {
+  test("are sent even if the requester does not know the term before the gap", () => {
     const previous = { index: logIndex(2), term: null };
     expect(request(source([1, 1, 1, 2, 2]), [range(5, 5, 2)], previous)).toBe("3.1 4.2");
   });
 
-  test("are sent from the first one that is not compacted", () => {
+  test("are sent starting with the first one that has not been compacted", () => {
     expect(request(source([2, 2], { base: id(3, 1) }), [range(5, 5, 2)])).toBe("4.2");
   });
 });
 
-test("known entries before the start of the log are skipped without a search", () => {
+test("known entries before the start of the log are skipped without looking each one up", () => {
   const complete = source([1, 1], { base: id(10_000, 1) });
   let lookups = 0;
   const termAt = (at: LogIndex) => {
@@ -131,7 +137,7 @@ test("known entries before the start of the log are skipped without a search", (
   expect(lookups).toBeLessThan(5);
 });
 
-test("indexes of a request outside the log are not looked up", () => {
+test("requested indexes outside the log are not looked up", () => {
   const complete = source([1], { base: id(100, 1) });
   const entryAt = mock(complete.entryAt);
   const termAt = mock(complete.termAt);
@@ -142,26 +148,26 @@ test("indexes of a request outside the log are not looked up", () => {
   expect(termAt).not.toHaveBeenCalled();
 });
 
-test("a log has no entry at its base or after its end", () => {
+test("a repair source has no entry at its base index or past its end", () => {
   const { entryAt } = source([1], { base: id(2, 1) });
   expect([2, 3, 4].map(logIndex).map(entryAt)).toEqual([null, entry(3, 1), null]);
 });
 
-describe("no entries", () => {
+describe("no entries are sent", () => {
   test("if the log has a different, uncommitted entry after the gap", () => {
     const none = { kind: "unavailable", reason: "lagging" } as const;
     expect(request(source([1, 1, 1, 1, 1]), [range(5, 5, 2)])).toEqual(none);
-    // If an entry differs, the later ones differ as well.
+    // Once an entry differs, all later entries must differ too.
     expect(request(source([1, 1, 1, 1, 1, 2]), [range(5, 5, 2), range(6, 6, 2)])).toEqual(none);
   });
 
-  test("if the entry before the gap is a base with an unknown term", () => {
+  test("if the entry before the gap is the log's base and its term is unknown", () => {
     const complete = source([1, 2, 2], { base: id(2, 1) });
     const termAt = (at: LogIndex) => (at === 2 ? null : complete.termAt(at));
     expect(request({ ...complete, termAt }, [range(5, 5, 2)])).toMatchObject({ reason: "damaged" });
   });
 
-  test("if the only missing entry is the base, or the damaged last entry", () => {
+  test("if the only requested entry is the log's base or is damaged", () => {
     const only = (from: ReturnType<typeof source>) => request(from, [range(4, 4, 2)], id(3, 1));
     expect(only(source([], { base: id(4, 2) }))).toMatchObject({ reason: "compacted" });
     expect(only({ ...source([1, 1, 1, 2]), entryAt: () => null })).toMatchObject({
@@ -169,31 +175,31 @@ describe("no entries", () => {
     });
   });
 
-  test("if the log ends before the anchor", () => {
+  test("if the log ends before the requester's first known entry", () => {
     const none = { kind: "unavailable", reason: "lagging" } as const;
     expect(request(source([1, 1, 1]), [range(5, 5, 2)])).toEqual(none);
   });
 
-  test("if the log starts after the anchor", () => {
+  test("if the requested entries have all been compacted", () => {
     const none = { kind: "unavailable", reason: "compacted" } as const;
     expect(request(source([3], { base: id(8, 3) }), [range(5, 5, 2)])).toEqual(none);
     expect(request(source([2], { base: id(4, 2) }), [range(5, 5, 2)])).toEqual(none);
   });
 });
 
-test("a different committed entry refutes the log of the requesting server", () => {
+test("a committed entry that differs from the requester's is reported as a conflict", () => {
   const truth = id(5, 3);
   const from = source([1, 1, 1, 3, 3], { commit: 5 });
   expect(request(from, [range(5, 5, 2)])).toEqual({ kind: "conflict", committedEntry: truth });
 });
 
-test("the same entry after the gap and a different one before it: the logs have diverged", () => {
+test("the logs are reported as diverged if they match after the gap but differ before it", () => {
   expect(request(source([1, 1, 1, 2, 2]), [range(5, 5, 2)], id(2, 2))).toEqual({
     kind: "diverged",
   });
 });
 
-test("a log that lacks the entry before the gap cannot compare it and sends nothing", () => {
+test("a server that has lost the entry before the gap sends nothing, because it cannot compare the logs", () => {
   const none = { kind: "unavailable", reason: "damaged" } as const;
   const complete = source([1, 1, 1, 2, 2]);
   const without = (index: number) => ({
@@ -247,7 +253,7 @@ describe("a snapshot fetch", () => {
 
   const { keepAfterRequestMs, resendMs } = fetchTiming;
 
-  test("continues with the old snapshot while chunks are requested", () => {
+  test("keeps using a superseded snapshot as long as chunks keep being requested", () => {
     const stage = new Stage();
     const old = stage.newest;
     stage.request(old, 0);
@@ -270,20 +276,20 @@ describe("a snapshot fetch", () => {
     });
   });
 
-  test("does not get chunks of another snapshot that is being fetched", () => {
+  test("does not receive chunks from a different snapshot that another peer is fetching", () => {
     const stage = new Stage();
     stage.request(stage.newest, 0);
     expect(stage.request(file(4), 0, { from: 3 })).toEqual([]);
   });
 
-  test("is refused if the file cannot be read any more", () => {
+  test("is rejected if the file can no longer be read", () => {
     const stage = new Stage();
     stage.request(stage.newest, 0);
     stage.chunkReader.onRead(1, new Uint8Array(0));
     expect(stage.responses).toMatchObject([{ round: 3, answer: { reason: "other-snapshot" } }]);
   });
 
-  test("keeps the file after the latest request of any peer, also a repeated one", () => {
+  test("pins the file for a fixed time after the latest request from any peer, including retries", () => {
     const stage = new Stage(500);
     for (const from of [2, 3]) stage.request(stage.newest, 0, { from });
     stage.now = 10;
@@ -291,7 +297,7 @@ describe("a snapshot fetch", () => {
     expect(stage.server.pinnedUntil(stage.newest.file)).toBe(millis(10 + keepAfterRequestMs));
   });
 
-  test("waits while 16 reads are in progress", () => {
+  test("is not served while 16 reads are already in progress", () => {
     const stage = new Stage();
     for (let offset = 0; offset < 16; offset++)
       expect(stage.request(stage.newest, offset)).toHaveLength(1);
@@ -300,24 +306,24 @@ describe("a snapshot fetch", () => {
     expect(stage.request(stage.newest, 16)).toHaveLength(1);
   });
 
-  test("with chunks of one datagram repeats a chunk at once", () => {
+  test("resends a chunk immediately if it fits in one datagram", () => {
     const stage = new Stage();
     for (let copy = 0; copy < 2; copy++)
       expect(stage.request(stage.newest, 0)).toMatchObject([{ length: 136 }]);
   });
 
-  test("that starts again gets its first chunk at once", () => {
+  test("that starts over receives its first chunk immediately", () => {
     const stage = new Stage(500);
     for (const round of [3, 4]) expect(stage.request(stage.newest, 0, { round })).toHaveLength(1);
   });
 
-  test("of an unknown snapshot is refused", () => {
+  test("for an unknown snapshot is rejected", () => {
     const stage = new Stage();
     expect(stage.request(file(4), 0)).toEqual([]);
     expect(stage.responses).toMatchObject([{ answer: { reason: "other-snapshot" } }]);
   });
 
-  test("with chunks larger than a datagram repeats a chunk only after a timeout", () => {
+  test("resends a chunk only after a timeout if it is larger than a datagram", () => {
     const stage = new Stage(500);
     expect(stage.request(stage.newest, 0)).toMatchObject([{ length: 500 }]);
     stage.now = resendMs - 1;
@@ -332,7 +338,7 @@ test.each([
   { commitIndex: 0, answer: "unavailable" },
   { commitIndex: 1, answer: "conflict" },
 ])(
-  "a replica reports a different entry as a conflict only if it is committed: $answer",
+  "a replica reports a differing entry as a conflict only if it is committed ($answer)",
   ({ commitIndex, answer }) => {
     const follower = new LoneReplica();
     const index = logIndex(1);

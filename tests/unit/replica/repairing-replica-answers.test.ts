@@ -1,4 +1,7 @@
-/** How a repairing server handles single answers, also in an unusual order. */
+/**
+ * Tests how a server that is repairing its journal handles individual responses, including those
+ * that arrive out of order.
+ */
 
 import { beforeEach, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -43,7 +46,7 @@ let replica: RepairingReplica;
 let log: PartialLog;
 let now = 0;
 
-/** A journal with five entries, of which the second and the fourth are damaged. */
+/** Starts a repair of a journal with five entries, in which entries 2 and 4 are damaged. */
 beforeEach(() => {
   now = 0;
   const bench = new Workbench();
@@ -78,7 +81,7 @@ beforeEach(() => {
   });
 });
 
-/** Advances the time and returns the error if the repair has failed. */
+/** Advances the clock, and returns the error if the repair has failed or null otherwise. */
 function advance(ms: number): OperatorError | null {
   now += ms;
   return replica.handle(millis(now), []).stop;
@@ -93,14 +96,14 @@ const respond = (
 
 const currentFetch = () => replica.fetch;
 
-/** n2 offers a snapshot, and the server requests its first chunk. */
+/** Starts a snapshot fetch by having n2 offer a snapshot. Returns the round number of the fetch. */
 function startFetch(): number {
   advance(0);
   respond(n2, 1, compacted);
   return must(currentFetch(), "a snapshot is being fetched").round;
 }
 
-test("a snapshot is fetched if it contains the first missing entry", () => {
+test("a snapshot is fetched only if it covers the first missing entry", () => {
   advance(0);
   respond(n2, 1, compacted, snapshotUpTo(1));
   expect(currentFetch()).toBe(null);
@@ -108,7 +111,7 @@ test("a snapshot is fetched if it contains the first missing entry", () => {
   expect(currentFetch()?.receiver.id).toEqual(snapshotUpTo(2));
 });
 
-test("a response about entries does not end a snapshot fetch", () => {
+test("a snapshot fetch is not aborted by responses to other requests", () => {
   const round = startFetch();
   expect(round).toBe(1);
   respond(n2, 1, compacted);
@@ -120,29 +123,29 @@ test("a response about entries does not end a snapshot fetch", () => {
   expect(currentFetch()).toBe(null);
 });
 
-test("a chunk of another fetch or another snapshot is ignored", () => {
+test("a chunk from a different fetch or snapshot is ignored", () => {
   const round = startFetch();
   const chunk = { kind: "snapshot-chunk", offset: 0, chunk: new Uint8Array(10) } as const;
   respond(n2, round + 1, chunk);
   respond(n2, round, chunk, snapshotUpTo(12));
   expect(currentFetch()).not.toBe(null);
-  // This chunk belongs to the fetch, but is invalid.
+  // This chunk belongs to the current fetch, but its content is invalid.
   respond(n2, round, chunk);
   expect(currentFetch()).toBe(null);
   expect(replica.counters.get("repair-answers-invalid")).toBe(1);
 });
 
-test("each chunk of a snapshot allows as many retries as the first one", () => {
+test("the retry count is reset after each snapshot chunk", () => {
   const round = startFetch();
   for (let offset = 0; offset < 2 * chunkRetriesMax; offset++) {
     advance(retryMs);
-    // The beginning of a long block, which is not verified yet.
+    // These bytes start a long block, so they are not verified yet.
     respond(n2, round, { kind: "snapshot-chunk", offset, chunk: new Uint8Array([0xff]) });
   }
   expect(currentFetch()?.receiver.receivedBytes).toBe(2 * chunkRetriesMax);
 });
 
-test("a snapshot fetch ends if no chunk arrives after many retries", () => {
+test("a snapshot fetch is aborted if no chunk arrives within the retry limit", () => {
   startFetch();
   for (let retry = 0; retry < chunkRetriesMax; retry++) advance(retryMs);
   expect(currentFetch()).not.toBe(null);
@@ -150,7 +153,10 @@ test("a snapshot fetch ends if no chunk arrives after many retries", () => {
   expect(currentFetch()).toBe(null);
 });
 
-/** Every peer reports often enough that it does not have the entries. */
+/**
+ * Makes every peer report that it lacks the entries, as many times as it takes for the repair to
+ * give up.
+ */
 function everyPeerLacksTheEntries(): void {
   for (let times = 0; times < refusalsMin; times++)
     for (const id of [n2, n3]) respond(id, 1, compacted);
@@ -168,7 +174,7 @@ test("the repair does not fail while a snapshot is being fetched", () => {
   expect(advance(retryMs)).toBe(null);
 });
 
-test("the repair fails if no peer has the entries or a snapshot", () => {
+test("the repair fails if no peer can supply the entries or a snapshot", () => {
   const round = startFetch();
   everyPeerLacksTheEntries();
   respond(n2, round, otherSnapshot);
@@ -176,7 +182,7 @@ test("the repair fails if no peer has the entries or a snapshot", () => {
   expect(advance(serveAfterFailureMs)).toBeInstanceOf(OperatorError);
 });
 
-test("after every progress, each peer is asked again before the repair fails", () => {
+test("after any progress, every peer is asked again before the repair can fail", () => {
   const everyPeerLags = (round: number): void => {
     for (let times = 0; times < refusalsMin; times++)
       for (const id of [n2, n3]) respond(id, round, { ...compacted, reason: "lagging" }, null);
@@ -186,7 +192,7 @@ test("after every progress, each peer is asked again before the repair fails", (
   everyPeerLags(1);
   respond(n2, 1, { kind: "entries", entries: [{ ...second, kind: "noop", body: null }] }, null);
   expect(replica.counters.get("repair-answers")).toBe(1);
-  // These answers were sent before the progress.
+  // These responses belong to the previous round, before the repair made progress.
   everyPeerLags(1);
   expect(advance(retryMs)).toBe(null);
   expect(advance(serveAfterFailureMs)).toBe(null);
@@ -195,7 +201,7 @@ test("after every progress, each peer is asked again before the repair fails", (
   expect(advance(serveAfterFailureMs)).toBeInstanceOf(OperatorError);
 });
 
-test("the repair continues if a peer sends entries after every peer had reported that it lacks them", () => {
+test("the repair resumes if a peer sends entries after all peers had reported them missing", () => {
   advance(0);
   for (let times = 0; times < refusalsMin; times++)
     for (const id of [n2, n3]) respond(id, 1, compacted, null);
@@ -212,7 +218,7 @@ const entryAnswer = (index: number): RepairAnswer => ({
   entries: [{ ...id(index), time: millis(0), kind: "noop", body: null }],
 });
 
-/** Advances the time and returns the requests that are sent. */
+/** Advances the clock and returns a description of each request that is sent. */
 function requestsAfter(ms: number): string[] {
   now += ms;
   return replica.handle(millis(now), []).datagrams.map(({ receiver, body }) => {
@@ -223,7 +229,9 @@ function requestsAfter(ms: number): string[] {
   });
 }
 
-/** n2 offers a valid snapshot. Returns a function that delivers a part of it. */
+/**
+ * Makes n2 offer a valid snapshot. Returns a function that delivers a byte range of that snapshot.
+ */
 function offerSnapshot(index: number): (offset: number, end?: number) => void {
   const snapshot = encodeSnapshot(
     { last: id(index), time: millis(0), configuration: three, cluster },
@@ -246,7 +254,7 @@ function fillBothGaps(): void {
   respond(n2, 2, entryAnswer(4));
 }
 
-test("all peers are asked once per interval, and a peer that sent entries is asked again at once", () => {
+test("all peers are asked once per retry interval, and a peer that sent entries is asked for more immediately", () => {
   expect(requestsAfter(0)).toEqual(["n2 entry 2", "n3 entry 2"]);
   expect(replica.handle(millis(0), []).wakeAt).toBe(millis(retryMs));
   expect(requestsAfter(retryMs - 1)).toEqual([]);
@@ -262,14 +270,14 @@ test("the repair is complete when the last gap is filled", () => {
   expect(replica.summary()).toContain("2 from n2");
 });
 
-test("a disk failure stops the repair without a journal", () => {
+test("a disk failure aborts the repair without producing a journal", () => {
   fillBothGaps();
   const error = new DiskError({ code: "disk-full", operation: "read", file: "node1.log" });
   expect(replica.handle(millis(0), [{ kind: "disk-failed", error }]).stop).not.toBeNull();
   expect(replica.repairedJournal).toBeNull();
 });
 
-test("a peer that asks during the repair gets an answer, and its incarnation is stored", () => {
+test("a repairing server answers a peer's repair request and stores that peer's incarnation", () => {
   advance(0);
   const body = repairRequestSchema.encode({
     kind: "snapshot-chunk",
@@ -292,25 +300,25 @@ test.each<[string, number, RepairAnswer]>([
   ["an entry outside the gap", 0, entryAnswer(3)],
   ["a conflict with a committed entry", 3, { kind: "conflict", committedEntry: id(3, 2) }],
   ["a conflict before the gap", 0, { kind: "conflict", committedEntry: id(1, 2) }],
-])("%s is invalid and changes nothing", (_, commitIndex, answer) => {
+])("a response with %s is counted as invalid and ignored", (_, commitIndex, answer) => {
   log.commitIndex = logIndex(commitIndex);
   respond(n2, 1, answer);
   expect(replica.counters.get("repair-answers-invalid")).toBe(1);
   expect(log.last).toEqual(id(5));
 });
 
-test("a conflict at the first missing entry replaces the uncommitted log", () => {
+test("a conflict at the first missing entry discards the uncommitted log", () => {
   respond(n2, 1, { kind: "conflict", committedEntry: id(2, 2) });
   expect(log.gap).toMatchObject({ from: 1, nextKnown: id(2, 2) });
 });
 
-test("a diverged log is discarded if the gap follows the snapshot", () => {
+test("a diverged log is discarded if the gap directly follows the snapshot", () => {
   offerSnapshot(3)(0);
   respond(n2, 2, { kind: "diverged" });
   expect(replica.repairedJournal).toMatchObject({ base: id(3), entries: [] });
 });
 
-test("a log cannot diverge after an entry that follows the snapshot", () => {
+test('a "diverged" response is invalid if there are entries between the snapshot and the gap', () => {
   offerSnapshot(2)(0);
   respond(n2, 2, entryAnswer(3));
   respond(n2, 3, { kind: "diverged" });
@@ -318,20 +326,20 @@ test("a log cannot diverge after an entry that follows the snapshot", () => {
   expect(log.last).toEqual(id(5));
 });
 
-test("a log cannot diverge before entry 1", () => {
+test('a "diverged" response is ignored if the gap starts at entry 1', () => {
   log.truncateConflict(id(2, 2));
   respond(n2, 1, { kind: "diverged" });
   expect(log.last).toEqual(id(2, 2));
 });
 
-test("no snapshot is fetched while another peer sends entries", () => {
+test("no snapshot is fetched while another peer is sending entries", () => {
   advance(0);
   respond(n2, 1, entryAnswer(2));
   respond(n3, 2, compacted);
   expect(currentFetch()).toBeNull();
 });
 
-test("chunks are requested at once and after each interval; duplicates are ignored", () => {
+test("the next chunk is requested immediately and retried every interval, and duplicate chunks are ignored", () => {
   const deliver = offerSnapshot(9);
   expect(requestsAfter(0)).toEqual(["n2 byte 0"]);
   for (let copy = 0; copy < 2; copy++) deliver(0, 10);
@@ -342,38 +350,38 @@ test("chunks are requested at once and after each interval; duplicates are ignor
   expect(replica.repairedJournal).toMatchObject({ base: id(9), entries: [] });
 });
 
-test("a chunk without the id of its snapshot is ignored", () => {
+test("a chunk without a snapshot ID is ignored", () => {
   respond(n2, startFetch(), { kind: "snapshot-chunk", offset: 0, chunk: new Uint8Array(10) }, null);
   expect(currentFetch()?.receiver.receivedBytes).toBe(0);
 });
 
-test("a log without its snapshot is not complete, and asks for no entries", () => {
+test("if only the snapshot is missing, the repair is incomplete but requests no entries", () => {
   log.resetTo(id(5));
   expect(replica.repairedJournal).toBeNull();
   expect(requestsAfter(0)).toEqual(["n2 entry 0", "n3 entry 0"]);
 });
 
-test("a log without its snapshot is not discarded as diverged", () => {
+test('a "diverged" response does not discard a log whose snapshot is missing', () => {
   log.rebaseOnSnapshot(id(3));
   respond(n2, 1, { kind: "diverged" });
   expect(log.last).toEqual(id(5));
 });
 
-test("refusals during a snapshot fetch do not fail the repair", () => {
+test('"unavailable" responses during a snapshot fetch do not fail the repair', () => {
   startFetch();
   everyPeerLacksTheEntries();
   advance(retryMs);
   expect(advance(serveAfterFailureMs)).toBeNull();
 });
 
-test("retries do not postpone the failure", () => {
+test("retries do not postpone the failure of the repair", () => {
   everyPeerLacksTheEntries();
   advance(0);
   expect(advance(serveAfterFailureMs - 1)).toBeNull();
   expect(advance(1)).toBeInstanceOf(OperatorError);
 });
 
-test("the progress is logged once per interval, with the peers that have not answered", () => {
+test("progress is logged once per interval and lists the peers that have not responded", () => {
   const linesAt = (time: number) => replica.handle(millis(time), []).events.map(({ text }) => text);
   expect(linesAt(0)).toEqual([expect.stringMatching(/entries: 2; waiting for n2, n3$/)]);
   respond(n2, 1, compacted, null);
@@ -381,7 +389,7 @@ test("the progress is logged once per interval, with the peers that have not ans
   expect(linesAt(repairTiming.progressLogMs)).toEqual([expect.stringMatching(/waiting for n3$/)]);
 });
 
-test("a repairing server wakes for the chunks of a large answer before its next retry", () => {
+test("a repairing server wakes up before its next retry to resend the chunks of a large response", () => {
   log.append({ ...id(6), time: millis(0), kind: "command", body: new Uint8Array(2000) });
   const { index: to, term } = log.last;
   const body = repairRequestSchema
