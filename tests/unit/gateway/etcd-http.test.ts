@@ -1,4 +1,7 @@
-/** What the port for etcd clients answers over HTTP/1.1: the paths and forms of etcd's JSON API, its probes, and an orderly stop. */
+/**
+ * Tests what the etcd port serves over HTTP/1.1: the paths and formats of etcd's JSON API, its
+ * health probes, and graceful shutdown.
+ */
 import { describe, expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -16,7 +19,10 @@ const seen = async (asked: Promise<Response>) => {
 };
 const failure = (code: number, message: string) => ({ code, error: message, message });
 
-/** From the `google.api.http` options in etcd's rpc.proto, v3lock.proto and v3election.proto. */
+/**
+ * The expected JSON path of each method, taken from the `google.api.http` options in etcd's
+ * rpc.proto, v3lock.proto and v3election.proto.
+ */
 const paths = `
   etcdserverpb.KV: Range kv/range Put kv/put DeleteRange kv/deleterange Txn kv/txn Compact kv/compaction
   etcdserverpb.Watch: Watch watch
@@ -29,7 +35,7 @@ const paths = `
   v3lockpb.Lock: Lock lock/lock Unlock lock/unlock
   v3electionpb.Election: Campaign election/campaign Proclaim election/proclaim Leader election/leader Observe election/observe Resign election/resign`;
 
-test("each method has etcd's path in the JSON API", () => {
+test("each method has the same JSON API path as in etcd", () => {
   const expected = [...paths.matchAll(/(\S+): (.*)/g)].flatMap(([, service, rest]) =>
     [...rest.matchAll(/(\w+) (\S+)/g)].map(([, name, path]) => `/${service}/${name} /v3/${path}`),
   );
@@ -39,7 +45,7 @@ test("each method has etcd's path in the JSON API", () => {
 });
 
 describe("the JSON API", () => {
-  test("has the paths of earlier versions, and refuses other paths and sites", async () => {
+  test("accepts the paths of earlier API versions, and rejects unknown paths and hosts", async () => {
     await using etcd = await servedEtcd({ hostNames: ["listed.example"] });
     const status = async (path: string, headers = {}) =>
       (await etcd.get(path, { method: "POST", body: `{"key":"${a}"}`, headers })).status;
@@ -60,7 +66,7 @@ describe("the JSON API", () => {
     ]);
   });
 
-  test("takes an empty body as an empty request, and only the first request of several", async () => {
+  test("treats an empty body as an empty request, ignores anything after the first request, and rejects invalid bodies", async () => {
     await using etcd = await servedEtcd();
     const send = (path: string, body: string) => seen(etcd.post(path, {}, { body }));
     expect(await send("lease/leases", "")).toEqual([200, json, { header: expect.any(Object) }]);
@@ -76,7 +82,7 @@ describe("the JSON API", () => {
     expect(await send("kv/put", large)).toMatchObject([429, json, { code: 8 }]);
   });
 
-  test("answers each request of a stream in a line, and ends with the body", async () => {
+  test("sends one line for each request in a stream, and closes the stream at the end of the request body", async () => {
     await using etcd = await servedEtcd();
     await etcd.post("lease/grant", { ID: 7, TTL: 100_000 });
     const response = await etcd.post("lease/keepalive", {}, { body: '{"ID":7} {"ID":8}' });
@@ -92,7 +98,7 @@ describe("the JSON API", () => {
     ]);
   });
 
-  test("sends a range of many pages as one object", async () => {
+  test("returns a multi-page range as a single object", async () => {
     await using etcd = await servedEtcd();
     const keys = [..."abcdef"].map(btoa);
     const value = btoa("x".repeat(700_000));
@@ -107,7 +113,7 @@ describe("the JSON API", () => {
     expect(kvs.map((kv) => kv.value === value && kv.key)).toEqual(keys.slice(0, 5));
   });
 
-  test("obeys grpc-timeout, and a call that it ends leaves the queue of its lock", async () => {
+  test("honors grpc-timeout, and removes a timed-out lock call from the lock's queue", async () => {
     await using etcd = await servedEtcd();
     const within = (timeout: string, path: string, request: object) =>
       seen(etcd.post(path, request, { headers: { "grpc-timeout": timeout } }));
@@ -131,7 +137,7 @@ describe("the JSON API", () => {
     await until(async () => (await etcd.json("kv/range", queue)).count === "1");
   });
 
-  test("takes a token from either header", async () => {
+  test("accepts a token in either the authorization or the grpc-metadata-token header", async () => {
     await using etcd = await servedEtcd();
     const hashedPassword = btoa(Bun.password.hashSync("pw", { algorithm: "bcrypt", cost: 4 }));
     await etcd.post("auth/user/add", { name: "root", hashedPassword });
@@ -145,8 +151,8 @@ describe("the JSON API", () => {
   });
 });
 
-describe("the services", () => {
-  test("describe the member as which the server answers", async () => {
+describe("the etcd services", () => {
+  test("report the status, member list and hash from the viewpoint of the gateway's own member", async () => {
     await using etcd = await servedEtcd({ nodes: 3, node: 2 });
     const { header } = await etcd.json("kv/put", { key: a, value: b });
     const status = await until(async () => {
@@ -183,7 +189,7 @@ describe("the services", () => {
     expect(await hashAt(-1)).toEqual(failure(12, "only the current revision has a hash"));
   });
 
-  test("change no members, and move the leader only to a voter", async () => {
+  test("reject membership changes, and transfer leadership only to a voter", async () => {
     await using etcd = await servedEtcd({ nodes: 3 });
     const fixed = failure(12, "etcd clients cannot change the members");
     const unknown = failure(5, "etcdserver: member not found");
@@ -201,7 +207,7 @@ describe("the services", () => {
     expect(etcd.actions).toEqual([{ kind: "transfer", node: 3 }]);
   });
 
-  test("elect one leader after the other, and tell observers", async () => {
+  test("elect candidates one after another, and notify observers", async () => {
     await using etcd = await servedEtcd();
     const name = btoa("e");
     expect(await etcd.json("election/leader", { name })).toEqual(failure(2, "election: no leader"));
@@ -232,12 +238,12 @@ describe("the services", () => {
   });
 });
 
-describe("the probes", () => {
+describe("the health and metrics endpoints", () => {
   const text = "text/plain; charset=utf-8";
   const checks = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
   const passed = (names: string[]) => `${names.map((name) => `[+]${name} ok\n`).join("")}ok\n`;
 
-  test("of a healthy member pass, each alone too", async () => {
+  test("pass all checks on a healthy member, both together and individually", async () => {
     await using etcd = await servedEtcd({ node: 1 });
     const ask = (path: string) => seen(etcd.get(path));
     expect(await ask("/health")).toEqual([200, json, { health: "true", reason: "" }]);
@@ -258,7 +264,7 @@ describe("the probes", () => {
     expect((await etcd.get("/livez")).headers.get("allow")).toBeNull();
   });
 
-  test("tell a member without a leader from one that is down", async () => {
+  test("distinguish a member without a leader from a member that is down", async () => {
     await using etcd = await servedEtcd({ nodes: 3, node: 1 });
     const ask = (path: string) => seen(etcd.get(path));
     for (const node of [2, 3]) etcd.cluster.kill(node);
@@ -296,7 +302,7 @@ describe("the probes", () => {
   test.each([
     [2, ["etcd_server_has_leader 1"]],
     [null, [1, 2, 3].map((id) => `etcd_server_has_leader{node="${id}"} 1`)],
-  ])("/metrics of node %p counts the calls as etcd does", async (node, leaders) => {
+  ])("count calls in /metrics the way etcd does (gateway's node: %p)", async (node, leaders) => {
     await using etcd = await servedEtcd({ nodes: 3, node });
     for (const key of [a, b, ""]) await etcd.post("kv/put", { key });
     const closing = new AbortController();
@@ -323,7 +329,7 @@ describe("the probes", () => {
     ]);
     expect(lines.filter((line) => line.includes("handling_seconds_count"))).toHaveLength(2);
     expect(lines.pop()).toBe("");
-    // The text format of Prometheus.
+    // Every line must be valid in the Prometheus text format.
     for (const [at, line] of lines.entries()) {
       expect(line).toMatch(
         /^(# HELP \w+ \S.*|# TYPE \w+ (counter|gauge|histogram)|\w+(\{.+\})? [\d.e+-]+)$/,
@@ -335,15 +341,15 @@ describe("the probes", () => {
   });
 });
 
-describe("a server", () => {
-  test("does not start on a port that is in use", async () => {
+describe("the etcd server", () => {
+  test("fails to start if its port is in use", async () => {
     await using etcd = await servedEtcd();
     const listen = { host: "127.0.0.1", port: etcd.server.port };
     const options = { listen, tls: null, target: etcd.target, identity: { node: null, urls: [] } };
     expect(await EtcdServer.listen(options).catch(({ code }) => code)).toBe("EADDRINUSE");
   });
 
-  test("that drains finishes its calls, ends those that wait, and closes all connections", async () => {
+  test("shuts down gracefully: it finishes active calls, cancels waiting calls and closes all connections", async () => {
     await using etcd = await servedEtcd();
     const { port } = etcd.server;
     for (const ID of [1, 2]) await etcd.post("lease/grant", { ID, TTL: 100_000 });

@@ -1,4 +1,7 @@
-/** Calls of etcd's API that need several requests to the cluster, with another client's write between two of them. */
+/**
+ * Tests etcd calls that need several requests to the cluster, when another client's write lands
+ * between two of those requests.
+ */
 import { describe, expect, onTestFinished, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
@@ -25,7 +28,10 @@ import { simulatedEtcd } from "./simulated-etcd.ts";
 const write = (key: string, byte: number, lease = 0) =>
   putOperation(key, Uint8Array.of(byte), { expiry: lease === 0 ? null : { kind: "lease", lease } });
 
-/** The key "k" has the value 1 and the lease 7. The lease 8 exists too. */
+/**
+ * Starts a gateway at the given feature level. Leases 7 and 8 exist, and the key "k" has the value
+ * 1 and lease 7.
+ */
 async function startGateway(level = 2) {
   const { store, client } = await simulatedEtcd();
   const other = store.request.bind(store);
@@ -40,37 +46,40 @@ async function startGateway(level = 2) {
     if (next !== undefined) await other(next);
     return reply;
   };
-  /** After each of the gateway's next requests, another client sends one of these before the gateway gets its reply. */
+  /**
+   * Queues writes by another client. One write is applied after each of the gateway's next
+   * requests, before the gateway receives the reply.
+   */
   const interleave = (...operations: readonly Operation[]) => void writes.push(...operations);
   return { store, client, other, interleave, stored: () => other(getOperation("k")) };
 }
 
-describe("at level 1, a write between the read and the transaction", () => {
+describe("at level 1, a concurrent write between a put's read and its transaction", () => {
   const keepValue = putRequest.create({ key: "k", ignoreValue: true });
   const keepLease = putRequest.create({ key: "k", value: Uint8Array.of(5), ignoreLease: true });
 
-  test("decides which lease is kept", async () => {
+  test("determines the lease that ignore_lease keeps", async () => {
     const { store, interleave, stored } = await startGateway(1);
     interleave(write("k", 1, 8));
     await put(store, keepLease);
     expect(await stored()).toMatchObject({ lease: 8, value: Uint8Array.of(5), version: 3 });
   });
 
-  test("decides which value is kept, also if the next attempt meets another write", async () => {
+  test("determines the value that ignore_value keeps, even if the retry races with another write", async () => {
     const { store, interleave, stored } = await startGateway(1);
     interleave(write("k", 2), write("k", 3), write("k", 4));
     await put(store, keepValue);
     expect(await stored()).toMatchObject({ value: Uint8Array.of(4), version: 5 });
   });
 
-  test("that deletes the key is not undone", async () => {
+  test("makes the put fail if it deletes the key", async () => {
     const { store, interleave, stored } = await startGateway(1);
     interleave({ kind: "delete", key: "k" });
     await expect(put(store, keepValue)).rejects.toThrow("key not found");
     expect(await stored()).toMatchObject({ kind: "absent" });
   });
 
-  test("that creates the key lets the put succeed", async () => {
+  test("lets the put succeed if it creates the key", async () => {
     const { store, other, interleave, stored } = await startGateway(1);
     await other({ kind: "delete", key: "k" });
     interleave(write("k", 2));
@@ -78,7 +87,7 @@ describe("at level 1, a write between the read and the transaction", () => {
     expect(await stored()).toMatchObject({ value: Uint8Array.of(2), version: 2 });
   });
 
-  test("that deletes the key and creates it again is noticed, although the version is the same", async () => {
+  test("is detected if it deletes and recreates the key, even though the version is the same", async () => {
     const { store, other, interleave, stored } = await startGateway(1);
     const request = store.request.bind(store);
     store.request = async (operation) => {
@@ -92,7 +101,7 @@ describe("at level 1, a write between the read and the transaction", () => {
     expect(await stored()).toMatchObject({ value: Uint8Array.of(2), version: 2 });
   });
 
-  test("is noticed if it changes only one of several kept keys", async () => {
+  test("is detected even if it changes only one of several keys with ignore_value", async () => {
     const { store, other, interleave, stored } = await startGateway(1);
     await other(write("j", 1));
     interleave(write("k", 2));
@@ -104,8 +113,8 @@ describe("at level 1, a write between the read and the transaction", () => {
   });
 });
 
-describe("a write between two requests of a call does not change", () => {
-  test("the previous value of a put", async () => {
+describe("a concurrent write between two requests of one call does not affect", () => {
+  test("the previous value that a put returns", async () => {
     const { store, interleave } = await startGateway();
     interleave(write("k", 3));
     const request = putRequest.create({ key: "k", value: Uint8Array.of(2), prevKv: true });
@@ -113,7 +122,7 @@ describe("a write between two requests of a call does not change", () => {
     expect(prevKv).toMatchObject({ value: Uint8Array.of(1), modRevision: header!.revision - 1 });
   });
 
-  test("the previous values of a deletion", async () => {
+  test("the previous values that a delete returns", async () => {
     const { store, interleave } = await startGateway();
     interleave(write("k2", 3));
     const request = deleteRangeRequest.create({ key: "k", rangeEnd: "l", prevKv: true });
@@ -131,7 +140,7 @@ describe("a write between two requests of a call does not change", () => {
     expect(response).toMatchObject({ count: 4, more: true });
   });
 
-  test("a past range of a transaction, whose other ranges see the write", async () => {
+  test("a transaction's range at a past revision, although its other ranges see the write", async () => {
     const { store, interleave } = await startGateway();
     const success = [store.revision, 0].map((revision) =>
       requestOp.create({ requestRange: rangeRequest.create({ key: "k", revision }) }),
@@ -142,7 +151,7 @@ describe("a write between two requests of a call does not change", () => {
   });
 });
 
-test("a leader whose key was deleted and created again can neither proclaim nor resign", async () => {
+test("a leader whose key was deleted and recreated can neither proclaim nor resign", async () => {
   const { store, client, other } = await startGateway();
   const feed = new ChangeFeed(client);
   onTestFinished(() => feed.close());

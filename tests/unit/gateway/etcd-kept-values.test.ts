@@ -1,4 +1,7 @@
-/** `ignore_value` and `ignore_lease`: one request from feature level 2 on, and the same results at level 1. */
+/**
+ * Tests `ignore_value` and `ignore_lease`. They need a single request at feature level 2 and above,
+ * and must give the same results at level 1.
+ */
 import { describe, expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
@@ -27,7 +30,7 @@ describe.each([1, 2])("at level %d", (level) => {
     return { store, sent, beforeWrite, stored: () => request(getOperation("k")) };
   }
 
-  test("a put keeps the lease or the value", async () => {
+  test("a put keeps the key's lease with ignore_lease, and its value with ignore_value", async () => {
     const { store, sent, stored } = await withLeasedKey();
     await put(store, putRequest.create({ key: "k", value: Uint8Array.of(2), ignoreLease: true }));
     expect(sent).toEqual(level === 1 ? ["get", "txn"] : ["txn"]);
@@ -36,7 +39,7 @@ describe.each([1, 2])("at level %d", (level) => {
     expect(await stored()).toMatchObject({ lease: 0, value: Uint8Array.of(2), version: 3 });
   });
 
-  test("it keeps the value of a write that comes just before it", async () => {
+  test("ignore_value keeps the value of a write that lands just before the put", async () => {
     const { store, beforeWrite, stored } = await withLeasedKey();
     beforeWrite.run = async () => {
       beforeWrite.run = async () => {};
@@ -46,7 +49,7 @@ describe.each([1, 2])("at level %d", (level) => {
     expect(await stored()).toMatchObject({ lease: 7, value: Uint8Array.of(9) });
   });
 
-  test("a missing key is an error, reported after a missing lease", async () => {
+  test("ignore_value fails if the key is missing, but a missing lease is reported first", async () => {
     const { store } = await withLeasedKey();
     const missing = { key: "other", ignoreValue: true };
     await expect(put(store, putRequest.create(missing))).rejects.toThrow("key not found");

@@ -1,4 +1,7 @@
-/** Lease calls of etcd that need more than one request, or more than a stream may have open. */
+/**
+ * Tests etcd lease calls that need several requests, and streams that send more requests in total
+ * than they may have pending.
+ */
 import { expect, test } from "bun:test";
 import { keysOfLease } from "../../../src/gateway/etcd/first-level.ts";
 import { openKeepAlive } from "../../../src/gateway/etcd/leases/leases.ts";
@@ -6,7 +9,7 @@ import { putOperation, storeLimits } from "../../../src/store/operations/command
 import { settle } from "../../harness/stubs.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
-test.each([1, 4])("at level %d, the keys of a lease are found on every page", async (level) => {
+test.each([1, 4])("at level %d, a lease's keys are collected from all pages", async (level) => {
   const { cluster, store } = await simulatedEtcd(1, level);
   const lease = 7;
   await store.request({ kind: "lease-grant", ttlMs: 60_000, lease });
@@ -23,7 +26,7 @@ test.each([1, 4])("at level %d, the keys of a lease are found on every page", as
   await cluster.close();
 });
 
-test("a keep-alive stream limits its unanswered requests, not all that it ever had", async () => {
+test("a keep-alive stream limits the number of pending requests, not the total number", async () => {
   const store = { header: () => ({}), renewLease: async () => 1000 };
   const errors = [];
   const stream = openKeepAlive(store, { send() {}, end: (error) => errors.push(error) });

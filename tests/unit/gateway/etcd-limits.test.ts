@@ -1,4 +1,4 @@
-/** Calls of etcd's API whose items are small, but together reach a limit. */
+/** Tests etcd calls whose items are individually small but together reach a limit. */
 import { expect, test } from "bun:test";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 import { checkTxn, operationsMax } from "../../../src/gateway/etcd/keys/checks.ts";
@@ -9,7 +9,7 @@ import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);
 
-test("the operations of a nested transaction count together with those around it", () => {
+test("the operations of nested and enclosing transactions count toward the same limit", () => {
   const get = requestOp.create({ requestRange: rangeRequest.create({ key: "k" }) });
   const gets = (count: number) => upTo(count).map(() => get);
   const check = (inner: number) => () => {
@@ -20,21 +20,21 @@ test("the operations of a nested transaction count together with those around it
   expect(check(29)).toThrow("too many operations");
 });
 
-test("the list of leases is complete if it has more than one page", async () => {
+test("the list of leases is complete even if it spans several pages", async () => {
   const { store } = await simulatedEtcd();
   const ids = upTo(firstLevelLimits.listKeysMax + 1);
   await Promise.all(ids.map((ID) => grantLease(store, { ID, TTL: 60 })));
   expect(await allLeases(store)).toEqual(ids);
 });
 
-test("a lease that does not exist has no TTL, also if one with a higher id exists", async () => {
+test("a nonexistent lease has a TTL of -1, even if a lease with a higher ID exists", async () => {
   const { store } = await simulatedEtcd();
   await grantLease(store, { ID: 8, TTL: 60 });
   expect(await timeToLive(store, { ID: 7, keys: false })).toMatchObject({ TTL: -1, grantedTTL: 0 });
   expect(await timeToLive(store, { ID: 8, keys: false })).toMatchObject({ grantedTTL: 60 });
 });
 
-test("a JSON request is refused when its chunks together exceed 3 MiB", () => {
+test("a JSON request is rejected once its chunks exceed 3 MiB in total", () => {
   const values = new JsonValueReader();
   const read = () => [...values.read(Buffer.alloc(64 << 10, " "))];
   expect(upTo(48).flatMap(read)).toEqual([]);

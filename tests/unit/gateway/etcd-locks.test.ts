@@ -1,4 +1,4 @@
-/** etcd's Lock and Election services, on a simulated cluster. */
+/** Tests etcd's Lock and Election services on a simulated cluster. */
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { etcdError } from "../../../src/gateway/etcd/errors.ts";
@@ -16,7 +16,11 @@ async function startElections() {
   const { cluster, store, client } = await simulatedEtcd();
   const feed = new ChangeFeed(client);
   onTestFinished(() => feed.close());
-  /** Returns after a simulated second. `key` is set when the candidate leads. The others fail at the end of the test. */
+  /**
+   * Starts a campaign and returns the candidate after one simulated second. Its `key` is set once
+   * it becomes the leader. Campaigns that are still waiting fail when the test ends, and their
+   * errors are ignored.
+   */
   const campaign = async (name: string, lease = 0) => {
     const candidate: { key?: LeaderKey } = {};
     const waiter = { name, lease, value: encodeUtf8("first") };
@@ -32,7 +36,7 @@ async function startElections() {
   return { cluster, store, feed, campaign };
 }
 
-test("the next candidate leads when the leader resigns, and not when it proclaims a value", async () => {
+test("the next candidate is elected when the leader resigns, but not when it proclaims a value", async () => {
   const { cluster, store, campaign } = await startElections();
   const first = await campaign("job");
   const second = await campaign("job");
@@ -44,7 +48,7 @@ test("the next candidate leads when the leader resigns, and not when it proclaim
   expect(second.key).toBeDefined();
 });
 
-test("a waiter notices a release that is the next change after its arrival", async () => {
+test("a waiter notices a release that happens in the very next revision after it joined", async () => {
   const { cluster, store, campaign } = await startElections();
   const first = await campaign("job");
   const second = await campaign("job");
@@ -53,7 +57,7 @@ test("a waiter notices a release that is the next change after its arrival", asy
   expect(second.key).toBeDefined();
 });
 
-test("a leader that campaigns again with its lease keeps its key", async () => {
+test("a leader that campaigns again with the same lease keeps its key", async () => {
   const { store, campaign } = await startElections();
   const { key } = await campaign("job");
   await campaign("job");
@@ -61,12 +65,12 @@ test("a leader that campaigns again with its lease keeps its key", async () => {
   expect((await campaign("job", key!.lease)).key).toEqual(key!);
 });
 
-test("a lock does not wait for locks whose names begin with its name", async () => {
+test("a lock does not wait for other locks whose names start with its name", async () => {
   const { campaign } = await startElections();
   for (const name of ["job-1", "jobs", "job"]) expect((await campaign(name)).key).toBeDefined();
 });
 
-test("a slow observer gets each proclaimed value, and then the next leader, as from etcd", async () => {
+test("as in etcd, a slow observer receives every proclaimed value and then the next leader", async () => {
   const { cluster, store, feed, campaign } = await startElections();
   const values: (string | null)[] = [];
   const stall = Promise.withResolvers<void>();
@@ -88,7 +92,7 @@ test("a slow observer gets each proclaimed value, and then the next leader, as f
   expect(values).toEqual(["first", "a", "b", "c", "first"]);
 });
 
-test("waiters that arrive together share their lists, and one of them leads", async () => {
+test("waiters that arrive together share list requests, and exactly one is elected", async () => {
   const { store, campaign } = await startElections();
   const list = spyOn(store, "list");
   const candidates = await Promise.all(Array.from({ length: 40 }, () => campaign("job")));
@@ -96,7 +100,7 @@ test("waiters that arrive together share their lists, and one of them leads", as
   expect(list.mock.calls.length).toBeWithin(1, 10);
 });
 
-test("a waiter keeps its place if the cluster does not answer for some time", async () => {
+test("a waiter keeps its position in the queue if the cluster is temporarily unavailable", async () => {
   const { cluster, store, campaign } = await startElections();
   const first = await campaign("job");
   const second = await campaign("job");
@@ -106,7 +110,7 @@ test("a waiter keeps its place if the cluster does not answer for some time", as
   expect(second.key).toBeDefined();
 });
 
-test("a waiter whose revision has two digits does not overtake one whose revision has one", async () => {
+test("a waiter with a two-digit revision does not overtake a waiter with a one-digit revision", async () => {
   const { store, campaign } = await startElections();
   const first = await campaign("job");
   while (store.revision < 10) await proclaim(store, first.key, encodeUtf8("again"));

@@ -1,4 +1,7 @@
-/** The client URLs in `member list`: a client that replaces its endpoints by those of the voters keeps a working one. */
+/**
+ * Tests the client URLs in `member list`. A client that replaces its endpoints with the voters'
+ * URLs must still have a working endpoint.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { parseAddress } from "../../../src/base/address.ts";
 import {
@@ -16,7 +19,10 @@ const local = '(1 "127.0.0.1:7101") (2 "127.0.0.1:7102") (3 "127.0.0.1:7103")';
 const both = '(1 "http://a:1") (2 "http://b:2")';
 const wildcards = '(1 "http://0.0.0.0:1") (2 "http://[::]:2")';
 
-/** Node 3 is a learner. The result has the URLs of the three members, without the scheme. */
+/**
+ * Returns the client URLs that are listed for the three members, without the scheme and with "-"
+ * for no URL. Node 3 is a learner.
+ */
 function list(announced: string, asked: string, options: object = {}): string {
   const { addresses, ...server } = { addresses: remote, id: 1, isNode: true, urls: [], ...options };
   const status = parseNodeStatus(`(node 1 (role leader) (term 1) (commit 1) (log (last 1))
@@ -54,7 +60,7 @@ test.each([
     list("", "g:1", { isNode: false, urls: ["http://g:1", "http://h:1"] }),
     "g:1,h:1 - -",
   ],
-])("%s", (_, listed, expected) => {
+])("client URLs in the member list: %s", (_, listed, expected) => {
   expect(listed).toBe(expected);
 });
 
@@ -63,12 +69,15 @@ test.each([
   ["0.0.0.0:2379", "db-1", "http://db-1:2379"],
   ["[::]:2379", "fd00::1", "http://[fd00::1]:2379"],
   ["0.0.0.0:2379", "127.0.0.1", "http://0.0.0.0:2379"],
-])("a server on %s of a node at %s announces %s", (address, nodeHost, url) => {
-  const listen = parseAddress(address)!;
-  expect(defaultClientUrls({ listen, nodeHost, certificate: null })).toEqual([url]);
-});
+])(
+  "a gateway that listens on %s and belongs to a node at %s advertises %s",
+  (address, nodeHost, url) => {
+    const listen = parseAddress(address)!;
+    expect(defaultClientUrls({ listen, nodeHost, certificate: null })).toEqual([url]);
+  },
+);
 
-test("--etcd-advertise takes URLs with a scheme, a reachable host and a port", () => {
+test("--etcd-advertise accepts only URLs with a scheme, a reachable host and a port", () => {
   const { parse } = clientUrlsType;
   expect(parse("https://a:1/, http://[::1]:2")).toEqual(["https://a:1", "http://[::1]:2"]);
   const tooMany = Array.from({ length: 17 }, (_, at) => `http://a:${at + 1}`).join();
@@ -77,13 +86,13 @@ test("--etcd-advertise takes URLs with a scheme, a reachable host and a port", (
     expect([text, parse(text)]).toEqual([text, null]);
 });
 
-test("members are listed in the order of their ids", () => {
+test("members are listed in order of ID", () => {
   expect(memberIds({ members: { voters: [2, 10], outgoing: [2, 9], learners: [1] } })).toEqual([
     1, 2, 9, 10,
   ]);
 });
 
-test("each later check of a node asks it again", async () => {
+test("each call to isAliveLater checks the node again", async () => {
   const time = stubTime();
   const schedule = setTimeout.getMockImplementation();
   setTimeout.mockImplementation((...given) => Object.assign(schedule(...given), { unref() {} }));

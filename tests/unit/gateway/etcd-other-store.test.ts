@@ -1,4 +1,4 @@
-/** A server for etcd that runs on while its store is restored or replaced. */
+/** Tests an etcd gateway that keeps running while its store is restored or replaced. */
 import { expect, spyOn, test } from "bun:test";
 import { Client } from "../../../src/connection/client.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
@@ -6,7 +6,7 @@ import { linesOf, servedEtcd, until } from "./served-etcd.ts";
 
 const key = btoa("a");
 
-test("it is neither ready nor healthy until a restore has finished, but alive", async () => {
+test("during a restore, the gateway is alive but neither ready nor healthy", async () => {
   await using etcd = await servedEtcd({ node: 1 });
   await etcd.json("kv/put", { key, value: key });
   const client = await Client.open(etcd.target);
@@ -33,7 +33,7 @@ test("it is neither ready nor healthy until a restore has finished, but alive", 
   client.close();
 });
 
-test("a watch that resumes at `compact_revision` sees the new store, which is asked to keep its history", async () => {
+test("after the store is replaced, the gateway requests history again, and a watch that resumes at `compact_revision` sees the new store", async () => {
   using requests = spyOn(EtcdStore.prototype, "request");
   const asked = () => requests.mock.calls.filter(([{ kind }]) => kind === "keep-history").length;
   await using etcd = await servedEtcd();

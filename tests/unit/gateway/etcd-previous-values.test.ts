@@ -1,4 +1,4 @@
-/** Writes of etcd clients that ask for the previous values, on a simulated cluster. */
+/** Tests etcd writes that request the previous values (`prev_kv`), on a simulated cluster. */
 import { expect, test } from "bun:test";
 import { transact } from "../../../src/gateway/etcd/keys/transactions.ts";
 import { compact, put } from "../../../src/gateway/etcd/keys/writes.ts";
@@ -11,21 +11,21 @@ const write = (key: string, bytes: number, prevKv = false) =>
   putRequest.create({ key, value: new Uint8Array(bytes), prevKv });
 const keys = (count: number) => Array.from({ length: count }, (_, at) => `k${10_000 + at}`);
 
-test("concurrent puts return more previous values than a session can cache", async () => {
+test("concurrent puts return their previous values even if these exceed the session's reply cache", async () => {
   const { store } = await simulatedEtcd();
   for (const key of keys(40)) await put(store, write(key, 100_000));
   const responses = await Promise.all(keys(40).map((key) => put(store, write(key, 1, true))));
   expect(responses.map(({ prevKv }) => prevKv?.value.length)).toEqual(Array(40).fill(100_000));
 });
 
-test("a put of the largest value returns the previous one", async () => {
+test("a put with a near-maximum value still returns the previous value", async () => {
   const { store } = await simulatedEtcd();
   await put(store, write("k", 3));
   const { prevKv } = await put(store, write("k", storeLimits.valueBytesMax - 100, true));
   expect(prevKv?.value).toHaveLength(3);
 });
 
-test("a deletion of more than a page returns all keys that the transaction has not deleted before", async () => {
+test("a multi-page delete returns all its keys, except those that the transaction had already deleted", async () => {
   const { store } = await simulatedEtcd();
   const all = keys(storeLimits.listKeysMax + 2);
   await Promise.all(all.map((key) => put(store, write(key, 1))));
@@ -39,7 +39,7 @@ test("a deletion of more than a page returns all keys that the transaction has n
 
 test("a compaction waits until earlier writes have read their previous values", async () => {
   const { store, cluster } = await simulatedEtcd();
-  // A list of so long a key is read after the write.
+  // With a key this long, the previous value is fetched by a separate list request after the write.
   const key = "k".repeat(2000);
   const { header } = await put(store, write(key, 3));
   const request = store.request.bind(store);

@@ -1,4 +1,7 @@
-/** The probes of a member that is a learner, is behind, or does not respond. tests/long/cluster/etcd-members.test.ts compares the others with etcd. */
+/**
+ * Tests the health probes of a member that is a learner, is lagging or does not respond.
+ * tests/long/cluster/etcd-members.test.ts compares the remaining cases with etcd.
+ */
 
 import { expect, test } from "bun:test";
 import type { ServerResponse } from "node:http";
@@ -16,7 +19,10 @@ import { simulatedEtcd } from "./simulated-etcd.ts";
 const follower = `(node 1 (role follower) (term 1) (leader 2) (commit 7) (log (last 7)) (applied 7)
   (members (voters 1 2)))`;
 
-/** `status` is null if the node does not respond. Reads succeed, through another node. */
+/**
+ * Requests `url` and returns the response's status code and body. `status` is the node's status, or
+ * null if the node does not respond. Reads always succeed, as they would through another node.
+ */
 function probe(status: string | null, url: string, keyProblem = null): Promise<string> {
   const own = async () => parseNodeStatus(status ?? "") ?? Promise.reject(new Error("silent"));
   const store = { currentRevision: async () => 1 };
@@ -50,26 +56,29 @@ test.each([
     "[+]data_corruption ok\n[+]serializable_read ok\n[-]linearizable_read failed: its disk is full",
   ],
   ["(term 1)", "(term 1) (rejected-by 2)", "[-]data_corruption failed"],
-])("with %s changed to %s, a member is alive, but not ready", async (before, after, problem) => {
-  const status = follower.replace(before, after);
-  expect(await probe(status, "/livez")).toBe("200 ok\n");
-  const ready = await probe(status, "/readyz");
-  expect([ready.slice(0, 3), ready]).toEqual(["503", expect.stringContaining(problem)]);
-});
+])(
+  "if its status changes from %s to %s, a member is alive but not ready",
+  async (before, after, problem) => {
+    const status = follower.replace(before, after);
+    expect(await probe(status, "/livez")).toBe("200 ok\n");
+    const ready = await probe(status, "/readyz");
+    expect([ready.slice(0, 3), ready]).toEqual(["503", expect.stringContaining(problem)]);
+  },
+);
 
-test("all probes fail if the node does not respond, although the server can read", async () => {
+test("all probes fail if the gateway's own node does not respond, even though reads succeed", async () => {
   expect(await probe(follower, "/readyz")).toBe("200 ok\n");
   for (const path of ["/livez", "/readyz", "/health", "/health?serializable=true", "/metrics"])
     expect(await probe(null, path)).toStartWith("503");
 });
 
-test("a server that refuses all clients is alive, but neither ready nor healthy", async () => {
+test("a gateway whose key cannot serve any client is alive, but neither ready nor healthy", async () => {
   expect(await probe(follower, "/livez", "wrong key")).toBe("200 ok\n");
   for (const path of ["/readyz", "/health"])
     expect(await probe(follower, path, "wrong key")).toMatch(/^503 .*wrong key/s);
 });
 
-test("a server needs an operator key once authentication is enabled, and a key that is valid", async () => {
+test("a gateway's key must not be revoked, and must be an operator key once authentication is enabled", async () => {
   const { cluster, boat, target, store } = await simulatedEtcd();
   const holderOf = async (keys) => {
     const client = await Client.open({ ...target, keys });
@@ -100,7 +109,7 @@ test("a server needs an operator key once authentication is enabled, and a key t
   cluster.close();
 });
 
-test("a watch of the health service sends only changes", async () => {
+test("a watch on the health service sends the status only when it changes", async () => {
   const leaving = new AbortController();
   const results = [true, true, false, false, true];
   const isAlive = async () => results.shift() ?? leaving.abort();

@@ -1,4 +1,7 @@
-/** Ranges of several pages, on a simulated cluster. `expected` follows server/etcdserver/txn/range.go of etcd 3.7.4. */
+/**
+ * Tests ranges that span several pages, on a simulated cluster. `expected` follows
+ * server/etcdserver/txn/range.go in etcd 3.7.4.
+ */
 
 import { beforeAll, expect, test } from "bun:test";
 import { concat, emptyBytes } from "../../../src/base/bytes.ts";
@@ -28,7 +31,7 @@ const count = 2400;
 const all: KeyValue[] = [];
 let simulated: Awaited<ReturnType<typeof simulatedEtcd>>;
 
-// The revisions are not in the order of the keys.
+// The keys are written in interleaved batches, so that revision order differs from key order.
 beforeAll(async () => {
   simulated = await simulatedEtcd();
   for (let part = 0; part < 8; part++) {
@@ -56,7 +59,9 @@ beforeAll(async () => {
   all.sort((a, b) => (a.key < b.key ? -1 : 1));
 });
 
-/** A gateway with little memory. `onReply` runs before the gateway gets a reply. */
+/**
+ * Starts a gateway with low memory limits. `onReply` runs before the gateway receives each reply.
+ */
 function startGateway(onReply: (operation: Operation) => unknown = () => {}, limits = {}) {
   const store = new EtcdStore(simulated.client, 1);
   store.ranges = new RangeResources({
@@ -120,7 +125,7 @@ const requests: readonly Partial<RangeRequest>[] = [
 ];
 
 test.each(requests.map((fields) => [fields]))(
-  "the range %j is that of etcd, and frees its memory",
+  "the range %j returns the same result as etcd, and frees its memory",
   async (fields) => {
     const { store } = startGateway();
     const { header: _, ...response } = await range(store, request(fields));
@@ -134,13 +139,16 @@ test.each([
   [{ limit: 2, sortOrder: "DESCEND" }, 2],
   [{ limit: 2, minModRevision: 3 }, 1000],
   [{ countOnly: true }, 0],
-] as const)("the range %j has its count, although only %d keys are read", async (fields, keys) => {
-  const { store, listedKeys } = startGateway();
-  expect(await range(store, request(fields))).toMatchObject(expected(request(fields)));
-  expect(listedKeys()).toBe(keys);
-});
+] as const)(
+  "the range %j returns the full count while reading only %d keys",
+  async (fields, keys) => {
+    const { store, listedKeys } = startGateway();
+    expect(await range(store, request(fields))).toMatchObject(expected(request(fields)));
+    expect(listedKeys()).toBe(keys);
+  },
+);
 
-test("paging reads each key once, and counts once", async () => {
+test("paging through a range reads each key once and counts the keys only once", async () => {
   const { store, replies, listedKeys } = startGateway();
   const counts: number[] = [];
   for (let key = "k", revision = 0, more = true; more; ) {
@@ -156,7 +164,7 @@ test("paging reads each key once, and counts once", async () => {
 const waiting = { cancelReason: null };
 const unused = { send: async () => {}, end: () => {} };
 
-test("the pieces of a response have the announced length, and together are the response", async () => {
+test("a response that is sent in pieces has the announced length and decodes to the full response", async () => {
   const pieces: Uint8Array[] = [];
   let announced = 0;
   const sendInPieces = async (bytes: number, sent: Iterable<Uint8Array>) => {
@@ -168,7 +176,7 @@ test("the pieces of a response have the announced length, and together are the r
   expect(rangeResponse.decode(concat(pieces))).toMatchObject(expected(request()));
 });
 
-test("a RangeStream has several responses, and only the last one has a header and a count", async () => {
+test("RangeStream sends several responses, and only the last has a header and a count", async () => {
   const responses: ReturnType<typeof rangeResponse.decode>[] = [];
   const send = async (sent: { encodedResponse: Uint8Array }) =>
     void responses.push(rangeResponse.decode(sent.encodedResponse));
@@ -181,7 +189,7 @@ test("a RangeStream has several responses, and only the last one has a header an
   expect(responses).toMatchObject([inner, inner, { header: {}, more: true, count }]);
 });
 
-test("no page is read after the caller has left", async () => {
+test("no further page is read after the caller cancels", async () => {
   const caller: { cancelReason: EtcdError | null } = { cancelReason: null };
   const { store, listedKeys } = startGateway(
     () => (caller.cancelReason = new EtcdError("cancelled", "left")),
@@ -190,14 +198,14 @@ test("no page is read after the caller has left", async () => {
   expect(listedKeys()).toBe(1000);
 });
 
-test("large ranges take turns", async () => {
+test("large ranges queue for a reader slot and release it afterward", async () => {
   const { store } = startGateway(undefined, { readersMax: 1 });
   const responses = await Promise.all([1, 2, 3].map(() => range(store, request())));
   expect(responses.map(({ kvs }) => kvs.length)).toEqual([count, count, count]);
   expect([store.ranges.readers.tryBegin(), store.ranges.readers.tryBegin()]).toEqual([true, false]);
 });
 
-test("a limited number of pages is in flight", async () => {
+test("the number of pages in flight is limited", async () => {
   const { store } = startGateway(undefined, { pagesMax: 2 });
   const send = store.request;
   const inFlight = { now: 0, most: 0 };
@@ -209,14 +217,14 @@ test("a limited number of pages is in flight", async () => {
   expect(inFlight.most).toBe(2);
 });
 
-test("a range above the limit of the temporary files gets an error that names it", async () => {
+test("a range that exceeds the temporary file limit fails with an error that states the limit", async () => {
   const { store } = startGateway(undefined, { fileBytesMax: 1000 });
   await expect(range(store, request())).rejects.toThrow("can have 1000 bytes together");
   expect(store.ranges).toMatchObject({ memoryBytes: 0, fileBytes: 0 });
 });
 
 test.each([[{}], [{ limit: 1 }], [{ limit: 1500, sortOrder: "DESCEND" }]] as const)(
-  "the range %j succeeds although each of its revisions is compacted at once",
+  "the range %j succeeds even if every revision is compacted immediately",
   async (fields) => {
     const other = simulated.store;
     const { store } = startGateway(async () => {
@@ -227,7 +235,7 @@ test.each([[{}], [{ limit: 1 }], [{ limit: 1500, sortOrder: "DESCEND" }]] as con
   },
 );
 
-test("the ranges of one call share an allowance of memory", async () => {
+test("all ranges in one call share a memory allowance", async () => {
   const { store } = startGateway(undefined, { memoryBytesMax: 1 << 20 });
   for (const [fields, bytes] of [
     [{ limit: 2 }, 2 * 7],
@@ -240,7 +248,7 @@ test("the ranges of one call share an allowance of memory", async () => {
   }
 });
 
-test("a buffer that is disposed of twice frees its bytes once", () => {
+test("disposing of a buffer twice frees its bytes only once", () => {
   const shared = new RangeResources({ ...rangeLimits, memoryBytesMax: 10 });
   const buffer = new RangeBuffer(shared);
   for (const _ of ["in memory", "in the file"]) buffer.add(new Uint8Array(10));

@@ -1,4 +1,7 @@
-/** The server for etcd clients: its JSON API and gRPC, in front of a simulated cluster. scripts/verify/etcd compares it with etcd. */
+/**
+ * Tests the etcd gateway's JSON and gRPC APIs against a simulated cluster. scripts/verify/etcd
+ * compares the gateway with real etcd.
+ */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { connect } from "node:http2";
 import { EtcdClient } from "../../../scripts/verify/etcd/client.ts";
@@ -33,7 +36,7 @@ const range = (key: string, options: object = {}) =>
   call("kv/range", m.rangeResponse, { key: base64(key), ...options });
 const below = (folder: string) => ({ key: base64(`${folder}/`), range_end: base64(`${folder}0`) });
 
-test("random requests get the responses that etcd has given (bun run verify etcd-random shows a difference)", async () => {
+test("random requests get the same responses as recorded from etcd (`bun run verify etcd-random` shows any difference)", async () => {
   const session = new EtcdSession(served.grpc, recordedSeed);
   await session.restart();
   for (const [at, hash] of readRecording().entries()) {
@@ -42,7 +45,7 @@ test("random requests get the responses that etcd has given (bun run verify etcd
   }
 });
 
-test("a put, its previous value, and a range at an earlier revision", async () => {
+test("a put returns the previous value, and a range can read a past revision but not a future one", async () => {
   const first = await put("kv/a", "1");
   const second = await put("kv/a", "2", { prev_kv: true });
   expect(second.prevKv).toMatchObject({ value: encodeUtf8("1"), version: 1 });
@@ -58,7 +61,7 @@ test("a put, its previous value, and a range at an earlier revision", async () =
   });
 });
 
-test("previous values arrive while their revisions are compacted", async () => {
+test("previous values are returned even while their revisions are being compacted", async () => {
   let { header } = await put("compacted", "0");
   for (let value = 1; value < 20; value++) {
     const revision = header!.revision + 1;
@@ -71,7 +74,7 @@ test("previous values arrive while their revisions are compacted", async () => {
   }
 });
 
-test("the longest key can be written, read and deleted, and a longer bound selects the same keys", async () => {
+test("a 1024-byte key can be written, read and deleted, and a longer range bound selects the right keys", async () => {
   const longest = "l".repeat(1024);
   await put(longest, "1");
   expect((await put(longest, "2", { prev_kv: true })).prevKv?.value).toEqual(encodeUtf8("1"));
@@ -84,7 +87,7 @@ test("the longest key can be written, read and deleted, and a longer bound selec
   });
 });
 
-test("a range with more keys than one log entry deletes is deleted in parts", async () => {
+test("a range with too many keys for one log entry is deleted in parts", async () => {
   const keys = Array.from({ length: 10_112 }, (_, at) => `many/${at}`);
   for (let from = 0; from < keys.length; from += 128) {
     const success = keys
@@ -101,7 +104,7 @@ test("a range with more keys than one log entry deletes is deleted in parts", as
   expect((await range("many0")).count).toBe(1);
 });
 
-test("strange requests do not end the server", async () => {
+test("a malformed path does not crash the gateway, and a foreign origin is rejected", async () => {
   const socket = await Bun.connect({
     hostname: "127.0.0.1",
     port: served.server.port,
@@ -116,12 +119,12 @@ test("strange requests do not end the server", async () => {
   socket.end();
 });
 
-test("a body that is not UTF-8 is refused", async () => {
+test("a body that is not valid UTF-8 is rejected", async () => {
   const body = Buffer.from('{"success":[],"\xff":1}', "latin1");
   expect((await fetch(`http://${etcd}/v3/kv/txn`, { method: "POST", body })).status).toBe(400);
 });
 
-test("revisions that the store cannot have are compared and refused as in etcd", async () => {
+test("out-of-range revisions are compared and rejected as in etcd", async () => {
   await put("limits", "1");
   const key = base64("limits");
   const huge = `${2 ** 50}`;
@@ -137,7 +140,7 @@ test("revisions that the store cannot have are compared and refused as in etcd",
   expect(await (await post("kv/compaction", { revision: huge })).json()).toMatchObject(future);
 });
 
-test("a transaction selects a branch, and a range in it is sorted", async () => {
+test("a transaction runs the branch that its comparison selects, and can contain a sorted range", async () => {
   await put("txn/b", "1");
   await put("txn/a", "2");
   const request_range = {
@@ -160,14 +163,14 @@ test("a transaction selects a branch, and a range in it is sorted", async () => 
   expect(left.responses[0]?.responseDeleteRange?.prevKvs).toHaveLength(3);
 });
 
-test("a transaction can have 127 comparisons with values", async () => {
+test("a transaction can have 127 value comparisons", async () => {
   const comparison = { key: base64("missing"), target: "VALUE", value: base64("1") };
   const compare = Array.from({ length: 127 }, () => comparison);
   const { header, succeeded } = await call("kv/txn", m.txnResponse, { compare });
   expect({ header, succeeded }).toMatchObject({ header: {}, succeeded: false });
 });
 
-test("a transaction cannot put a key in one inner transaction and delete it in another one", async () => {
+test("a transaction cannot put a key in one nested transaction and delete it in another", async () => {
   const key = base64("inner");
   const inner = (operation: object) => ({ request_txn: { success: [operation] } });
   const operations = [inner({ request_put: { key } }), inner({ request_delete_range: { key } })];
@@ -177,7 +180,7 @@ test("a transaction cannot put a key in one inner transaction and delete it in a
     });
 });
 
-test("a watch sends the changes since a revision with their previous values, then later ones", async () => {
+test("a watch replays the changes since its start revision and then streams new ones, with their previous values", async () => {
   const { header } = await put("watch/a", "1");
   await put("watch/a", "2");
   const closing = new AbortController();
@@ -203,7 +206,7 @@ test("a watch sends the changes since a revision with their previous values, the
   ]);
 });
 
-test("a watch that starts in the future prevents progress responses until it is cancelled, as in etcd", async () => {
+test("as in etcd, a watch that starts at a future revision suppresses progress responses until it is canceled", async () => {
   const { header } = await put("progress", "1");
   const client = new EtcdClient(etcd);
   const stream = client.watch();
@@ -229,7 +232,7 @@ test("a watch that starts in the future prevents progress responses until it is 
   client.close();
 });
 
-test("a lock passes to the next client when the lease of its holder ends", async () => {
+test("a lock passes to the next client when its holder's lease is revoked", async () => {
   const grant = () => call("lease/grant", m.leaseGrantResponse, { TTL: 100_000 });
   const [first, second] = [await grant(), await grant()];
   const lock = (lease: number) =>
@@ -241,7 +244,7 @@ test("a lock passes to the next client when the lease of its holder ends", async
   expect((await waiting).key).toEndWith(`/${second.ID.toString(16)}`);
 });
 
-test("a cancelled call leaves the place in the queue to an earlier call with the same lease", async () => {
+test("canceling a lock call does not remove an earlier call with the same lease from the queue", async () => {
   const grant = () => call("lease/grant", m.leaseGrantResponse, { TTL: 100_000 });
   const [holder, waiter] = [await grant(), await grant()];
   const request = (lease: number) => ({ name: base64("twice/a"), lease });
@@ -258,7 +261,7 @@ test("a cancelled call leaves the place in the queue to an earlier call with the
   expect((await first).key).toEndWith(`/${waiter.ID.toString(16)}`);
 });
 
-test("gRPC has the same methods, and its errors are those of etcd", async () => {
+test("a put works over gRPC, and an invalid put gets etcd's error message", async () => {
   const session = connect(`http://${etcd}`);
   const callGrpc = (message: Uint8Array): Promise<{ status: unknown; body: Buffer }> =>
     new Promise((resolve, reject) => {
@@ -287,7 +290,7 @@ test("gRPC has the same methods, and its errors are those of etcd", async () => 
   session.close();
 });
 
-test("the server of a whole cluster is listed once, with the address at which it was asked", async () => {
+test("a gateway for the whole cluster is listed under one member, with the address that the client used", async () => {
   const request = { method: "POST", headers: { host: "localhost:1234" } };
   const response = await fetch(`http://${etcd}/v3/cluster/member/list`, request);
   const { header, members } = m.memberListResponse.messageFromJson(await response.json());
@@ -297,12 +300,15 @@ test("the server of a whole cluster is listed once, with the address at which it
   ]);
 });
 
-test("an alarm cannot be raised, because it would have no effect", async () => {
+test("activating an alarm is rejected, because it would have no effect", async () => {
   const response = await post("maintenance/alarm", { action: "ACTIVATE", alarm: "NOSPACE" });
   expect(response.status).toBe(501);
 });
 
-/** Records the responses and the error of a new watch. */
+/**
+ * Starts a watch and waits until it has been created. `next` returns its next response or error
+ * message.
+ */
 async function startWatch(client: EtcdClient, create_request: object, requiresLeader = false) {
   const stream = client.watch({ requiresLeader });
   const received: unknown[] = [];
@@ -326,7 +332,7 @@ test("a watch sends a large revision in fragments", async () => {
   client.close();
 });
 
-test("without a quorum, a watch with RequireLeader ends, and another one continues later", async () => {
+test("without a quorum, a watch with RequireLeader fails, while an ordinary watch resumes once the quorum is back", async () => {
   const client = new EtcdClient(etcd);
   const key = base64("quorum");
   using requiring = await startWatch(client, { key }, true);

@@ -1,4 +1,7 @@
-/** Keep-alive streams and the keys of a lease, on a simulated cluster. The right values are the responses of etcd 3.7.4. */
+/**
+ * Tests keep-alive streams and listing a lease's keys, on a simulated cluster. The expected values
+ * are the responses of etcd 3.7.4.
+ */
 import { expect, test } from "bun:test";
 import { emptyBytes } from "../../../src/base/bytes.ts";
 import {
@@ -13,7 +16,10 @@ import { simulatedEtcd } from "./simulated-etcd.ts";
 
 const upTo = (count: number) => Array.from({ length: count }, (_, at) => at + 1);
 
-/** Lease N has a TTL of 10 + N seconds. `sent`: the requests since then. */
+/**
+ * Starts a store with `count` leases, where lease N has a TTL of 10 + N seconds. `sent` records the
+ * kind of each request that is committed afterward.
+ */
 async function startWithLeases(count: number, level = 2) {
   const { store, client } = await simulatedEtcd(1, level);
   await Promise.all(upTo(count).map((ID) => grantLease(store, { ID, TTL: 10 + ID })));
@@ -31,7 +37,7 @@ test.each([
   [2, 1],
   [1, 51],
 ])(
-  "at level %d, the renewals of a stream take %d requests, and are answered in order",
+  "at level %d, a stream's renewals need %d requests and are answered in order",
   async (level, requests) => {
     const { store, sent } = await startWithLeases(50, level);
     const ids = [7, 999, ...upTo(50).toReversed(), 7];
@@ -58,7 +64,7 @@ test("a revoke does not overtake the keep-alives that precede it in the same pac
 test.each([
   [2, "lease-keys"],
   [1, "list"],
-])("at level %d, the keys of a lease are read by a %p", async (level, kind) => {
+])("at level %d, a lease's keys are read with a %p request", async (level, kind) => {
   const { store, sent } = await startWithLeases(2, level);
   for (const [key, lease] of Object.entries({ c: 1, b: 2, a: 1 }))
     await store.request(putOperation(key, emptyBytes, { expiry: { kind: "lease", lease } }));

@@ -1,4 +1,7 @@
-/** Requests at the default limits of etcd. The expected responses are those of etcd 3.7.4 (`verify etcd-random --sizes large`). */
+/**
+ * Tests requests at etcd's default limits. The expected responses come from etcd 3.7.4
+ * (`verify etcd-random --sizes large`).
+ */
 import { expect, test } from "bun:test";
 import { LevelTooLowError } from "../../../src/gateway/etcd/errors.ts";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
@@ -28,7 +31,7 @@ const compare = (fields) => ({
 const upTo = (count) => Array.from({ length: count }, (_, at) => at);
 const everything = { prefix: "", from: "", to: "" };
 
-test("a write can have 1.5 MiB, in its key or its value, but not more", async () => {
+test("a write may contain up to 1.5 MiB, in either its key or its value", async () => {
   const { store } = await simulatedEtcd();
   const [fits, exceeds] = [(3 << 19) - 64, 3 << 19];
   await put(store, putOf("k", { value: bytes(fits) }));
@@ -43,7 +46,7 @@ test("a write can have 1.5 MiB, in its key or its value, but not more", async ()
     await expect(send()).rejects.toThrow("etcdserver: request is too large");
 });
 
-test("a transaction can swap 700 kB, put 128 values of 10 kB, and nest 127 others", async () => {
+test("a transaction can compare and swap 700 kB, put 128 values of 10 kB, and nest 127 levels deep", async () => {
   const { store } = await simulatedEtcd();
   await put(store, putOf("c", { value: bytes(700_000, 1) }));
   const isOld = compare({ key: "c", value: bytes(700_000, 1) });
@@ -59,7 +62,7 @@ test("a transaction can swap 700 kB, put 128 values of 10 kB, and nest 127 other
   expect((await store.list(everything, { includeValues: false })).items).toHaveLength(130);
 });
 
-test("a range of several pages in a transaction shows the operations before it, and not those after it", async () => {
+test("a multi-page range in a transaction sees earlier operations but not later ones", async () => {
   const { store } = await simulatedEtcd();
   for (const key of "abc") await put(store, putOf(key, { value: bytes(600_000) }));
   const range = rangeOp({ key: "a", rangeEnd: "z" });
@@ -73,7 +76,7 @@ test("a range of several pages in a transaction shows the operations before it, 
 });
 
 test.each([1, 2])(
-  "at level %d, a range at a future revision fails its transaction, but only if it is executed",
+  "at level %d, a range at a future revision fails its transaction only if its branch is executed",
   async (level) => {
     const { store } = await atLevel(level);
     const future = rangeOp({ key: "k", revision: 99 });
@@ -97,7 +100,7 @@ async function atLevel(level) {
 test.each([
   [1, 2],
   [2, 1],
-])("at level %d, a delete of 600 KiB of keys takes %d revisions", async (level, revisions) => {
+])("at level %d, deleting 600 KiB of keys uses %d revisions", async (level, revisions) => {
   const { store } = await atLevel(level);
   const keys = upTo(600).map((at) => `${at}`.padStart(1024, "0"));
   for (let at = 0; at < 600; at += 100)
@@ -107,7 +110,7 @@ test.each([
   expect([header.revision - 7, deleted, prevKvs.length]).toEqual([revisions, 600, 600]);
 });
 
-test("a lease can have any id of 64 bits, and a TTL of 285 years", async () => {
+test("a lease can have any 64-bit ID and a TTL of up to 285 years", async () => {
   const { store } = await simulatedEtcd();
   const ids = [-(2n ** 63n), -1n, 5, 2n ** 48n + 5n, 2n ** 63n - 1n];
   for (const [at, ID] of ids.entries()) {
@@ -132,7 +135,7 @@ test("a lease can have any id of 64 bits, and a TTL of 285 years", async () => {
   await expect(grantLease(store, { ID: 0, TTL: 9e9 + 1 })).rejects.toThrow("too large lease TTL");
 });
 
-test("the gateway asks for ten minutes of history until the store agrees", async () => {
+test("the gateway keeps requesting ten minutes of history until the store accepts", async () => {
   const agreed = Promise.withResolvers();
   let attempts = 0;
   const keeper = new HistoryKeeper({
@@ -146,12 +149,12 @@ test("the gateway asks for ten minutes of history until the store agrees", async
   keeper.close();
 });
 
-test("the id of a watch keeps all its 64 bits", () => {
+test("a watch ID keeps all 64 bits when it is encoded and decoded", () => {
   const cancel = m.watchRequest.create({ cancelRequest: { watchId: 2n ** 53n + 1n } });
   expect(m.watchRequest.decode(m.watchRequest.encode(cancel))).toEqual(cancel);
 });
 
-test("a range with a limit after a put reads no further keys, and ranges stop with their caller", async () => {
+test("in a transaction, a limited range after a put reads only the keys it needs, and a range stops when the caller cancels", async () => {
   const { store } = await simulatedEtcd();
   for (const key of "abcdefgh") await put(store, putOf(key, { value: bytes(600_000) }));
   const request = store.request.bind(store);
