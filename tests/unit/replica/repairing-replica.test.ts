@@ -1,4 +1,7 @@
-/** Servers that repair their journals: their messages, their status and the result. */
+/**
+ * Tests journal repair in a simulated cluster: the messages that a repairing server sends, its
+ * status, and the repaired journal.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -16,7 +19,7 @@ import { fromClient } from "../../harness/lone-replica.ts";
 
 const key = (at: number): string => toBinaryString(encodeUtf8(`key-${at}`));
 
-/** The texts of all events that a server has logged. */
+/** Returns the text of every event that the server has logged, one per line. */
 const logOf = ({ events }: SimServer): string => events.map(({ text }) => text).join("\n");
 
 class Stage {
@@ -66,7 +69,7 @@ class Stage {
     expect(request.result).toMatchObject({ kind: "committed", reply: { kind: "found", value } });
   }
 
-  /** Stops the server cleanly: its journal ends with a trailer. */
+  /** Stops the server gracefully, so that its journal ends with a trailer. */
   stop(id: number): void {
     const server = this.server(id);
     server.push({ kind: "prepare-stop" });
@@ -109,7 +112,7 @@ class Stage {
 const frequentSnapshots = { everyEntries: 8, keptEntriesMax: 2, chunkBytes: 100 };
 
 describe("a repairing server fetches", () => {
-  test("missing entries, and keeps its term and vote", () => {
+  test("missing entries and keeps its term and vote", () => {
     const stage = new Stage();
     for (let at = 0; at < 5; at++) stage.put(at);
     const before = must(stage.server(2).replica, "the server runs").state;
@@ -124,7 +127,7 @@ describe("a repairing server fetches", () => {
     stage.waitUntilEqual();
   });
 
-  test("values larger than a datagram, with small datagrams", () => {
+  test("values that are larger than a datagram", () => {
     const stage = new Stage({ datagramBytesMax: 1200 });
     const large = new Uint8Array(20_000).fill(7);
     stage.put(0, large);
@@ -137,7 +140,7 @@ describe("a repairing server fetches", () => {
     stage.get(0, large);
   });
 
-  test("a snapshot that is damaged or missing", () => {
+  test("a snapshot if its own is damaged or missing", () => {
     for (const [how, chunkBytes] of [
       ["damaged", 100],
       ["gone", 1 << 18],
@@ -171,7 +174,7 @@ describe("a repairing server fetches", () => {
     stage.get(2);
   });
 
-  test("the committed entries in place of uncommitted ones that no other server has", () => {
+  test("committed entries to replace uncommitted entries that no other server has", () => {
     const stage = new Stage();
     stage.put(0);
     const [leader] = stage.cluster.leaders();
@@ -197,8 +200,11 @@ describe("a repairing server fetches", () => {
   });
 });
 
-describe("during the repair", () => {
-  /** The entry of "value-1" is damaged on two of three servers, and the third is down. */
+describe("during a repair", () => {
+  /**
+   * Returns a stopped cluster in which the "value-1" entry is damaged on n1 and n2, so they need n3
+   * for the repair.
+   */
   function waiting(): Stage {
     const stage = new Stage();
     for (let at = 0; at < 4; at++) stage.put(at);
@@ -208,7 +214,7 @@ describe("during the repair", () => {
     return stage;
   }
 
-  test("the server sends only repair messages, waits for peers that do not answer, and logs their names", () => {
+  test("the server sends only repair messages, waits for unresponsive peers and logs their names", () => {
     const stage = waiting();
     const sentKinds = new Set<string>();
     for (const id of [1, 2]) {
@@ -233,7 +239,7 @@ describe("during the repair", () => {
     for (let at = 0; at < 4; at++) stage.get(at);
   });
 
-  test("the server acknowledges no chunk of a client request, so the client tries another node", () => {
+  test("the server does not acknowledge chunks of client requests, so that clients try another node", () => {
     const stage = waiting();
     const sentKinds: string[] = [];
     stage.startRepairing(1);
@@ -256,13 +262,14 @@ describe("during the repair", () => {
 
   test("the server does not vote, so no leader is elected", () => {
     const stage = waiting();
-    // n3 lacks the last entries. With the vote of a server that has forgotten its own, it would become leader.
+    // A server with a damaged journal must not vote, because it could elect a leader that is
+    // missing committed entries.
     stage.startRepairing(1);
     stage.cluster.clock.advance(10_000);
     expect(stage.cluster.leaders()).toEqual([]);
   });
 
-  test(`the status contains the role "repairing"`, () => {
+  test(`the status reports the role as "repairing"`, () => {
     const stage = waiting();
     stage.startRepairing(1);
     stage.cluster.clock.advance(1000);
@@ -272,7 +279,7 @@ describe("during the repair", () => {
   });
 });
 
-test("a damaged file header cannot be repaired, and the server refuses to start", () => {
+test("a damaged file header cannot be repaired, so the server refuses to start", () => {
   const stage = new Stage();
   stage.put(0);
   stage.stop(2);
@@ -280,7 +287,7 @@ test("a damaged file header cannot be repaired, and the server refuses to start"
   expect(() => stage.server(2).start()).toThrow("no readable record identifies the node");
 });
 
-test("the repaired journal contains the incarnations of peers whose first message arrived during the repair", () => {
+test("the repaired journal includes the peer incarnations that the server learned during the repair", () => {
   const stage = new Stage();
   for (let at = 0; at < 3; at++) stage.put(at);
   stage.stop(2);
@@ -305,7 +312,7 @@ test("the repaired journal contains the incarnations of peers whose first messag
   for (const [id, incarnation] of contacted) expect(incarnation).toBe(must(peers.get(id), "known"));
 });
 
-test("a repaired server forms a majority without a peer that was down during the repair", () => {
+test("a repaired server can form a majority without a peer that was down during the repair", () => {
   const stage = new Stage();
   for (let at = 0; at < 3; at++) stage.put(at);
   stage.waitUntilEqual();
@@ -317,7 +324,7 @@ test("a repaired server forms a majority without a peer that was down during the
   stage.put(3);
 });
 
-test("if the record of a lost peer is damaged, the server waits for it until the members are changed", () => {
+test("if the record of a dead peer is damaged, the server waits for that peer until the membership changes", () => {
   const stage = new Stage({}, 5);
   for (let at = 0; at < 3; at++) stage.put(at);
   stage.stop(5);

@@ -1,4 +1,4 @@
-/** Pending writes whose log entry was replaced by another leader's entry. */
+/** Tests pending writes whose log entry was replaced by an entry from another leader. */
 import { expect, test } from "bun:test";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/types.ts";
@@ -12,9 +12,9 @@ const pendingWrite = (id: number, session: number, sequence: number) => ({
   ...{ origin: origin(id), session, sequence, command: null, bytes: 10 },
 });
 
-test("a retry is not attached to another request that replaced its entry", () => {
-  // Entry 6 of term 1 was truncated, and in term 3 the index belongs to another client. A retry of the first
-  // request must not get the response of the second.
+test("a retry is not attached to a different request that has replaced its entry", () => {
+  // Entry 6 from term 1 was truncated, and in term 3 that index holds another client's write. A
+  // retry of the first request must not receive the response to the second.
   const pendingWrites = new PendingWrites();
   pendingWrites.addWrite({ index: logIndex(6), ...pendingWrite(1, 2, 3), term: term(1) });
   pendingWrites.addWrite({ index: logIndex(6), ...pendingWrite(2, 9, 1), term: term(3) });
@@ -22,7 +22,7 @@ test("a retry is not attached to another request that replaced its entry", () =>
   expect(pendingWrites.removeWrite(logIndex(6))).toMatchObject({ origin: origin(2), term: 3 });
 });
 
-test("a replaced write gets no response and is removed", () => {
+test("a replaced write is dropped without a response", () => {
   const pendingWrites = new PendingWrites();
   pendingWrites.addWrite({ index: logIndex(6), ...pendingWrite(1, 2, 3), term: term(1) });
   pendingWrites.addWrite({ index: logIndex(6), ...pendingWrite(2, 9, 1), term: term(3) });
@@ -31,7 +31,7 @@ test("a replaced write gets no response and is removed", () => {
   expect(pendingWrites.removeWrite(logIndex(6))).toBeNull();
 });
 
-test("a client gets no reply for an entry that replaced its write", () => {
+test("a client does not receive the reply to an entry that replaced its write", () => {
   const replica = new LoneReplica();
   replica.winElection();
   const entry = (index: number, t: number): Entry => ({

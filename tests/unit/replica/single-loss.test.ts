@@ -1,6 +1,7 @@
 /**
- * One datagram is lost, each time another one. The operation must end after a single retry interval. Otherwise a message is
- * not repeated, and only a later timeout hides it.
+ * Runs each operation several times and drops a different datagram each time. The operation must
+ * complete within one retry interval. If it takes longer, some message is not being retried, and a
+ * longer timeout is hiding the bug.
  */
 import { expect, test } from "bun:test";
 import { fetchTiming } from "../../../src/replica/repair/server.ts";
@@ -12,7 +13,10 @@ import { idleProblem } from "../../simulator/checkers/liveness.ts";
 const steady = new SteadyCluster(2);
 const { cluster } = steady;
 
-/** Returns whether the repair has ended. */
+/**
+ * Starts a server that needs a repair. Returns a function that reports whether the repair has
+ * finished.
+ */
 function startRepair(server: SimServer): () => boolean {
   server.start();
   expect(server.repairer).not.toBeNull();
@@ -20,8 +24,9 @@ function startRepair(server: SimServer): () => boolean {
 }
 
 /**
- * `prepare` returns what begins the operation, which returns whether it has ended. `first`: number of the first datagram that
- * is lost; by default the first one.
+ * The operations to test. `prepare` returns a function that starts the operation, which in turn
+ * returns a function that reports whether it has completed. `first` is the number of the first
+ * datagram to drop, and defaults to 1.
  */
 const scenarios: readonly {
   readonly what: string;
@@ -64,7 +69,8 @@ const scenarios: readonly {
       steady.heal();
       steady.until(() => follower.replica?.snapshots.inProgress.receiving !== null);
       return () => {
-        // The leader takes the next snapshot before this one has arrived.
+        // These writes make the leader take another snapshot before the current transfer has
+        // finished.
         for (let count = 0; count < 20; count++) steady.request(put(10));
         return () => steady.hasCaughtUp(follower);
       };
@@ -96,22 +102,22 @@ const scenarios: readonly {
   },
 ];
 
-/** Loses the datagram with this number, counted from now on. */
+/** Drops the nth datagram that is sent from now on, where n is `number`. */
 function lose(number: number): void {
   let count = 0;
   cluster.network.rules.add(() => ++count === number);
 }
 
 const losses = 8;
-/** The longest interval at which a client or a server repeats a message for the first time. */
+/** The longest that a client or server waits before it first retries a message. */
 const retryMsMax = 250;
 
 test.each([...scenarios])(
-  "$what ends after a retry if one datagram is lost",
+  "$what completes within one retry interval if a datagram is lost",
   ({ prepare, first = 1 }) => {
     steady.until(steady.request(put(10)));
     const times: number[] = [];
-    // The first time, no datagram is lost.
+    // The first run drops nothing and serves as the baseline.
     for (let count = 0; count <= losses; count++) {
       const start = prepare();
       if (count > 0) lose(first + count - 1);

@@ -1,4 +1,7 @@
-/** The snapshot manager, turn by turn: when it takes, installs, sends and removes snapshots. */
+/**
+ * Tests the snapshot manager one replica turn at a time: when it takes, installs, sends and removes
+ * snapshots.
+ */
 
 import { describe, expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -48,7 +51,10 @@ function snapshotOf(index: number) {
   );
 }
 
-/** A server with 40 entries that takes a snapshot after every 10. The test plays the journal and completes the fsyncs. */
+/**
+ * A server with 40 log entries that takes a snapshot every 10 entries. The journal is a stub, and
+ * the test decides when each fsync completes.
+ */
 class Server {
   readonly solo = new Solo({ log: new Array(40).fill(1) });
   readonly applier = new Applier(
@@ -59,7 +65,7 @@ class Server {
   readonly manager: SnapshotManager;
   readonly installed: number[] = [];
   readonly pinnedUntil = new Map<string, number>();
-  /** Last index of each closed segment. */
+  /** The last log index of each closed segment. */
   readonly #segments: number[] = [];
   #operationId = 0;
   readonly journal = {
@@ -90,7 +96,7 @@ class Server {
     });
   }
 
-  /** Names without the node and leading zeros. */
+  /** The file names on the disk, without the node prefix and leading zeros. */
   get files(): readonly string[] {
     return this.disk.list().map((name) => name.replace(/^node1\.0*/, ""));
   }
@@ -115,7 +121,10 @@ class Server {
     return this;
   }
 
-  /** Calls the manager in the order of the replica, and returns the chunks that it sends. */
+  /**
+   * Calls the manager in the same order as a replica turn does, and returns the chunks that it
+   * sends.
+   */
   turn(afterMs = 0): readonly Message[] {
     const { manager, solo, disk } = this;
     solo.now = addMs(solo.now, afterMs);
@@ -133,7 +142,7 @@ class Server {
     return messages;
   }
 
-  /** Completes the sync at this position among those in flight; -1: the newest. */
+  /** Completes the in-flight sync at position `at`, where 0 is the oldest and -1 is the newest. */
   finishSync(at = 0): void {
     const operationId = must([...this.disk.pendingSyncs.keys()].at(at), "a sync is in flight");
     this.disk.finishSync(operationId);
@@ -141,7 +150,7 @@ class Server {
     this.turn();
   }
 
-  /** Also completes the syncs that follow from those in flight. */
+  /** Completes all in-flight syncs, including any that start as a result. */
   finishSyncs(): void {
     while (this.disk.pendingSyncs.size > 0) this.finishSync();
   }
@@ -163,7 +172,7 @@ class Server {
     return this;
   }
 
-  /** Receives a part of a snapshot, by default all of it, and returns the responses. */
+  /** Delivers a byte range of a snapshot, by default all of it, and returns the responses. */
   receive(
     { id, bytes }: ReturnType<typeof snapshotOf>,
     { offset = 0, end = bytes.length } = {},
@@ -194,12 +203,13 @@ describe("taking a snapshot", () => {
     [10, 0, 1000, true],
     [1, 1000, 1000, true],
     [0, 1000, 1000, false],
-    // A snapshot that is larger than the limit is replaced after as many bytes as it has.
+    // If the last snapshot is larger than the byte limit, the journal must grow by that snapshot's
+    // size before the next one is due.
     [10, 0, size, true],
     [10, size - 1, 50, false],
     [10, size, 50, true],
   ])(
-    "after %d entries and %d bytes, with a limit of %d bytes, is due: %p",
+    "after %d entries and %d bytes, with a limit of %d bytes (due: %p)",
     (entries, bytes, everyBytes, isDue) => {
       const server = new Server({ everyBytes });
       server.journal.bytesWritten = 5000;
@@ -209,11 +219,11 @@ describe("taking a snapshot", () => {
     },
   );
 
-  test("counts the bytes from before a restart", () => {
+  test("counts journal bytes that were written before a restart", () => {
     expect(new Server({ everyBytes: 1000 }, 1000).applyUpTo(1).manager.isSnapshotDue()).toBe(true);
   });
 
-  test("replaces the previous one only after the fsyncs of its file and its record", () => {
+  test("replaces the previous snapshot only after the new file and its journal record are synced", () => {
     const server = new Server().take(10).applyUpTo(20);
     const { manager, solo } = server;
     server.turn();
@@ -235,7 +245,10 @@ describe("taking a snapshot", () => {
     expect([server.files, solo.state.log.base.index]).toEqual([["20.snap"], logIndex(20)]);
   });
 
-  /** Has written the first slice of a store with four values, each of which fills a slice. */
+  /**
+   * Returns a server that has written the first slice of a snapshot. Its store has four values,
+   * each of which fills a slice.
+   */
   function writingSlices(bytes: number): Server {
     const server = new Server({ blockBytes: bytes, sliceBytes: bytes });
     for (const at of [2, 3, 4, 5])
@@ -256,7 +269,7 @@ describe("taking a snapshot", () => {
     expect(slices()).toBe(2);
   });
 
-  test("writes larger slices while the journal grows fast", () => {
+  test("writes larger slices while the journal is growing quickly", () => {
     const server = writingSlices(1000);
     const { bytesPerJournalByte, sliceMs } = snapshotLimits;
     server.journal.bytesWritten +=
@@ -265,7 +278,7 @@ describe("taking a snapshot", () => {
     expect(Math.floor(server.disk.size(server.disk.list()[0]!) / 1000)).toBe(3);
   });
 
-  test("starts again if most of the store is deleted meanwhile", () => {
+  test("starts over if most of the store is deleted in the meantime", () => {
     const server = new Server({ everyBytes: 1000, blockBytes: 1, sliceBytes: 1 });
     const { store } = server.applier.machine;
     for (const at of [2, 3, 4, 5])
@@ -279,7 +292,7 @@ describe("taking a snapshot", () => {
     expect(server.manager.inProgress.taking).toBe(logIndex(11));
   });
 
-  test("ends a slice when the scan of the store has found no versions in its time", () => {
+  test("ends a slice if the store scan runs out of time without finding any versions", () => {
     const server = new Server().applyUpTo(10);
     let scans = 0;
     server.applier.machine.store.keys.isScanComplete = () => ++scans > 5;
@@ -287,7 +300,7 @@ describe("taking a snapshot", () => {
     expect(scans).toBe(1);
   });
 
-  test("pauses while too many bytes wait for the disk", () => {
+  test("pauses while too many bytes are waiting to be synced", () => {
     const server = writingSlices(snapshotLimits.syncBytes);
     server.turn(snapshotLimits.sliceMs);
     expect(server.wakesInMs).toBe(noDeadline);
@@ -295,7 +308,7 @@ describe("taking a snapshot", () => {
     expect(server.wakesInMs).toBe(snapshotLimits.sliceMs);
   });
 
-  test("is cancelled by an installed one", () => {
+  test("is canceled when a received snapshot is installed", () => {
     const server = writingSlices(1000);
     const { keys } = server.applier.machine.store;
     server.receive(snapshotOf(50));
@@ -309,7 +322,7 @@ describe("a received snapshot", () => {
   test.each([
     [30, "kept"],
     [50, "discarded"],
-  ] as const)("of entry %d is installed after its fsync, and the log is %s", (index, log) => {
+  ] as const)("up to entry %d is installed after its fsync, and the log is %s", (index, log) => {
     const server = new Server();
     server.receive(snapshotOf(index), { end: 20 });
     server.receive(snapshotOf(index), { offset: 20 });
@@ -320,7 +333,7 @@ describe("a received snapshot", () => {
     expect([manager.unrecordedActivation?.log, manager.inProgress.receiving]).toEqual([log, null]);
   });
 
-  test("is replaced by another one only from its first chunk on", () => {
+  test("is replaced by another snapshot only when that snapshot's first chunk arrives", () => {
     const server = new Server();
     expect(server.receive(snapshotOf(50), { end: 20 })).toMatchObject([{ receivedBytes: 20 }]);
     expect(server.receive(snapshotOf(60), { offset: 20 })).toMatchObject([{ receivedBytes: 0 }]);
@@ -330,7 +343,7 @@ describe("a received snapshot", () => {
     expect(server.files).toEqual(["60.snap.part"]);
   });
 
-  test("that is corrupted is removed and requested from its start", () => {
+  test("that is corrupt is deleted and requested again from the start", () => {
     const server = new Server();
     const snapshot = snapshotOf(50);
     server.receive(snapshot, { end: 20 });
@@ -339,7 +352,7 @@ describe("a received snapshot", () => {
     expect(server.files).toEqual([]);
   });
 
-  test("postpones the server's own snapshot, and is removed when its last entry is committed", () => {
+  test("postpones the server's own snapshot, and is deleted once the log has committed its last entry", () => {
     const server = new Server();
     server.receive(snapshotOf(30), { end: 20 });
     server.applyUpTo(29).turn();
@@ -348,7 +361,7 @@ describe("a received snapshot", () => {
     expect(server.files).toEqual(["30.snap.new"]);
   });
 
-  test("that is discarded under its final name postpones the server's own snapshot of that entry", () => {
+  test("that is discarded after its rename postpones the server's own snapshot of the same index", () => {
     const server = new Server();
     server.receive(snapshotOf(30));
     server.finishSync();
@@ -358,7 +371,7 @@ describe("a received snapshot", () => {
     expect(server.files).toEqual(["30.snap.new"]);
   });
 
-  test("is removed if the server has become leader", () => {
+  test("is deleted if the server becomes the leader", () => {
     const server = new Server();
     server.receive(snapshotOf(30));
     server.solo.winElection();
@@ -366,11 +379,11 @@ describe("a received snapshot", () => {
     expect([server.files, server.installed]).toEqual([[], []]);
   });
 
-  test("waits while another snapshot is activated", () => {
+  test("is not installed while another snapshot is being activated", () => {
     const server = new Server().applyUpTo(10);
     server.turn();
     server.receive(snapshotOf(50));
-    // The file of the server's own snapshot, and then its name.
+    // Complete the file sync and then the folder sync for the server's own snapshot.
     server.finishSync();
     server.finishSync(-1);
     expect(server.receive(snapshotOf(50))).toEqual([]);
@@ -381,8 +394,8 @@ describe("a received snapshot", () => {
   });
 });
 
-describe("the cleanup", () => {
-  test("removes a file when the previous removal is durable, and keeps the segments of the entries that stay in the log", () => {
+describe("cleanup", () => {
+  test("removes one file per folder sync, and keeps segments whose entries are still in the log", () => {
     const server = new Server({ keptEntriesMax: 3 }).take(10);
     for (const lastIndex of [12, 17, 18]) server.closeSegment(lastIndex);
     server.take(20);
@@ -394,7 +407,7 @@ describe("the cleanup", () => {
     expect([server.files, server.wakesInMs]).toEqual([["18.log", "20.snap"], noDeadline]);
   });
 
-  test("that becomes due again removes nothing until the previous removal is durable", () => {
+  test("that is triggered again removes nothing until the previous removal is durable", () => {
     const server = new Server().take(10);
     server.pinnedUntil.set(snapshotName(me, 10), 100);
     server.closeSegment(12);
@@ -404,11 +417,11 @@ describe("the cleanup", () => {
     expect(server.files).toEqual(["20.snap"]);
   });
 
-  test("is due at the start, for files that were left before a restart", () => {
+  test("runs at startup, to remove files left over from before the restart", () => {
     expect(new Server().wakesInMs).toBe(0);
   });
 
-  test("removes each snapshot that a peer fetches when its time has ended", () => {
+  test("removes a snapshot that a peer was fetching once its pin expires", () => {
     const server = new Server();
     server.pinnedUntil.set(snapshotName(me, 10), 100).set(snapshotName(me, 20), 300);
     server.take(10).take(20).take(30);
@@ -420,10 +433,13 @@ describe("the cleanup", () => {
   });
 });
 
-describe("a transfer", () => {
+describe("a snapshot transfer", () => {
   const stalledMs = snapshotLimits.stalledElectionTimeouts * defaultRaftTiming.electionMsMax;
 
-  /** The leader of term 2. It has read the first chunk of the snapshot of entry 10 for n2. */
+  /**
+   * Returns the leader of term 2, which has read the first chunk of its snapshot at index 10 and is
+   * about to send it to n2.
+   */
   function sending(): Server {
     const server = new Server({ chunkBytes: 20 }).take(10);
     server.solo.winElection();
@@ -432,7 +448,7 @@ describe("a transfer", () => {
     return server;
   }
 
-  test("continues with the next chunk after a response", () => {
+  test("sends the next chunk after a response", () => {
     const server = sending();
     expect(server.turn()).toMatchObject([{ to: 2, term: 2, offset: 0 }]);
     const envelope = { from: nodeId(2), to: me, term: server.solo.state.term };
@@ -444,14 +460,14 @@ describe("a transfer", () => {
     expect([...server.turn(), ...server.turn()]).toMatchObject([{ offset: 20 }]);
   });
 
-  test("does not cause a cleanup in every turn", () => {
+  test("does not trigger a cleanup in every turn", () => {
     const server = sending();
     const cleanup = spyOn(server.journal, "takeObsoleteSegment");
     server.turn();
     expect(cleanup).not.toHaveBeenCalled();
   });
 
-  test("wakes the leader for a retry only if the follower responds to other messages", () => {
+  test("schedules a retry only if the follower is responding to other messages", () => {
     const server = sending();
     server.startSending(3);
     server.turn(10);
@@ -463,7 +479,7 @@ describe("a transfer", () => {
   test.each([
     ["the follower has installed it", appendAccepted(2, 2, 10), [3]],
     ["the leader steps down", heartbeat(3, 3), []],
-  ])("keeps its snapshot and the entries after it until %s", (_, message, remaining) => {
+  ])("pins its snapshot and the entries after it until %s", (_, message, remaining) => {
     const server = sending().take(20);
     const { log } = server.solo.state;
     server.startSending(3);
@@ -477,7 +493,7 @@ describe("a transfer", () => {
     expect(log.base.index).toBeGreaterThan(10);
   });
 
-  test("that is stalled restarts with a newer snapshot", () => {
+  test("that has stalled restarts with a newer snapshot", () => {
     const server = sending();
     server.startSending(3);
     server.take(20).turn(stalledMs - 1);
@@ -487,7 +503,7 @@ describe("a transfer", () => {
     expect(server.manager.senders.targets).toMatchObject([{ last: 20 }, { last: 20 }]);
   });
 
-  test("that is stalled does not restart with the same snapshot", () => {
+  test("that has stalled does not restart if there is no newer snapshot", () => {
     const server = sending();
     server.turn();
     expect([...server.turn(stalledMs), ...server.turn(), ...server.turn()]).toEqual([]);

@@ -1,4 +1,7 @@
-/** Receiving snapshots: the result is the offered snapshot of this cluster, or nothing. */
+/**
+ * Tests receiving snapshots. A receiver must accept only the exact snapshot that was offered, and
+ * only if it belongs to this cluster.
+ */
 
 import { expect, test } from "bun:test";
 import { logIndex, millis, nodeId, noIndex, revision, term } from "../../../src/base/ids.ts";
@@ -25,7 +28,10 @@ function snapshot(
   return encodeSnapshot({ last, time: millis(5), configuration, cluster }, storeSections(store));
 }
 
-/** Passes the snapshot in chunks and returns the result of the last one. */
+/**
+ * Feeds the snapshot to a receiver in chunks, and returns the result of the last chunk that it was
+ * given.
+ */
 function receive(id: SnapshotId, bytes: Uint8Array, expectedCluster = cluster): string {
   const receiver = new SnapshotReceiver({
     restore: restoreStore,
@@ -40,7 +46,7 @@ function receive(id: SnapshotId, bytes: Uint8Array, expectedCluster = cluster): 
   return result;
 }
 
-test("a complete snapshot with the right id is accepted", () => {
+test("a complete snapshot with the expected ID is accepted", () => {
   const { id, bytes } = snapshot(1);
   expect(receive(id, bytes)).toBe("complete");
 });
@@ -49,18 +55,18 @@ test("a different snapshot with the same index and length is rejected", () => {
   expect(receive(snapshot(1).id, snapshot(2).bytes)).toBe("invalid");
 });
 
-test("a snapshot of another cluster is rejected", () => {
+test("a snapshot from another cluster is rejected", () => {
   const { id, bytes } = snapshot(1);
   expect(receive(id, bytes, 0xc2)).toBe("invalid");
 });
 
-test("a corrupted snapshot is rejected before its end", () => {
+test("a snapshot with a flipped bit is rejected", () => {
   const { id, bytes } = snapshot(1);
   bytes[150] = bytes[150]! ^ 1;
   expect(receive(id, bytes)).toBe("invalid");
 });
 
-test("a duplicate chunk changes nothing", () => {
+test("a duplicate chunk is ignored", () => {
   const { id, bytes } = snapshot(1);
   const appended: Uint8Array[] = [];
   const append = (chunk: Uint8Array) => appended.push(chunk);
@@ -72,14 +78,14 @@ test("a duplicate chunk changes nothing", () => {
   expect(appended).toEqual([chunk.chunk]);
 });
 
-test("a chunk after the end does not invalidate a complete snapshot", () => {
+test("a chunk past the end does not invalidate a complete snapshot", () => {
   const { id, bytes } = snapshot(1);
   const receiver = new SnapshotReceiver({ restore: restoreStore, id, cluster, append: () => {} });
   receiver.addChunk({ offset: 0, chunk: bytes });
   expect(receiver.addChunk({ offset: bytes.length, chunk: bytes })).toBe("unexpected-offset");
 });
 
-test("another snapshot of the same index is received when the file of the first one was removed", () => {
+test("a different snapshot of the same index is accepted only after the first one's file has been removed", () => {
   const replica = new LoneReplica();
   const envelope = { from: two, to: replica.me, term: term(1) };
   const commit = { round: 1, commitIndex: noIndex, clusterTime: millis(0) };
@@ -100,13 +106,14 @@ test("another snapshot of the same index is received when the file of the first 
   expect(replica.replica.machine.store.keys.get("k")?.value[0]).toBe(2);
 });
 
-test("a snapshot is installed in the turn in which its last entries arrive", () => {
+test("a snapshot is still installed if the entries that it covers arrive in the same turn", () => {
   const replica = new LoneReplica();
   const envelope = { from: two, to: replica.me, term: term(1) };
   const { id, bytes } = snapshot(1);
   const offer = { kind: "snapshot-request", ...envelope, snapshot: id, offset: 0 } as const;
   replica.receive({ ...offer, chunk: bytes });
-  // The fsync of the journal, which contains the new term, and that of the snapshot file. The fsync of its name follows.
+  // Complete the fsyncs of the journal, which has the new term, and of the snapshot file. The
+  // folder sync is still to come.
   replica.finishSync();
   replica.finishSync();
   const entries = [1, 2, 3].map(
@@ -127,7 +134,7 @@ test("a snapshot is installed in the turn in which its last entries arrive", () 
   expect(replica.replica.snapshots.current?.id).toEqual(id);
 });
 
-test("the log that a received snapshot replaces survives a power loss until the snapshot's record is durable", () => {
+test("the old log survives a power cut until the received snapshot's journal record is durable", () => {
   const server = new LoneReplica({ segmentBytesMax: 4096, snapshots: { everyEntries: 1 } });
   const envelope = { from: two, to: server.me, term: term(1) };
   // Each of the large entries fills a segment.
@@ -152,7 +159,9 @@ test("the log that a received snapshot replaces survives a power loss until the 
   server.receive(heartbeat(2, 1, { commitIndex: 1 }));
   const { id, bytes } = snapshot(1, 9);
   server.receive({ kind: "snapshot-request", ...envelope, snapshot: id, offset: 0, chunk: bytes });
-  // The server's own snapshot of entry 1, the received one, their names, and the record of the first, which starts a cleanup.
+  // Complete five syncs: the file and folder syncs for both the server's own snapshot of entry 1
+  // and the received snapshot, and then the journal record of its own snapshot, which starts a
+  // cleanup.
   for (let count = 0; count < 5; count++) server.finishSync();
   expect(server.replica.applied).toBe(logIndex(9));
   server.disk.syncFolder();

@@ -1,4 +1,7 @@
-/** One transfer of a snapshot: what is sent after a restart of the follower, and when it counts as stalled. */
+/**
+ * Tests the sending side of a snapshot transfer: which chunks are sent or resent, what happens when
+ * the follower restarts, and what counts as progress.
+ */
 import { expect, test } from "bun:test";
 import { logIndex, millis, noDeadline, nodeId, term } from "../../../src/base/ids.ts";
 import type { SnapshotResponse } from "../../../src/raft/message.ts";
@@ -21,7 +24,7 @@ function createSender(chunkBytes = 100) {
     ...{ to: nodeId(2), source: snapshotFile(nodeId(1), id, end), chunkBytes },
     ...{ heartbeatMs: 60, reader, now: millis(0) },
   });
-  /** Completes the read of the next chunk, and returns the message that is due. */
+  /** Completes the read of the next chunk, and returns the message that is due, or null. */
   const send = (at: number, contactAt = at) => {
     sender.readAhead();
     for (const effect of reader.drainDiskEffects())
@@ -43,13 +46,13 @@ const envelopeAt = (contactAt: number) => ({
 });
 const unordered = { keepsOrder: false, pendingSince: noDeadline };
 
-test("if the follower restarts while a chunk is read, that chunk is not sent in place of the first one", () => {
+test("if the follower restarts while a chunk is being read, that chunk is not sent as the first chunk", () => {
   const { sender, reader } = createSender();
   const startRead = (): DiskEffect | undefined => {
     sender.readAhead();
     return reader.drainDiskEffects()[0];
   };
-  /** Every byte of the file is the number of its chunk. */
+  /** Completes a read. Every byte of the simulated file contains the index of its chunk. */
   const finishRead = (read = startRead()): void => {
     if (read?.kind !== "read") throw new Error("a chunk is read");
     reader.onRead(read.operationId, new Uint8Array(read.length).fill(read.offset / 100));
@@ -68,7 +71,7 @@ test("if the follower restarts while a chunk is read, that chunk is not sent in 
   expect(send(30)).toMatchObject({ offset: 0, chunk: new Uint8Array(100) });
 });
 
-test("a follower that restarts the transfer again and again makes no progress", () => {
+test("resending chunks after the follower restarts the transfer does not count as progress", () => {
   const { sender } = createSender();
   const respond = (at: number, received: number) =>
     sender.onResponse(millis(at), responseAfter(received));
@@ -83,7 +86,7 @@ test("a follower that restarts the transfer again and again makes no progress", 
   expect(sender.lastProgressAt).toBe(millis(60));
 });
 
-test("after an outage of the follower, the lost chunk is sent with its first response, and the next ones in the usual time", () => {
+test("after a follower outage, the lost chunk is resent as soon as the follower responds, and the retry interval stays normal", () => {
   const { sender, send } = createSender();
   expect(send(0, 0)).toMatchObject({ offset: 0 });
   for (let now = 0; now < 20_000; now += 60) expect(send(now, 0)).toBeNull();
@@ -94,7 +97,7 @@ test("after an outage of the follower, the lost chunk is sent with its first res
   expect(Number(sender.nextDeadline(millis(20_020)))).toBe(20_010 + 2 * 60);
 });
 
-test("a slow follower that responds to heartbeats gets the same chunk less and less often", () => {
+test("a chunk is resent with exponential backoff to a slow follower that still responds to heartbeats", () => {
   const { sender, reader } = createSender();
   sender.readAhead();
   for (const effect of reader.drainDiskEffects())
@@ -112,7 +115,7 @@ test.each([
   [300, 1000, 700, 300],
   [2000, 1000, 0, 1000],
 ])(
-  "with chunks of %d bytes and %d of 1000 received, the next chunk starts at %d and has %d",
+  "with %d-byte chunks and %d of 1000 bytes received, the next chunk starts at %d and has %d bytes",
   (chunkBytes, received, offset, length) => {
     const { sender, send } = createSender(chunkBytes);
     sender.onResponse(millis(0), responseAfter(received));
@@ -124,19 +127,19 @@ test.each([
 test.each([
   ["a duplicate response", responseAfter(0)],
   ["a response for another snapshot", { ...responseAfter(100), snapshot: { ...id, checksum: 6 } }],
-])("%s causes no further chunk", (_, response) => {
+])("%s does not trigger another chunk", (_, response) => {
   const { sender, send } = createSender();
   send(0);
   expect(sender.onResponse(millis(10), response)).toBe("ignored");
   expect(send(10)).toBeNull();
 });
 
-test("the retry interval starts at three round trips and has a maximum", () => {
+test("the retry interval starts at three round trips and is capped", () => {
   const { sender, send } = createSender();
   send(0);
   expect(sender.onResponse(millis(1000), responseAfter(100))).toBe("accepted");
   expect(sender.nextDeadline(millis(1000))).toBe(noDeadline);
-  // Without a chunk in flight, a response measures no round trip.
+  // No chunk is in flight, so this response does not update the round-trip time.
   sender.onResponse(millis(2000), responseAfter(200));
   send(2000);
   expect(sender.nextDeadline(millis(2001))).toBe(millis(5000));
@@ -144,7 +147,7 @@ test("the retry interval starts at three round trips and has a maximum", () => {
   expect(sender.nextDeadline(millis(5001))).toBe(millis(5000 + snapshotLimits.resendMsMax));
 });
 
-test("a chunk is read once", () => {
+test("each chunk is read from disk only once", () => {
   const { sender, reader, send } = createSender();
   sender.readAhead();
   sender.readAhead();
@@ -152,12 +155,15 @@ test("a chunk is read once", () => {
   reader.onRead(1, new Uint8Array(100));
   sender.readAhead();
   expect(reader.drainDiskEffects()).toEqual([]);
-  // The reader has released the callback.
+  // The reader has already released the callback, so this second completion is ignored.
   reader.onRead(1, new Uint8Array(0));
   expect(send(0)?.chunk).toHaveLength(100);
 });
 
-/** A sender whose follower has a stream. `send` returns the offsets of the chunks. */
+/**
+ * Creates a sender that reaches its follower over a stream. `send` returns the offsets of the
+ * chunks that are sent.
+ */
 function createStreamingSender() {
   const { sender, reader } = createSender(10);
   const step = (at: number, pendingSince: number) => {
@@ -180,7 +186,7 @@ function createStreamingSender() {
 const offsetsFrom = (first: number, count: number) =>
   Array.from({ length: count }, (_, at) => first + 10 * at);
 
-test("through a stream, one chunk finds the offset of the follower, and then a window of chunks is in flight", () => {
+test("over a stream, the sender probes the follower's offset with one chunk and then keeps a window of chunks in flight", () => {
   const { sender, send } = createStreamingSender();
   expect(send(0)).toEqual([0]);
   expect(sender.onResponse(millis(5), responseAfter(300))).toBe("unexpected-offset");
@@ -191,7 +197,7 @@ test("through a stream, one chunk finds the offset of the follower, and then a w
   expect(send(15)).toEqual(offsetsFrom(310 + 10 * snapshotLimits.streamedChunksMax, 2));
 });
 
-test("chunks that the stream is still delivering are not repeated; those that it has lost are, one first", () => {
+test("chunks are not resent while the stream is delivering them, and after a loss the sender resumes with a single chunk", () => {
   const { sender, send } = createStreamingSender();
   send(0);
   sender.onResponse(millis(10), responseAfter(10));

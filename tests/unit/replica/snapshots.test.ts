@@ -1,4 +1,7 @@
-/** Snapshots between servers: log compaction, transfers, and requests that wait for skipped entries. */
+/**
+ * Tests snapshots in a simulated cluster: log compaction, snapshot transfers, and pending requests
+ * whose entries a snapshot skips.
+ */
 
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -63,13 +66,16 @@ class Trio {
     }
   }
 
-  /** Ends a partition, after it has lasted so long that no stream delivers the missed entries. */
+  /**
+   * Heals a partition, after waiting long enough that the streams have given up on delivering the
+   * missed entries.
+   */
   heal(): void {
     this.cluster.clock.advance(streamBudgets.silenceMsMax);
     this.cluster.network.rules.clear();
   }
 
-  /** Cuts the server off from the others. */
+  /** Partitions the server from the other two. */
   cutOff({ id }: SimServer): void {
     const others = [1, 2, 3].filter((other) => other !== id);
     this.cluster.partition([id], others);
@@ -82,7 +88,7 @@ const snapshotOf = ({ replica }: SimServer): number =>
 const installs = ({ events }: SimServer): number =>
   events.filter(({ code }) => code === "snapshot-installed").length;
 
-test("a follower that lags a little is sent entries instead of a snapshot", () => {
+test("a follower that is only slightly behind is sent entries instead of a snapshot", () => {
   const trio = new Trio(every);
   trio.put(every - 7);
   const { follower, leader } = trio;
@@ -98,7 +104,7 @@ test("a follower that lags a little is sent entries instead of a snapshot", () =
   expect(status?.snapshot).toBe(snapshotOf(leader));
 });
 
-test("after a snapshot, a follower gets the next entries from the log, even if newer snapshots were taken", () => {
+test("after installing a snapshot, a follower catches up from the log even if the leader has taken newer snapshots", () => {
   const trio = new Trio(0);
   const { follower, leader } = trio;
   trio.cutOff(follower);
@@ -130,7 +136,7 @@ test("a follower that makes no progress does not prevent log compaction indefini
   expect(leader.replica?.state.log.base.index).toBeGreaterThan(kept + every);
 });
 
-test("writes whose entries were skipped by a snapshot are not pending any more", () => {
+test("pending writes are dropped when a snapshot skips their entries", () => {
   const trio = new Trio(0);
   const old = trio.leader;
   trio.cutOff(old);
@@ -144,7 +150,7 @@ test("writes whose entries were skipped by a snapshot are not pending any more",
   expect(old.replica?.["clientService"].pendingWrites.count).toBe(0);
 });
 
-test("a partially received snapshot is removed when the log has passed it, and new snapshots are taken", () => {
+test("a partially received snapshot is removed once the log passes it, and the follower resumes taking snapshots", () => {
   const trio = new Trio(every);
   trio.put(every);
   const { follower, leader } = trio;
@@ -166,7 +172,7 @@ test("a partially received snapshot is removed when the log has passed it, and n
   trio.until(() => !follower.disk.list().some((name) => name.endsWith(".part")));
 });
 
-test("a snapshot that a repairing server fetches is kept until the requests stop", () => {
+test("a snapshot is kept for as long as a repairing server keeps requesting it", () => {
   const trio = new Trio(0);
   trio.put(every);
   trio.until(() => snapshotOf(trio.leader) > 0);
@@ -186,7 +192,7 @@ test("a snapshot that a repairing server fetches is kept until the requests stop
   expect(leader.disk.list()).not.toContain(file);
 });
 
-test("after many snapshots, only the newest one and the segments after it remain", () => {
+test("after many snapshots, only the newest snapshot and the segments after it remain on disk", () => {
   const trio = new Trio(0);
   trio.put(20 * every);
   trio.cluster.clock.advance(1000);
@@ -196,18 +202,18 @@ test("after many snapshots, only the newest one and the segments after it remain
   expect(files.length, files.join()).toBeLessThan(5);
 });
 
-test("a snapshot is taken whenever the journal has grown by a certain size, not more often", () => {
+test("a snapshot is taken each time the journal grows by everyBytes, and no more often", () => {
   const everyBytes = 5000;
   const trio = new Trio(0, { everyEntries: 1_000_000, everyBytes });
   trio.put(200);
   const replica = must(trio.leader.replica, "the server runs");
-  // Each write needs 100 to 300 bytes.
+  // Each write adds 100 to 300 bytes to the journal.
   const taken = replica.counters.get("snapshots-taken");
   expect(taken).toBeGreaterThan((200 * 100) / everyBytes - 2);
   expect(taken).toBeLessThanOrEqual((200 * 300) / everyBytes);
 });
 
-test("entries from before a restart count for the next snapshot", () => {
+test("entries from before a restart count toward the next snapshot", () => {
   const trio = new Trio(0, { everyEntries: 1_000_000, everyBytes: 5000 });
   for (let life = 0; life < 12 && snapshotOf(trio.leader) === 0; life++) {
     trio.put(10);
@@ -220,7 +226,7 @@ test("entries from before a restart count for the next snapshot", () => {
   expect(snapshotOf(trio.leader)).toBeGreaterThan(20);
 });
 
-test("a large store is not written again after few changes", () => {
+test("a large store does not take a new snapshot after only a few changes", () => {
   const trio = new Trio(0, { everyBytes: 5000 });
   const large = trio.client.submit(putOperation("large", new Uint8Array(30_000)));
   trio.until(() => large.result !== null);
@@ -234,7 +240,7 @@ test("a large store is not written again after few changes", () => {
   expect(snapshotOf(leader)).toBe(before);
 });
 
-test("a new server takes no snapshot before it has applied a configuration", () => {
+test("a joining server takes no snapshot until it has applied a configuration", () => {
   const server = new LoneReplica({ joining: true, snapshots: { everyEntries: 5 } });
   const envelope = { from: nodeId(2), to: server.me, term: term(1) };
   const append = (
@@ -265,7 +271,7 @@ test("a new server takes no snapshot before it has applied a configuration", () 
   expect(server.replica.snapshots.current?.metadata.configuration.voters).toEqual([nodeId(2)]);
 });
 
-test("a snapshot does not contain a membership change that is not committed", () => {
+test("a snapshot does not include an uncommitted membership change", () => {
   const follower = new LoneReplica({ snapshots: { everyEntries: 1 } });
   const changed = { voters: [1, 2, 3].map(nodeId), outgoing: [], learners: [nodeId(4)] };
   const entries: readonly Entry[] = [

@@ -1,4 +1,4 @@
-/** Temporary files of snapshots. */
+/** Tests the temporary file that a snapshot is written to before it is renamed. */
 import { describe, expect, test } from "bun:test";
 import { snapshotLimits, TemporaryFile } from "../../../src/replica/snapshots/snapshot-file.ts";
 import type { DiskEffect } from "../../../src/storage/disk.ts";
@@ -17,7 +17,7 @@ describe("a temporary file", () => {
   const newFile = (): TemporaryFile =>
     new TemporaryFile({ temporary: "n.snap.new", final: "n.snap" }, operationIds());
 
-  test("is synced after every few mebibytes, not after every write", () => {
+  test("is synced every few megabytes, not after every write", () => {
     const file = newFile();
     file.append(new Uint8Array(snapshotLimits.syncBytes));
     expect(kinds(file.drainDiskEffects())).toEqual(["create", "append", "sync 1"]);
@@ -26,7 +26,7 @@ describe("a temporary file", () => {
     expect(kinds(file.drainDiskEffects())).toEqual(["append"]);
   });
 
-  test("is renamed after an fsync that began after its last write, and is durable after an fsync of the folder", () => {
+  test("is renamed only after its last write is synced, and is durable only after the folder is synced", () => {
     const file = newFile();
     file.append(new Uint8Array(snapshotLimits.syncBytes));
     expect(kinds(file.drainDiskEffects())).toEqual(["create", "append", "sync 1"]);
@@ -43,7 +43,7 @@ describe("a temporary file", () => {
     expect(file.state).toBe("durable");
   });
 
-  test("accepts a limited number of bytes until its own fsync completes", () => {
+  test("accepts a limited number of bytes until its pending fsync completes", () => {
     const file = newFile();
     file.append(new Uint8Array(snapshotLimits.syncBytes));
     file.drainDiskEffects();
@@ -56,7 +56,7 @@ describe("a temporary file", () => {
     expect(file.canAppend()).toBe(true);
   });
 
-  test("that is discarded starts no fsync", () => {
+  test("that is discarded does not start an fsync", () => {
     const file = newFile();
     file.append(new Uint8Array(snapshotLimits.syncBytes));
     file.discard();
@@ -74,7 +74,7 @@ describe("a temporary file", () => {
     expect(file.drainDiskEffects()).toEqual([{ kind: "remove", file: "n.snap" }]);
   });
 
-  test("that is discarded is removed after its fsync has completed", () => {
+  test("that is discarded during an fsync is removed only after that fsync completes", () => {
     const file = newFile();
     file.finish();
     expect(kinds(file.drainDiskEffects())).toEqual(["create", "sync 1"]);

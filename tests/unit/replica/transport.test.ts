@@ -1,4 +1,4 @@
-/** Messages of a server that are larger than a datagram. */
+/** Tests how a server sends and receives messages that are larger than a datagram. */
 
 import { edenGC, fullGC } from "bun:jsc";
 import { expect, test } from "bun:test";
@@ -37,7 +37,7 @@ const transportOf = (
     servesClients,
   });
 
-test("a large append arrives unchanged although other messages are encoded while it is sent", () => {
+test("a large append arrives intact even if other messages are encoded while it is being sent", () => {
   const [sender, receiver] = [transportOf(one), transportOf(two)];
   const body = new Uint8Array(50_000).map((_, at) => at % 251);
   const id = { index: logIndex(1), term: term(1) };
@@ -47,7 +47,7 @@ test("a large append arrives unchanged although other messages are encoded while
     previous: { index: logIndex(0), term: term(0) },
     entries: [{ ...id, time: millis(5), kind: "command", body }],
   };
-  // It is encoded in the same buffer as the append.
+  // This message is encoded in the same buffer as the append.
   const other: Message = {
     kind: "heartbeat-response",
     ...envelope,
@@ -97,7 +97,7 @@ function sendToPeer(transport: ReplicaTransport, bytes: number): void {
   transport.sendRepairResponse(two, { round: 1, availableSnapshot: null, answer });
 }
 
-test("at most four large messages wait for a peer, and small ones overtake them", () => {
+test("at most four large messages are queued for a peer, and small messages overtake them", () => {
   const counters = new Counters();
   const transport = transportOf(one, { counters });
   for (let count = 0; count < 5; count++) sendToPeer(transport, 1500);
@@ -109,7 +109,7 @@ test("at most four large messages wait for a peer, and small ones overtake them"
   expect(transport.nextDeadline()).toBe(millis(senderTiming.firstTimeoutMs));
 });
 
-test("a peer that restarts with another data folder cannot complete a message", () => {
+test("chunks from a peer that has restarted with a different data folder cannot complete a message", () => {
   const counters = new Counters();
   const [sender, receiver] = [transportOf(one), transportOf(two, { counters })];
   sendToPeer(sender, 1500);
@@ -125,7 +125,7 @@ test("a peer that restarts with another data folder cannot complete a message", 
   expect(counters.get("dropped-wrong-incarnation")).toBe(1);
 });
 
-test("a response is sent in chunks if it exceeds a datagram, and refused if too many wait", () => {
+test("a response that exceeds a datagram is sent in chunks, or rejected if too many are already queued", () => {
   const counters = new Counters();
   const transport = transportOf(one, { counters });
   const send = (excess: number) =>
@@ -141,7 +141,7 @@ test("a response is sent in chunks if it exceeds a datagram, and refused if too 
   expect(sentKinds(transport)).toEqual(["response-batch", "client-chunk", "client-chunk"]);
 });
 
-test("a large status is retransmitted until its client acknowledges it, also during a repair", () => {
+test("a large status response is retransmitted until the right client acknowledges it, even during a repair", () => {
   const transport = transportOf(one, { servesClients: false });
   const endpoint = clientEndpoint();
   transport.sendStatus({ to: client, id: 1, text: "x".repeat(1500) });
@@ -156,7 +156,7 @@ test("a large status is retransmitted until its client acknowledges it, also dur
   expect(transport.nextDeadline()).toBe(noDeadline);
 });
 
-test("chunks of a client are acknowledged only if the server serves clients", () => {
+test("chunks from a client are acknowledged only if the server is serving clients", () => {
   const endpoint = clientEndpoint();
   endpoint.enqueue(0, { kind: "status-request", body: statusRequestSchema.encode({ id: 1 }) });
   const [chunk] = endpoint.drainDatagrams(start);
@@ -167,7 +167,7 @@ test("chunks of a client are acknowledged only if the server serves clients", ()
   }
 });
 
-test("responses that were sent do not survive a collection of the young objects", () => {
+test("sent responses do not survive a young-generation garbage collection", () => {
   const transport = transportOf(one);
   const client = { host: "10.0.0.9", port: 5000 };
   const turn = (): void => {
@@ -181,6 +181,7 @@ test("responses that were sent do not survive a collection of the young objects"
     for (let count = 0; count < 1000; count++) turn();
     return edenGC() - before;
   };
-  // The responses have 4 MB in total. The heap also contains compiled code, which can grow during a measurement.
+  // The responses total 4 MB. Use the best of three runs, because the heap also holds compiled
+  // code, which can grow during a measurement.
   expect(Math.min(survivingBytes(), survivingBytes(), survivingBytes())).toBeLessThan(1_000_000);
 });

@@ -1,4 +1,7 @@
-/** One wrong read, at any point of a start or a salvage, changes neither the outcome nor the files. */
+/**
+ * Tests that a single read that returns wrong bytes, at any point during startup or salvage,
+ * changes neither the outcome nor the files.
+ */
 import { describe, expect, test } from "bun:test";
 import { toHex } from "../../../src/base/bytes.ts";
 import { OperatorError } from "../../../src/base/error.ts";
@@ -11,7 +14,10 @@ import { cluster, contents, me, newDisk, open, three, Workbench } from "./workbe
 
 const file = "node1.log";
 
-/** A closed segment, a snapshot, and an active segment with zeros. `ends` are the offsets after its last three batches. */
+/**
+ * Creates a journal with a closed segment, a snapshot and a preallocated active segment. `ends`
+ * contains the end offsets of the last three batches.
+ */
 function usedJournal() {
   const bench = new Workbench(newDisk(), 4096);
   recordLocation(bench.disk, me, bench.journal.end);
@@ -72,12 +78,13 @@ function outcomeOf(disk: SimDisk, read: (disk: SimDisk) => unknown) {
 }
 
 describe.each(Object.entries(journals))("after %s", (_, prepare) => {
-  test.each(Object.entries(readers))("%s is not affected by one wrong read", (_, read) => {
+  test.each(Object.entries(readers))("%s is not affected by a single bad read", (_, read) => {
     const used = usedJournal();
     prepare(used);
     const expected = outcomeOf(used.disk.copy(), read);
     for (let wrongAt = 1; wrongAt <= expected.readCount; wrongAt++)
-      // The start of the bytes, the next batch header, the last records, and the end.
+      // The offsets target the start of the read, the next batch header, the last records and the
+      // end.
       for (const style of misreadStyles)
         for (const wanted of [0, 20, 90, 200, 500, Number.POSITIVE_INFINITY]) {
           const disk = used.disk.copy();
@@ -89,11 +96,14 @@ describe.each(Object.entries(journals))("after %s", (_, prepare) => {
   });
 });
 
-test.each(misreadStyles)("a disk that keeps returning other bytes stops the start: %s", (style) => {
-  const { disk } = usedJournal();
-  const before = toHex(disk.read(file, 0, 1 << 20));
-  disk.misreads = ({ count, file: name, bytes }) =>
-    name === file ? misread(style, bytes, style === "short" ? 3 : count) : bytes;
-  expect(outcomeOf(disk, open).outcome.result).toMatchObject({ code: "disk-failed" });
-  expect(toHex(disk.read(file, 0, 1 << 20))).toBe(before);
-});
+test.each(misreadStyles)(
+  "startup fails without changing the journal if the disk keeps returning inconsistent bytes (%s)",
+  (style) => {
+    const { disk } = usedJournal();
+    const before = toHex(disk.read(file, 0, 1 << 20));
+    disk.misreads = ({ count, file: name, bytes }) =>
+      name === file ? misread(style, bytes, style === "short" ? 3 : count) : bytes;
+    expect(outcomeOf(disk, open).outcome.result).toMatchObject({ code: "disk-failed" });
+    expect(toHex(disk.read(file, 0, 1 << 20))).toBe(before);
+  },
+);

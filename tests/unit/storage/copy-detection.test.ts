@@ -1,4 +1,7 @@
-/** Copied and restored journals are rejected. A journal that crashed is never rejected. */
+/**
+ * Tests that a journal is rejected if it was copied or restored from a backup, but never because of
+ * a crash.
+ */
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { nodeId } from "../../../src/base/ids.ts";
@@ -8,7 +11,10 @@ import { acceptCopy, checkNotCopied, recordLocation } from "../../../src/storage
 import type { FileIdentity } from "../../../src/storage/disk.ts";
 import { me, newDisk, open, Workbench } from "./workbench.ts";
 
-/** Starts a node: checks, opens and records the location. */
+/**
+ * Performs a node's startup: checks that the journal is not a copy, opens it and records its
+ * location.
+ */
 function start(disk: SimDisk): Workbench {
   checkNotCopied(disk, me);
   const bench = new Workbench(disk);
@@ -16,7 +22,7 @@ function start(disk: SimDisk): Workbench {
   return bench;
 }
 
-/** Writes durable entries. */
+/** Writes a new term, a vote and some entries, and syncs them. */
 function work(bench: Workbench, entries = 5): void {
   const term = bench.recovered.hardState.term + bench.states.length;
   bench.recordState(term, me);
@@ -30,14 +36,19 @@ function stop(bench: Workbench): void {
   bench.disk.onProcessExit();
 }
 
-/** Copies all files: `cp -r`, `tar`, or a backup that is restored into an empty folder. */
+/**
+ * Copies all files to a new disk, like `cp -r`, `tar`, or restoring a backup into an empty folder.
+ */
 function copied(disk: SimDisk): SimDisk {
   const copy = newDisk();
   for (const name of disk.list()) copy.create(name, disk.read(name, 0, disk.size(name)));
   return copy;
 }
 
-/** Overwrites the files with older ones, like `cp`. Other files remain. */
+/**
+ * Overwrites files in place with the versions from `older`, like `cp`. Files that are not in
+ * `older` are kept.
+ */
 function overwriteWith(disk: SimDisk, older: SimDisk): void {
   for (const name of older.list()) {
     const bytes = older.read(name, 0, older.size(name));
@@ -67,7 +78,7 @@ function stoppedJournal(): SimDisk {
 }
 
 describe("an original journal", () => {
-  test("is opened after a clean stop and after a kill", () => {
+  test("opens after both a clean shutdown and a kill", () => {
     const disk = stoppedJournal();
     for (let time = 0; time < 5; time++) {
       const bench = start(disk);
@@ -78,7 +89,7 @@ describe("an original journal", () => {
     expect(disk.list().filter((name) => name.includes("location"))).toHaveLength(1);
   });
 
-  test("is opened if the system reports creation times, and if it does not", () => {
+  test("opens whether or not the file system reports creation times", () => {
     const disk = new DatedDisk();
     stop(start(disk));
     disk.born = 1_797_488_559_331_535_347n;
@@ -87,7 +98,7 @@ describe("an original journal", () => {
     expect(errorCodeOf(() => start(disk))).toBe("none");
   });
 
-  test("is never rejected after a power cut at any time", () => {
+  test("is never rejected after a power cut, no matter when it happens", () => {
     for (let seed = 1; seed <= 80; seed++) {
       const random = seededRandom(seed);
       const disk = newDisk();
@@ -111,7 +122,7 @@ describe("an original journal", () => {
   });
 });
 
-/** Writes, rotates and records the location at random times until the power cut. */
+/** Writes entries, rotates segments and records the location at random, until the power is cut. */
 function untilPowerCut(disk: SimDisk, random: Random): void {
   try {
     const bench = start(disk);
@@ -132,7 +143,7 @@ function untilPowerCut(disk: SimDisk, random: Random): void {
 }
 
 describe("a copy of a journal", () => {
-  test("is rejected in another folder without changes", () => {
+  test("in another folder is rejected and left unchanged", () => {
     const copy = copied(stoppedJournal());
     const before = copy.operationCount;
     expect(errorCodeOf(() => start(copy))).toBe("journal-copied");
@@ -140,7 +151,7 @@ describe("a copy of a journal", () => {
     expect(copy.operationCount).toBe(before);
   });
 
-  test("is rejected if its location file has the inode number of the original", () => {
+  test("is rejected even if its location file has the same inode number as the original", () => {
     const disk = new DatedDisk();
     disk.born = 1n;
     stop(start(disk));
@@ -148,13 +159,13 @@ describe("a copy of a journal", () => {
     expect(errorCodeOf(() => start(disk))).toBe("journal-copied");
   });
 
-  test("is rejected without a location file", () => {
+  test("is rejected if it has no location file", () => {
     const disk = stoppedJournal();
     for (const name of disk.list().filter((file) => file.includes("location"))) disk.remove(name);
     expect(errorCodeOf(() => start(disk))).toBe("journal-copied");
   });
 
-  test("that overwrites newer files is rejected at every start", () => {
+  test("that overwrites newer files is rejected on every start", () => {
     const disk = stoppedJournal();
     const backup = copied(disk);
     const bench = start(disk);
@@ -169,7 +180,7 @@ describe("a copy of a journal", () => {
     expect(errorCodeOf(() => acceptCopy(disk, me))).toBe("journal-rolled-back");
   });
 
-  test("that was made while the node ran is rejected after the node has stopped", () => {
+  test("that was taken while the node was running is rejected if it is restored after shutdown", () => {
     const disk = newDisk();
     const bench = start(disk);
     work(bench);
@@ -180,7 +191,7 @@ describe("a copy of a journal", () => {
     expect(errorCodeOf(() => start(disk))).toBe("journal-rolled-back");
   });
 
-  test("that was made before a segment rotation is rejected", () => {
+  test("that was taken before a segment rotation is rejected", () => {
     const disk = newDisk();
     const bench = start(disk);
     work(bench);
@@ -193,8 +204,8 @@ describe("a copy of a journal", () => {
   });
 });
 
-describe("a copy that an operator accepts", () => {
-  test("is treated as the original, and a copy of it is rejected again", () => {
+describe("accepting a copied journal", () => {
+  test("makes it the original, so that further copies of it are rejected", () => {
     const moved = copied(stoppedJournal());
     expect(acceptCopy(moved, me)).toBe(true);
     const bench = start(moved);
@@ -203,7 +214,7 @@ describe("a copy that an operator accepts", () => {
     expect(errorCodeOf(() => start(copied(moved)))).toBe("journal-copied");
   });
 
-  test("is still rejected if an older backup overwrites it before its first start", () => {
+  test("does not allow an older backup to overwrite it before its first start", () => {
     const disk = newDisk();
     const bench = start(disk);
     work(bench);
@@ -216,7 +227,7 @@ describe("a copy that an operator accepts", () => {
     expect(errorCodeOf(() => start(moved))).toBe("journal-rolled-back");
   });
 
-  test("is not changed again; an original or missing journal is not changed either", () => {
+  test("changes nothing if the journal is already the original or does not exist", () => {
     const disk = stoppedJournal();
     const before = disk.operationCount;
     expect(acceptCopy(disk, me)).toBe(false);
@@ -225,14 +236,14 @@ describe("a copy that an operator accepts", () => {
   });
 });
 
-test("location files of other nodes are ignored", () => {
+test("location files that belong to other nodes are ignored", () => {
   const disk = stoppedJournal();
   checkNotCopied(disk, nodeId(11));
   expect(errorCodeOf(() => start(disk))).toBe("none");
   open(disk);
 });
 
-/** A file system that can report creation times. */
+/** A simulated disk that reports `born` as the creation time of every file. */
 class DatedDisk extends SimDisk {
   born = 0n;
 
@@ -245,7 +256,7 @@ class DatedDisk extends SimDisk {
   }
 }
 
-describe("a journal whose end is lost together with its trailer", () => {
+describe("a journal that has lost its end, including the trailer,", () => {
   const file = "node1.log";
   const losses: Record<string, (disk: SimDisk, from: number) => void> = {
     "journal-rolled-back": (disk, from) => disk.truncate(file, from),
@@ -254,7 +265,7 @@ describe("a journal whose end is lost together with its trailer", () => {
   };
 
   test.each(Object.entries(losses))(
-    "is rejected if a recorded vote is missing: %s",
+    "is rejected with %s if a recorded vote is missing",
     (code, lose) => {
       for (let lostBytes = 0; lostBytes <= 160; lostBytes += 8) {
         const bench = start(newDisk());
@@ -272,7 +283,7 @@ describe("a journal whose end is lost together with its trailer", () => {
     },
   );
 
-  test("is left to the repair only if the last batch is intact", () => {
+  test("is passed on to the repair only if its last batch is intact", () => {
     const bench = start(newDisk());
     const { disk } = bench;
     work(bench, 0);

@@ -1,6 +1,7 @@
 /**
- * A power cut interrupts every disk operation of a workload, with several possible results for each. The journal must
- * always open, contain all durable records, and contain no record that was never written.
+ * Cuts the power at every disk operation of a workload, and tests several of the disk states that
+ * each cut can leave. The journal must always open, contain every durable record, and contain no
+ * record that was never written.
  */
 import { describe, expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -24,7 +25,7 @@ function openUntilPowerCut(disk: SimDisk): "power-cut" | "opened" {
 
 describe("after a power cut", () => {
   for (const seed of [1, 6, 14]) {
-    test(`during any operation, all durable records are recovered (workload ${seed})`, () => {
+    test(`during any disk operation, all durable records are recovered (workload ${seed})`, () => {
       const uninterrupted = runWorkload(seed, powerCutAt(uncut))!;
       expect(uninterrupted.disk.list().some((name) => name.endsWith(".snap"))).toBe(true);
       expect(uninterrupted.removed).toBeGreaterThan(0);
@@ -40,7 +41,7 @@ describe("after a power cut", () => {
     });
   }
 
-  test("during the creation of a journal, the next start creates it", () => {
+  test("while a journal is being created, the next start creates it from scratch", () => {
     for (let cutAt = 1; cutAt <= 9; cutAt++) {
       for (let image = 0; image < imagesPerCut; image++) {
         const disk = newDisk();
@@ -54,13 +55,14 @@ describe("after a power cut", () => {
     }
   });
 
-  test("during the start after a process exit, all durable records are recovered", () => {
+  test("during the restart that follows a process exit, all durable records are recovered", () => {
     const whole = runWorkload(6, powerCutAt(uncut))!;
     for (let exitAt = 1; exitAt <= whole.disk.operationCount; exitAt++) {
       const bench = runWorkload(6, powerCutAt(exitAt));
       if (bench === null) continue;
       for (let cutAt = 1; ; cutAt++) {
-        // The machine keeps running, so the next start reads all written bytes, synced or not.
+        // Only the process exited, so the next start sees every written byte, whether or not it was
+        // synced.
         const restarted = bench.disk.copy();
         restarted.faults = powerCutAt(cutAt);
         const outcome = openUntilPowerCut(restarted);
@@ -75,7 +77,7 @@ describe("after a power cut", () => {
     }
   });
 
-  test("and a second one while the journal is opened, nothing is lost", () => {
+  test("and a second power cut during recovery, nothing durable is lost", () => {
     const uninterrupted = runWorkload(5, powerCutAt(uncut))!;
     const random = seededRandom(99);
     for (let round = 0; round < 60; round++) {
