@@ -1,4 +1,7 @@
-/** Child processes: which processes get a signal, exit codes, and the orphan reaper. */
+/**
+ * Tests child processes: which processes receive a signal, exit codes, and the reaper that stops
+ * orphans.
+ */
 import { afterAll, expect, test } from "bun:test";
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -14,7 +17,10 @@ import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
 import { lacksLinux, posixTest } from "../../harness/skip.ts";
 
 const folder = temporaryFolder();
-/** Condition of shell loops. They end with this file, even if a test fails or this process is killed. */
+/**
+ * The condition for shell loops. It ends the loops when this file's tests are over, even if a test
+ * fails or this process is killed.
+ */
 const testsRun = `[ -d ${folder} ] && kill -0 ${process.pid}`;
 const children: ChildProcess[] = [];
 const parents: Bun.Subprocess[] = [];
@@ -35,7 +41,7 @@ const readLine = (path: string): Promise<string> =>
   );
 
 function start(script: string, group: ProcessGroup = "own-group"): ChildProcess {
-  // Discards messages of the shell about signals.
+  // The redirect discards the shell's messages about signals.
   const argv = ["sh", "-c", `exec >/dev/null 2>&1; ${script}`];
   const child = startChildProcess({
     argv,
@@ -48,15 +54,18 @@ function start(script: string, group: ProcessGroup = "own-group"): ChildProcess 
   return child;
 }
 
-posixTest("a command gets its environment variables, and its exit is reported", async () => {
-  const path = newPath();
-  expect(await start(`echo $TOKEN > ${path}; exit 3`).ended).toEqual({ code: 3, signal: null });
-  expect(await readLine(path)).toBe("7");
-  const end = await start("kill -9 $$").ended;
-  expect(end).toEqual({ code: null, signal: "SIGKILL" });
-});
+posixTest(
+  "a command receives its environment variables, and its exit status is reported",
+  async () => {
+    const path = newPath();
+    expect(await start(`echo $TOKEN > ${path}; exit 3`).ended).toEqual({ code: 3, signal: null });
+    expect(await readLine(path)).toBe("7");
+    const end = await start("kill -9 $$").ended;
+    expect(end).toEqual({ code: null, signal: "SIGKILL" });
+  },
+);
 
-test("the exit code is that of the command, or 128 plus the signal number", () => {
+test("the shell exit code is the command's exit code, or 128 plus the signal number", () => {
   expect(shellExitCode({ code: 3, signal: null })).toBe(3);
   const exitCodeOf = (signal: string) => shellExitCode({ code: null, signal });
   expect(["SIGHUP", "SIGINT", "SIGKILL", "SIGTERM"].map(exitCodeOf)).toEqual([129, 130, 137, 143]);
@@ -64,7 +73,7 @@ test("the exit code is that of the command, or 128 plus the signal number", () =
 
 for (const group of ["own-group", "shared-group"] as const) {
   posixTest(
-    `${group}: if a signal ends the command, it counts as running until its child processes have ended; SIGKILL reaches them`,
+    `${group}: a command killed by a signal counts as running until its children exit, and SIGKILL reaches them`,
     async () => {
       const [parentPath, childPath] = [newPath(), newPath()];
       const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
@@ -73,7 +82,7 @@ for (const group of ["own-group", "shared-group"] as const) {
       const wasAliveAtEnd = child.ended.then(() => isProcessAlive(pid));
       child.signal("SIGTERM");
       await waitForExit(parent);
-      // The exit of the command has been handled before that of a later one.
+      // Once a later command has exited, the first command's exit must have been handled too.
       await start(":").ended;
       expect(isProcessAlive(pid)).toBe(true);
       child.signal("SIGKILL");
@@ -98,7 +107,7 @@ for (const group of ["own-group", "shared-group"] as const) {
 }
 
 posixTest(
-  "in the terminal's process group, signals sent by the terminal are not sent again",
+  "in the terminal's process group, signals that the terminal delivers itself are not forwarded",
   async () => {
     const path = newPath();
     const child = start(
@@ -114,8 +123,8 @@ posixTest(
 );
 
 /**
- * Runs startChildProcess in a process that the test can kill. `started` resolves when the command
- * has started and its reaper is armed.
+ * Runs startChildProcess in a separate process that the test can kill. `started` resolves once the
+ * command has started and its reaper is armed.
  */
 function startParent(
   script: string,
@@ -139,7 +148,7 @@ function startParent(
   return { parent, started: parent.stdout.getReader().read() };
 }
 
-posixTest("if the parent is killed, the command gets SIGTERM and then SIGKILL", async () => {
+posixTest("if the parent is killed, the command receives SIGTERM and then SIGKILL", async () => {
   const [path, signalPath] = [newPath(), newPath()];
   const { parent, started } = startParent(
     `trap 'echo term > ${signalPath}' TERM; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`,
@@ -154,7 +163,10 @@ posixTest("if the parent is killed, the command gets SIGTERM and then SIGKILL", 
 
 const testWithProc = test.skipIf(lacksLinux());
 
-/** As the command of an inner `client lock`. */
+/**
+ * Returns a script that starts a process in its own session, like the command of a nested
+ * `client lock`.
+ */
 const inOwnSession = (path: string): string =>
   `setsid sh -c 'trap "" TERM; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done' & wait`;
 
@@ -186,7 +198,7 @@ testWithProc(
       `echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`,
       false,
       {
-        // The second process is the command. The first one is the reaper.
+        // The first process spawned is the reaper, and the second is the command.
         prelude: `const { spawn } = Bun;
       let started = 0;
       Bun.spawn = (...args) => {
@@ -203,7 +215,7 @@ testWithProc(
 );
 
 posixTest(
-  "in the terminal's process group, if the parent is killed, the command and its descendants are stopped, and no other process",
+  "in the terminal's process group, killing the parent stops only the command and its descendants",
   async () => {
     const [parentPath, childPath, bystanderPath] = [newPath(), newPath(), newPath()];
     const stubborn = `sh -c 'trap "" TERM; echo $$ > ${childPath}; while ${testsRun}; do sleep 0.02; done'`;
@@ -224,7 +236,7 @@ posixTest(
 );
 
 posixTest(
-  "after a normal exit, the reaper does not stop background processes of the command",
+  "after a normal exit, the reaper does not stop the command's background processes",
   async () => {
     const [path, signalPath, idPath] = [newPath(), newPath(), newPath()];
     const script = `trap 'echo term > ${signalPath}; exit' TERM; echo $RUSTY_BOAT_COMMAND_ID > ${idPath}; echo $$ > ${path}; while ${testsRun}; do sleep 0.02; done`;
@@ -234,7 +246,8 @@ posixTest(
     );
     const pid = Number(await readLine(path));
     expect(await parent.exited).toBe(0);
-    // The id of the command is an argument of its reaper, which does nothing more once it has ended.
+    // The reaper has the command's ID in its arguments. Once it has exited, it cannot send any more
+    // signals.
     const id = await readLine(idPath);
     const processes = () => Bun.spawnSync(["ps", "-A", "-ww", "-o", "args="]).stdout.toString();
     await eventually("the reaper has ended", () => (processes().includes(id) ? null : true));
@@ -243,7 +256,7 @@ posixTest(
   },
 );
 
-posixTest("a command that cannot be started reports the exit code of a shell", () => {
+posixTest("a command that cannot be started fails with the same exit code as in a shell", () => {
   const failing = (...argv: string[]) => {
     try {
       startChildProcess({

@@ -1,6 +1,6 @@
 /**
- * FileDisk: file modes, system error codes, and files that are read while they grow. The common
- * contract is tested in tests/contract.
+ * Tests FileDisk's file modes and error codes, and reading files while they grow. The contract that
+ * all disks share is tested in tests/contract.
  */
 
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
@@ -72,7 +72,7 @@ test.each([
   for (const step of startWork) step(disk);
   expect(await isSyncBlocking()).toBe(false);
   for (const step of endWork) step(disk);
-  // After the work, syncs run in the event loop again.
+  // Once the other work has finished, syncs run in the event loop again.
   while (!(await isSyncBlocking()));
   disk.close();
 });
@@ -102,16 +102,16 @@ test("system errors are mapped to DiskError codes", () => {
 });
 
 /**
- * On Linux, fsync and fdatasync of /dev/null and of a folder in /proc fail. So an error proves that the system call was
- * made, and that its error is reported.
+ * On Linux, fsync and fdatasync fail for /dev/null and for folders in /proc. An error therefore
+ * proves both that the system call was made and that its error is reported.
  */
-describe.skipIf(lacksLinux())("the operating system is asked to sync", () => {
+describe.skipIf(lacksLinux())("the sync system call", () => {
   const fast = new FsyncPolicy();
   for (let sync = 0; sync < fsyncLimits.fastSyncsNeeded.atFirst; sync++) fast.record(0, 0);
   const policies = { "thread pool": new FsyncPolicy(), "event loop": fast } as const;
 
   for (const [place, policy] of Object.entries(policies)) {
-    test(`a file, in the ${place}`, async () => {
+    test(`is made for a file that is synced in the ${place}`, async () => {
       symlinkSync("/dev/null", join(folder, "a"));
       const done = Promise.withResolvers<SyncCompleted>();
       const disk = new FileDisk(folder, done.resolve, policy);
@@ -125,18 +125,18 @@ describe.skipIf(lacksLinux())("the operating system is asked to sync", () => {
     });
   }
 
-  test("a file, before the call returns", () => {
+  test("is made for a file before a blocking sync returns", () => {
     symlinkSync("/dev/null", join(folder, "a"));
     expect(() => new FileDisk(folder, () => {}).sync("a")).toThrow("sync a: io");
   });
 
-  test("the names in a folder", () => {
+  test("is made for a folder before a blocking sync returns", () => {
     symlinkSync("/proc/self", join(folder, "data"));
     const disk = new FileDisk(join(folder, "data"), () => {});
     expect(() => disk.syncFolder()).toThrow("syncFolder : io");
   });
 
-  test("the names in a folder, in the thread pool", async () => {
+  test("is made for a folder that is synced in the thread pool", async () => {
     symlinkSync("/proc/self", join(folder, "data"));
     const done = Promise.withResolvers<SyncCompleted>();
     new FileDisk(join(folder, "data"), done.resolve).startFolderSync(7);
@@ -147,13 +147,13 @@ describe.skipIf(lacksLinux())("the operating system is asked to sync", () => {
     });
   });
 
-  test("but not the name of the folder itself, in a parent whose file system has no sync", () => {
+  test("may fail for the parent folder if its file system does not support syncs", () => {
     expect(new FileDisk("/proc/self", () => {}).list()).toContain("status");
   });
 });
 
 test.skipIf(lacksLinux())(
-  "a removed file loses its name at once, and is freed outside the event loop",
+  "a removed file is unlinked immediately, and its space is freed outside the event loop",
   async () => {
     const isOpen = (): boolean =>
       readdirSync("/proc/self/fd").some((descriptor) => {
@@ -171,12 +171,12 @@ test.skipIf(lacksLinux())(
   },
 );
 
-test("an error that is not a system error is not converted", () => {
+test("an error that is not a system error is rethrown unchanged", () => {
   expect(() => diskError("append", "a", new TypeError("a bug"))).toThrow(TypeError);
 });
 
-describe("a journal on the real disk", () => {
-  test("rotates, is synced, and is complete when it is opened again", async () => {
+describe("a journal on a real disk", () => {
+  test("rotates and syncs its segments, and contains all entries when it is reopened", async () => {
     let synced: (input: SyncCompleted) => void = () => {};
     const disk = new FileDisk(folder, (input) => synced(input));
     const { journal } = openJournal({ restore: restoreStore, ...options, disk });

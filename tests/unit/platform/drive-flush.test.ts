@@ -1,4 +1,7 @@
-/** The flush of the drive's cache on macOS. On Linux, `fcntl(F_GETFD)` takes its place. */
+/**
+ * Tests how the drive's cache is flushed on macOS. On Linux, the tests use `fcntl(F_GETFD)` as a
+ * stand-in for the flush.
+ */
 import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -11,20 +14,24 @@ import { lacksLinux } from "../../harness/skip.ts";
 const folder = mkdtempSync(join(tmpdir(), "drive-flush-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-test.skipIf(lacksLinux())("the result of the call is reported, from the worker too", async () => {
-  const call = { library: "libc.so.6", errnoFunction: "__errno_location", command: 1 };
-  const flush = new FcntlFlush(call);
-  const [open, closed] = [1, 60_000];
-  const results = [open, closed, open].map(
-    (file) => new Promise((done) => flush.start(file, done)),
-  );
-  expect(await Promise.all(results)).toMatchObject([null, { code: "EBADF" }, null]);
-  expect(() => flush.now(closed)).toThrow("EBADF");
-  // An unknown command is no failure: the file system can do no more than fsync.
-  expect(() => new FcntlFlush({ ...call, command: 9999 }).now(open)).not.toThrow();
-});
+test.skipIf(lacksLinux())(
+  "the result of the fcntl call is reported, whether it runs inline or in the worker",
+  async () => {
+    const call = { library: "libc.so.6", errnoFunction: "__errno_location", command: 1 };
+    const flush = new FcntlFlush(call);
+    const [open, closed] = [1, 60_000];
+    const results = [open, closed, open].map(
+      (file) => new Promise((done) => flush.start(file, done)),
+    );
+    expect(await Promise.all(results)).toMatchObject([null, { code: "EBADF" }, null]);
+    expect(() => flush.now(closed)).toThrow("EBADF");
+    // An unsupported command is not an error, because it means that the file system offers nothing
+    // stronger than fsync.
+    expect(() => new FcntlFlush({ ...call, command: 9999 }).now(open)).not.toThrow();
+  },
+);
 
-test("a sync waits for the flush outside of the event loop, and fails with it", async () => {
+test("a sync waits for the drive flush outside the event loop, and fails if the flush fails", async () => {
   const error = Object.assign(new Error("EIO"), { code: "EIO" });
   const failing: DriveFlush = {
     now: () => {

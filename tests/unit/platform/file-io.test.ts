@@ -1,4 +1,7 @@
-/** The users of complete reads and writes, when the system transfers only a part. The disk contract runs in this way too. */
+/**
+ * Tests that code that needs complete reads and writes still works when the operating system
+ * transfers only part of the data. The disk contract also runs under these conditions.
+ */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -22,7 +25,7 @@ afterEach(() => {
   rmSync(folder, { recursive: true });
 });
 
-test("an append that fills the disk twice continues each time where it has stopped", () => {
+test("an append that hits a full disk twice resumes where it stopped each time", () => {
   const text = "abcdefghijklmnopqrstuvwxyz";
   disk.create("a", encodeUtf8("0123"));
   disk.extend("a", 32);
@@ -39,21 +42,21 @@ test("an append that fills the disk twice continues each time where it has stopp
   expect(readFileSync(join(folder, "a"), "latin1")).toBe(`0123${text}\0\0`);
 });
 
-test("an extension over several pages reaches its size", () => {
+test("extending a file by several pages reaches the full size despite short writes", () => {
   disk.create("a", encodeUtf8("x"));
   using _ = shortenTransfers();
   disk.extend("a", 3 * 4096);
   expect(readFileSync(join(folder, "a"), "latin1")).toBe("x".padEnd(3 * 4096, "\0"));
 });
 
-test("a journal is created, opened again, and tells its cluster", () => {
+test("a journal can be created, reopened and identified despite short reads and writes", () => {
   using _ = shortenTransfers();
   open(disk);
   expect(open(disk).recovered).toMatchObject({ openCount: 2, truncatedTail: null });
   expect(readJournalCluster(folder)).toBe(cluster);
 });
 
-test("the temporary file of a restore returns what was appended", () => {
+test("a restore's temporary file returns the appended data despite short reads", () => {
   const parts = [1, 2, 3].map((seed) => Uint8Array.from({ length: 900 }, (_, at) => at * seed));
   using spool = new Spool(100);
   for (const part of parts) spool.append(part);

@@ -1,4 +1,7 @@
-/** File locks of journals: one process at a time, and no stale locks. */
+/**
+ * Tests the file locks that protect journals. Only one process can hold a lock at a time, and a
+ * lock never goes stale.
+ */
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -14,14 +17,14 @@ let folder: string;
 beforeEach(() => {
   folder = mkdtempSync(join(tmpdir(), "rusty-boat-lock-"));
 });
-/** Processes to stop after each test, even if it fails. */
+/** Processes to kill after each test, even if the test fails. */
 const holders: Bun.Subprocess[] = [];
 afterEach(() => {
   for (const child of holders.splice(0)) child.kill("SIGKILL");
   rmSync(folder, { recursive: true });
 });
 
-/** Starts a process that acquires the lock and holds it until it ends. */
+/** Starts a process that acquires the lock and holds it until the process exits. */
 async function startHolder(): Promise<Bun.Subprocess> {
   const program = `
     import { lockJournal } from ${JSON.stringify(lockModule)};
@@ -46,8 +49,8 @@ async function lockError(): Promise<OperatorError["details"]> {
   throw new Error("the lock was acquired");
 }
 
-describe("the lock", () => {
-  test("is refused while another process holds it, and the error names that process", async () => {
+describe("a journal's lock", () => {
+  test("cannot be acquired while another process holds it, and the error names that process", async () => {
     const child = await startHolder();
     expect(await lockError()).toMatchObject({
       code: "folder-locked",
@@ -59,7 +62,7 @@ describe("the lock", () => {
     await child.exited;
   });
 
-  test("ends when its process is killed", async () => {
+  test("is released when its process is killed", async () => {
     const child = await startHolder();
     child.kill("SIGKILL");
     await child.exited;
@@ -67,19 +70,19 @@ describe("the lock", () => {
     (await lockJournal(folder, node)).release();
   });
 
-  test("ignores the pid in the file, even if that process is running", async () => {
+  test("ignores the PID in the lock file, even if that process is running", async () => {
     writeFileSync(join(folder, "node1.lock"), `${process.ppid}\n`);
     (await lockJournal(folder, node)).release();
   });
 
-  test("is refused to a second caller in the same process until it is released", async () => {
+  test("cannot be acquired a second time in the same process until it is released", async () => {
     const first = await lockJournal(folder, node);
     expect((await lockError()).code).toBe("folder-locked");
     first.release();
     (await lockJournal(folder, node)).release();
   });
 
-  test("shows only the file that earlier releases lock", async () => {
+  test("hides all of its files except the one that earlier releases lock", async () => {
     const locks = [await lockJournal(folder, node), lockSupervisor(folder)];
     const visible = readdirSync(folder).filter((name) => !name.startsWith("."));
     expect(visible.sort()).toEqual(["cluster.lock.sqlite", "node1.lock.sqlite"]);
@@ -87,7 +90,7 @@ describe("the lock", () => {
     for (const lock of locks) lock.release();
   });
 
-  test("has its pid where an earlier release reads it, if that has used the folder", async () => {
+  test("writes its PID where earlier releases look for it, if one of them has used the folder", async () => {
     writeFileSync(join(folder, ".node1.pid"), "1\n");
     writeFileSync(join(folder, "node1.lock"), "");
     const lock = await lockJournal(folder, node);
@@ -96,13 +99,13 @@ describe("the lock", () => {
     lock.release();
   });
 
-  test("of one node does not block another node", async () => {
+  test("does not block the journal of another node", async () => {
     const first = await lockJournal(folder, node);
     (await lockJournal(folder, nodeId(2))).release();
     first.release();
   });
 });
 
-test("a lock file that cannot be created is an operator error", async () => {
+test("failing to create the lock file throws an OperatorError", async () => {
   await expect(lockJournal(join(folder, "nowhere"), node)).rejects.toThrow(OperatorError);
 });

@@ -1,4 +1,4 @@
-/** What root creates in the folder of another user belongs to that user. */
+/** Tests that files that root creates in another user's folder are owned by that user. */
 import { afterAll, describe, expect, test } from "bun:test";
 import {
   chmodSync,
@@ -55,8 +55,8 @@ const namesIn = (folder: string): string[] =>
 const foreignIn = (folder: string): string[] =>
   namesIn(folder).filter((name) => ownerOf(join(folder, name)) !== userName);
 
-describe.skipIf(lacks("root", canChangeOwners()))("as root", () => {
-  test("an embedded node leaves its folders, files, socket and backup to the user", async () => {
+describe.skipIf(lacks("root", canChangeOwners()))("when running as root", () => {
+  test("an embedded node's folders, files, socket and backup belong to the folder's owner", async () => {
     const folder = createFolder();
     const data = join(folder, "var", "state");
     const options = { data, shared: true, timeoutMs: 60_000, log: () => {} };
@@ -74,7 +74,7 @@ describe.skipIf(lacks("root", canChangeOwners()))("as root", () => {
     expect(foreignIn(folder)).toEqual([]);
   });
 
-  test("the locks of the executable and a new secret belong to the user", async () => {
+  test("the executable's lock files and a new secret belong to the folder's owner", async () => {
     const folder = createFolder();
     const locks = [await lockJournal(folder, nodeId(1)), lockSupervisor(folder)];
     writeSecrets(join(folder, "secret"), [createSecret()]);
@@ -83,7 +83,7 @@ describe.skipIf(lacks("root", canChangeOwners()))("as root", () => {
     expect(foreign).toEqual([]);
   });
 
-  test("a secret that is replaced keeps its owner, whoever owns the folder", () => {
+  test("a replaced secret file keeps its owner, regardless of who owns the folder", () => {
     const ofUser = createFile(join(createFolder({ uid: 0, gid: 0 }), "secret"), user);
     const ofRoot = createFile(join(createFolder(), "secret"));
     for (const path of [ofUser, ofRoot]) writeSecrets(path, [createSecret()]);
@@ -95,13 +95,16 @@ describe.skipIf(lacks("root", canChangeOwners()))("as root", () => {
     ["a volume without a private file of the user", 0o775, 0o644, rootName],
     ["a folder that only root writes", 0o755, 0o600, rootName],
     ["a folder that all users share", 0o1777, 0o600, rootName],
-  ])("in root's own folder, the files decide: %s", (_, folderMode, fileMode, expected) => {
-    const folder = createFolder({ uid: 0, gid: user.gid }, folderMode);
-    createFile(join(folder, "node1.log"), user, fileMode);
-    const path = createFile(join(folder, "new"));
-    inheritOwner(path);
-    expect(ownerOf(path)).toBe(expected);
-  });
+  ])(
+    "in a folder that root owns, a new file's owner is inferred from the permissions and existing files: %s",
+    (_, folderMode, fileMode, expected) => {
+      const folder = createFolder({ uid: 0, gid: user.gid }, folderMode);
+      createFile(join(folder, "node1.log"), user, fileMode);
+      const path = createFile(join(folder, "new"));
+      inheritOwner(path);
+      expect(ownerOf(path)).toBe(expected);
+    },
+  );
 
   test.each([
     ["symbolic", symlinkSync],

@@ -1,4 +1,4 @@
-/** FsyncPolicy: syncs run in the event loop only on a fast disk. */
+/** Tests FsyncPolicy, which runs syncs inline in the event loop only if the disk is fast. */
 import { expect, test } from "bun:test";
 import { FsyncPolicy, fsyncLimits } from "../../../src/platform/disk.ts";
 
@@ -14,16 +14,16 @@ function recordSyncs(
   return policy;
 }
 
-test("`sync` is used only after a series of fast syncs", () => {
+test("syncs run inline only after a series of fast syncs", () => {
   expect(recordSyncs(fastSyncsNeeded.atFirst - 1, 0.2).modeFor(smallBytes)).toBe("thread-pool");
   expect(recordSyncs(fastSyncsNeeded.atFirst, 0.2).modeFor(smallBytes)).toBe("inline");
 });
 
-test("a slow disk always uses `async`", () => {
+test("syncs on a slow disk always use the thread pool", () => {
   expect(recordSyncs(5000, 3).modeFor(smallBytes)).toBe("thread-pool");
 });
 
-test("after one slow sync, a long series of fast ones is required", () => {
+test("after one slow sync, it takes a long series of fast syncs to run inline again", () => {
   const policy = recordSyncs(100, 0.2);
   policy.record(fsyncLimits.slowMs, smallBytes);
   expect(recordSyncs(fastSyncsNeeded.afterSlowSync - 1, 0.2, policy).modeFor(smallBytes)).toBe(
@@ -32,7 +32,7 @@ test("after one slow sync, a long series of fast ones is required", () => {
   expect(recordSyncs(1, 0.2, policy).modeFor(smallBytes)).toBe("inline");
 });
 
-test("large syncs use `async` and do not affect the policy for small ones", () => {
+test("large syncs use the thread pool and do not affect the policy for small syncs", () => {
   const policy = recordSyncs(100, 0.2);
   expect(policy.modeFor(bytesMax + 1)).toBe("thread-pool");
   policy.record(50, bytesMax + 1);
@@ -43,21 +43,21 @@ test.each([
   ["a fast disk whose syncs a busy processor prolongs", [0.4, 1.5, 2.5, 4, 1, 12], "inline"],
   ["a disk that is rarely fast", [0.4, ...Array(15).fill(2)], "thread-pool"],
   ["a disk that is often fast, but slow on average", [0.4, 0.4, 20], "thread-pool"],
-])("%s", (_, durationsMs, mode) => {
+])("chooses the right sync mode for %s", (_, durationsMs, mode) => {
   const policy = recordSyncs(100, 0.2);
   for (let round = 0; round < 100; round++)
     for (const ms of durationsMs) policy.record(ms, smallBytes);
   expect(policy.modeFor(smallBytes)).toBe(mode);
 });
 
-/** A policy that runs syncs inline, in a process with a CPU limit. */
+/** Returns a policy that runs syncs inline, in a simulated container with a CPU limit. */
 function policyInContainer() {
   const container = { throttles: 0 };
   const policy = new FsyncPolicy({ countThrottles: () => container.throttles });
   return { container, policy: recordSyncs(100, 0.2, policy) };
 }
 
-test("syncs that a CPU limit has prolonged stay inline", () => {
+test("syncs stay inline if they are slow only because of CPU throttling", () => {
   const { container, policy } = policyInContainer();
   for (let period = 0; period < 100; period++) {
     container.throttles += 1;
@@ -66,13 +66,13 @@ test("syncs that a CPU limit has prolonged stay inline", () => {
   }
 });
 
-test("a slow disk is detected under a CPU limit too, at its second slow sync", () => {
+test("under CPU throttling, a slow disk is still detected at its second slow sync", () => {
   const { container, policy } = policyInContainer();
   container.throttles += 50;
   expect(recordSyncs(2, 90, policy).modeFor(smallBytes)).toBe("thread-pool");
 });
 
-test("a CPU limit does not excuse a sync that stalls for longer than it pauses a process", () => {
+test("a sync counts as slow if it takes longer than CPU throttling could explain", () => {
   const { container, policy } = policyInContainer();
   container.throttles += 1;
   policy.record(fsyncLimits.throttledMsMax + 1, smallBytes);

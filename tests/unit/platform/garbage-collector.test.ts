@@ -1,4 +1,4 @@
-/** When the garbage of the process is collected. */
+/** Tests when GarbageCollector triggers a collection. */
 import { expect, spyOn, test } from "bun:test";
 import { GarbageCollector, garbageLimits } from "../../../src/platform/garbage-collector.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
@@ -6,7 +6,10 @@ import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 
 const mib = 2 ** 20;
 
-/** A process that has collected once. `fixedBytes` is what no collection frees besides the live objects. */
+/**
+ * Simulates a process that has already run one collection. `fixedBytes` is the memory, apart from
+ * live objects, that no collection can free.
+ */
 function processWith(liveBytes: number, fixedBytes = 60 * mib) {
   const heap = { nowMs: 0, garbageBytes: 0, collections: -1 };
   const residentBytes = (): number => liveBytes + fixedBytes + heap.garbageBytes;
@@ -24,7 +27,10 @@ function processWith(liveBytes: number, fixedBytes = 60 * mib) {
     },
   });
   collector.collectIfDue();
-  /** Returns the highest resident size. */
+  /**
+   * Runs `steps` steps that each take `ms` and create `bytes` of garbage. Returns the peak resident
+   * size.
+   */
   const run = (steps: number, { ms, bytes }: { ms: number; bytes: number }): number => {
     let peak = 0;
     for (let step = 0; step < steps; step++) {
@@ -38,18 +44,18 @@ function processWith(liveBytes: number, fixedBytes = 60 * mib) {
   return { heap, run, collector };
 }
 
-test("the garbage of a large heap stays a small part of it, with few collections", () => {
+test("garbage stays a small fraction of a large heap, with only a few collections", () => {
   const { heap, run } = processWith(1000 * mib);
   expect(run(500, { ms: 20, bytes: 2 * mib })).toBeLessThan(1200 * mib);
   expect(heap.collections).toBeLessThan(14);
 });
 
-test("garbage that grows very fast is bounded too", () => {
+test("garbage is bounded even if it grows very quickly", () => {
   const { run } = processWith(1000 * mib);
   expect(run(500, { ms: 1, bytes: 4 * mib })).toBeLessThan(1220 * mib);
 });
 
-test("garbage is bounded while a long log is applied, when no timer runs", () => {
+test("garbage is bounded while a long log is being applied and no timer can run", () => {
   const { heap, collector } = processWith(200 * mib);
   let peakBytes = 0;
   for (let entry = 0; entry < 2000; entry++) {
@@ -60,7 +66,7 @@ test("garbage is bounded while a long log is applied, when no timer runs", () =>
   expect(peakBytes).toBeLessThan(100 * mib);
 });
 
-test("collections that free little take at most their share of the time", () => {
+test("collections that free little memory stay within their time budget", () => {
   const { heap, run } = processWith(100 * mib, 500 * mib);
   run(1000, { ms: 1, bytes: mib / 4 });
   expect(10 * heap.collections).toBeLessThanOrEqual(heap.nowMs * garbageLimits.timeShareMax);
@@ -69,20 +75,23 @@ test("collections that free little take at most their share of the time", () => 
 test.each([
   [4096, false],
   [300, true],
-])("with a limit of %d MiB, a process of 200 MiB is collected: %p", (limit, isCollected) => {
-  const { heap, run, collector } = processWith(60 * mib);
-  collector.setMemoryMax(limit * mib);
-  run(80, { ms: 20, bytes: mib });
-  expect(heap.collections > 0).toBe(isCollected);
-});
+])(
+  "whether a limit of %d MiB triggers a collection in a 200 MiB process: %p",
+  (limit, isCollected) => {
+    const { heap, run, collector } = processWith(60 * mib);
+    collector.setMemoryMax(limit * mib);
+    run(80, { ms: 20, bytes: mib });
+    expect(heap.collections > 0).toBe(isCollected);
+  },
+);
 
-test("an idle process is collected once per interval, also if that frees too little", () => {
+test("an idle process runs one collection per interval, even if that frees too little", () => {
   const { heap, run } = processWith(100 * mib, 500 * mib);
   run(20, { ms: garbageLimits.intervalMs / 10, bytes: 0 });
   expect(heap.collections).toBe(2);
 });
 
-test("a thread of an application is collected by its traffic, in proportion to its memory", () => {
+test("in an application's thread, traffic triggers collections at intervals proportional to the memory limit", () => {
   let collections = 0;
   const collect = () => collections++;
   const collector = new GarbageCollector({
@@ -98,7 +107,7 @@ test("a thread of an application is collected by its traffic, in proportion to i
   expect(collections).toBe(10);
 });
 
-test("a thread is also collected by the objects that small inputs cause, and only by those", () => {
+test("in a thread, small inputs trigger collections only if they allocate many objects", () => {
   const heap = { garbageBytes: 0, peakBytes: 0, collections: 0 };
   const collector = new GarbageCollector({
     ...{ now: () => 0, residentBytes: null, objectBytes: () => 10 * mib + heap.garbageBytes },
@@ -122,7 +131,7 @@ test("a thread is also collected by the objects that small inputs cause, and onl
   expect(heap.peakBytes).toBeWithin(2 * mib, 3 * mib);
 });
 
-test("the store reports the commands and the blocks that it works on between its traffic", () => {
+test("the store reports the sizes of the commands and snapshot blocks that it processes", () => {
   const sizes: number[] = [];
   const { create, restore } = storeDefinition({ onWork: (bytes) => sizes.push(bytes) });
   const [machine, command] = [create(), encodeCommand({ kind: "register", nonce: 1 })];
@@ -136,7 +145,7 @@ test.each([
   [500, 10],
   [50, 0],
 ])(
-  "with %d MiB of live objects, 80 MiB of traffic cause %d collections of the young ones",
+  "with %d MiB of live objects, 80 MiB of traffic triggers %d young-generation collections",
   (live, expected) => {
     let collections = 0;
     const collector = new GarbageCollector({
@@ -150,7 +159,7 @@ test.each([
   },
 );
 
-test("a process reads its resident size once per MiB of traffic, however many turns that takes", () => {
+test("a process reads its resident size once per MiB of traffic, regardless of the number of turns", () => {
   let reads = 0;
   const collector = new GarbageCollector({
     ...{ now: () => 0, objectBytes: () => 0, collect: () => 0 },
@@ -164,7 +173,7 @@ test("a process reads its resident size once per MiB of traffic, however many tu
   expect(reads).toBe(4);
 });
 
-test("a thread has no timer, so it is also collected by turns without traffic", () => {
+test("in a thread, which has no timer, turns without traffic also trigger a collection", () => {
   const heap = { bytes: 0, collections: 0 };
   const collector = new GarbageCollector({
     ...{ now: () => 0, residentBytes: null, objectBytes: () => heap.bytes },
@@ -176,7 +185,7 @@ test("a thread has no timer, so it is also collected by turns without traffic", 
   expect(heap.collections).toBe(1);
 });
 
-test("long work reads the resident size at intervals, not after every step", () => {
+test("long-running work reads the resident size periodically, not after every step", () => {
   let reads = 0;
   const collector = new GarbageCollector({
     now: () => 0,
@@ -188,7 +197,7 @@ test("long work reads the resident size at intervals, not after every step", () 
   expect(reads).toBeWithin(10, 20);
 });
 
-test("the timer slows down whenever the process is idle, and many small inputs wake it", () => {
+test("the timer slows down whenever the process is idle, and speeds up again after many small inputs", () => {
   const timers = [];
   using _set = spyOn(globalThis, "setTimeout").mockImplementation((call, ms) => {
     timers.push({ call, ms });
@@ -208,8 +217,8 @@ test.each([
   ["far below its limit", 4096, 32],
   ["near its limit", 400, 8],
   ["above its limit", 200, 8],
-])("a process %s (%d MiB) is collected after each %d MiB of growth", (_, limit, growth) => {
-  // The runtime's own memory exceeds `overheadBytes`, as it does under a load of jobs.
+])("a process %s (%d MiB) runs a collection after every %d MiB of growth", (_, limit, growth) => {
+  // The runtime's own memory use exceeds `overheadBytes`, as it does under a heavy job load.
   const { heap, run, collector } = processWith(100 * mib, 200 * mib);
   collector.setMemoryMax(limit * mib);
   const peakBytes = run(10 * (growth + 1), { ms: 100, bytes: mib });
@@ -220,21 +229,24 @@ test.each([
 test.each([
   [4096, 16],
   [200, 64],
-])("with a limit of %d MiB, the resident size is read %d times for 64 units", (limit, expected) => {
-  let reads = 0;
-  const collector = new GarbageCollector({
-    ...{ now: () => 0, objectBytes: () => 0, collect: () => 0 },
-    residentBytes: () => 90 * mib + ++reads,
-  });
-  collector.setMemoryMax(limit * mib);
-  collector.collectIfDue();
-  for (let unit = 0; unit < 64; unit++) collector.onTraffic(garbageLimits.uncheckedBytesMax);
-  expect(reads).toBe(1 + expected);
-  for (let unit = 0; unit < 64; unit++) collector.onWork(garbageLimits.uncheckedWorkBytesMax);
-  expect(reads).toBe(1 + 2 * expected);
-});
+])(
+  "with a limit of %d MiB, the resident size is read %d times per 64 units of traffic or work",
+  (limit, expected) => {
+    let reads = 0;
+    const collector = new GarbageCollector({
+      ...{ now: () => 0, objectBytes: () => 0, collect: () => 0 },
+      residentBytes: () => 90 * mib + ++reads,
+    });
+    collector.setMemoryMax(limit * mib);
+    collector.collectIfDue();
+    for (let unit = 0; unit < 64; unit++) collector.onTraffic(garbageLimits.uncheckedBytesMax);
+    expect(reads).toBe(1 + expected);
+    for (let unit = 0; unit < 64; unit++) collector.onWork(garbageLimits.uncheckedWorkBytesMax);
+    expect(reads).toBe(1 + 2 * expected);
+  },
+);
 
-test("traffic does not read the resident size again if the timer has just read it", () => {
+test("traffic does not trigger another read of the resident size right after the timer has read it", () => {
   let reads = 0;
   const collector = new GarbageCollector({
     ...{ now: () => 0, objectBytes: () => 0, collect: () => 0 },

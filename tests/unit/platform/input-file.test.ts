@@ -11,7 +11,7 @@ afterAll(() => rmSync(folder, { recursive: true }));
 const secret = `peer:${"ab".repeat(32)}\n`;
 const read = (name: string) => Buffer.from(readInputFile(name)).toString();
 
-/** A named pipe that delivers the text once. */
+/** Creates a named pipe that delivers `text` once, and returns its path. */
 function pipeWith(name: string, text: string, mode = "600"): string {
   const path = join(folder, name);
   Bun.spawnSync(["mkfifo", "-m", mode, path]);
@@ -19,7 +19,7 @@ function pipeWith(name: string, text: string, mode = "600"): string {
   return path;
 }
 
-test("a pipe is read once, and outlives its name", () => {
+test("a pipe is read once, and its contents stay available after the pipe is removed", () => {
   const path = pipeWith("once", secret);
   const keys = followSecretFile(path);
   expect(readSecrets(path)).toHaveLength(1);
@@ -27,7 +27,7 @@ test("a pipe is read once, and outlives its name", () => {
   expect([read(path), readSecrets(path).length, keys.of("peer").length]).toEqual([secret, 1, 1]);
 });
 
-test("a file that takes the place of a pipe is read anew each time", () => {
+test("a regular file that replaces a pipe is read again on every call", () => {
   const path = pipeWith("replaced", "pipe");
   expect(read(path)).toBe("pipe");
   writeFileSync(`${path}.new`, "first");
@@ -37,11 +37,11 @@ test("a file that takes the place of a pipe is read anew each time", () => {
   expect(read(path)).toBe("second");
 });
 
-test("an empty pipe is not called a malformed secret", () => {
+test("an empty pipe is reported as empty, not as a malformed secret", () => {
   expect(() => readSecrets(pipeWith("empty", ""))).toThrow("the pipe is empty");
 });
 
-test("a named pipe that every user can read is refused", () => {
+test("a secret in a world-readable named pipe is rejected", () => {
   const path = pipeWith("exposed", secret, "644");
   expect(() => readSecrets(path)).toThrow("every user of this machine");
   expect(read(path)).toBe(secret);
@@ -51,11 +51,11 @@ test("a failed read is reported, not retried", () => {
   expect(() => readInputFile(folder)).toThrow("EISDIR");
 });
 
-test("an endless input is refused", () => {
+test("an endless input is rejected", () => {
   expect(() => readInputFile("/dev/zero")).toThrow("larger than 16 MiB");
 });
 
-test("the exported name of a descriptor works only in a process that has read it", () => {
+test("a file descriptor's exported name works only in a process that has already read it", () => {
   const path = join(folder, "file");
   writeFileSync(path, "text");
   const descriptor = openSync(path, "r");
@@ -68,7 +68,7 @@ test("the exported name of a descriptor works only in a process that has read it
 test.each([
   "readSecrets('/dev/stdin')[0].kind + readSecrets('/dev/stdin').length",
   "(await new Response(streamInputFile('/dev/stdin')).text()).slice(0, 4) + 1",
-])("standard input can be a socket, or a file without a name: %s", async (expression) => {
+])("standard input can be a socket or an unnamed file: %s", async (expression) => {
   const source = join(import.meta.dir, "../../../src/platform");
   const program = `import { readSecrets } from "${source}/secret-file.ts";
     import { streamInputFile } from "${source}/input-file.ts";

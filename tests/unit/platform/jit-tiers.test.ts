@@ -1,4 +1,4 @@
-/** A node executes itself again only if it can repeat its command line exactly. */
+/** Tests that a node re-executes itself only if it can reproduce its command line exactly. */
 import { expect, test } from "bun:test";
 import { hasArguments } from "../../../src/platform/jit-tiers.ts";
 
@@ -9,7 +9,10 @@ test.each([
   ["a further word at the end", ["rusty-boat", "node", "--data", "dä ta", ""], false],
   ["a missing word", ["rusty-boat", "node", "--data"], false],
   ["words that are split differently", ["rusty-boat", "node", "--data", "dä", "ta"], false],
-])("a command line with %s", (_, words, isSame) => {
-  const commandLine = Buffer.from(`${words.join("\0")}\0`);
-  expect(hasArguments(commandLine, ["node", "--data", "dä ta"])).toBe(isSame);
-});
+])(
+  "only an exact match of the arguments is accepted: a command line with %s",
+  (_, words, isSame) => {
+    const commandLine = Buffer.from(`${words.join("\0")}\0`);
+    expect(hasArguments(commandLine, ["node", "--data", "dä ta"])).toBe(isSame);
+  },
+);

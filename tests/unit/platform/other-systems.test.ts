@@ -1,4 +1,7 @@
-/** What differs on Windows, on macOS and on unusual machines, with stand-ins. `verify platforms` runs the real ones that it can. */
+/**
+ * Tests behavior that differs on Windows, on macOS and on unusual machines, using simulated
+ * platforms. `verify platforms` runs on the real platforms where it can.
+ */
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import {
   mkdirSync,
@@ -36,7 +39,7 @@ const onLinux = describe.skipIf(lacksLinux());
 const disk = `const { FileDisk } = await load("platform/disk.ts");`;
 
 onLinux("Windows", () => {
-  test("creates a new folder, and a file with the name of one that was just removed", async () => {
+  test("can create a new folder, and a file with the same name as one that was just removed", async () => {
     const code = `${disk}
       const disk = new FileDisk("a/b", () => {});
       disk.create("x", new Uint8Array(1));
@@ -48,7 +51,7 @@ onLinux("Windows", () => {
     expect(await runAs("windows", folder, code)).toBe("3 0n");
   });
 
-  test("writes a backup to a folder, which it cannot sync", async () => {
+  test("writes a backup to a folder even though folders cannot be synced", async () => {
     const code = `const storage = (await load("backup/target.ts")).folderStorage("backups");
       await storage.prepare();
       await storage.write("file", [new Uint8Array(1)]);
@@ -56,7 +59,7 @@ onLinux("Windows", () => {
     expect(await runAs("windows", folder, code)).toBe("file");
   });
 
-  test("replaces cluster.json although a reader has it open for a moment", async () => {
+  test("replaces cluster.json even if a reader briefly has it open", async () => {
     const code = `
       let refusals = 3;
       wrap(fs, "renameSync", (rename, ...paths) => refusals-- > 0 ? fail("EPERM") : rename(...paths));
@@ -65,7 +68,7 @@ onLinux("Windows", () => {
     expect(await runAs("windows", folder, code)).toBe("cluster.json");
   });
 
-  test("waits for a holder whose pipe is busy, until the signal", async () => {
+  test("keeps waiting for a folder's owner whose pipe is busy, until the wait is aborted", async () => {
     const code = `
       const net = require("node:net");
       const stop = new AbortController();
@@ -83,7 +86,7 @@ onLinux("Windows", () => {
     expect(await runAs("windows", folder, code)).toBe("free true");
   });
 
-  test("asks a node to stop, and says that it cannot pause one", async () => {
+  test("stops a node by sending it a message, and reports that nodes cannot be paused", async () => {
     const code = `
       Bun.spawn = () => ({ exited: new Promise(() => {}), kill: console.log, send: (message) => console.log(isStopRequest(message)) });
       const { spawnNode, isStopRequest } = await load("devcluster/node-process.ts");
@@ -94,7 +97,7 @@ onLinux("Windows", () => {
     expect(await runAs("windows", folder, code)).toBe("true\nnot-on-windows 7\nSIGKILL");
   });
 
-  test("ends the command of a lock with its descendants", async () => {
+  test("kills a lock's command together with its descendants", async () => {
     const code = `
       Bun.spawn = () => ({ pid: 2 ** 30, exited: new Promise(() => {}), kill: console.log });
       Bun.spawnSync = (words) => console.log(words.join(" "));
@@ -105,7 +108,7 @@ onLinux("Windows", () => {
     expect(await runAs("windows", folder, code)).toBe("taskkill /pid 1073741824 /t /f\nSIGKILL");
   });
 
-  test("sets the buffers of a socket, and maps IPv4 addresses on an IPv6 socket", async () => {
+  test("sets a socket's buffer sizes, and uses IPv4-mapped addresses on an IPv6 socket", async () => {
     const code = `
       const sizes = {};
       const symbols = {
@@ -124,7 +127,7 @@ onLinux("Windows", () => {
 });
 
 onLinux("macOS", () => {
-  test("a suspended holder keeps its lock when its queue is full, and a killed one loses it", async () => {
+  test("a suspended process keeps its lock even if its listen queue is full, and a killed process loses it", async () => {
     const locks = `const { acquireSocketLock, findHolder } = await load("platform/locks/socket-lock.ts");`;
     const holder = startAs(
       "macos",
@@ -150,7 +153,7 @@ onLinux("macOS", () => {
     expect(await runAs("macos", folder, code)).toBe("acquired");
   });
 
-  test("flushes the cache of the drive after a file of a backup has its name", async () => {
+  test("flushes the drive's cache after a backup file has been renamed to its final name", async () => {
     const code = `
       const { systemDriveFlush } = await load("platform/drive-flush.ts");
       systemDriveFlush.start = (_, onDone) => (console.log(fs.readdirSync(".").join()), onDone(null));
@@ -158,7 +161,7 @@ onLinux("macOS", () => {
     expect(await runAs("macos", folder, code)).toBe("file");
   });
 
-  test("takes the largest buffers that the kernel does not refuse", async () => {
+  test("falls back to smaller socket buffers until the kernel accepts the size", async () => {
     const code = `
       const sizes = {};
       const { Socket } = require("node:dgram");
@@ -171,8 +174,8 @@ onLinux("macOS", () => {
   });
 });
 
-describe("the creation time of a file", () => {
-  test("is unknown without statx, so a change of the file does not make it a copy", async () => {
+describe("a file's creation time", () => {
+  test("is treated as unknown without statx, so that a modified file is not mistaken for a copy", async () => {
     const code = `${disk}
       const disk = new FileDisk("data", () => {});
       disk.create("x", new Uint8Array(1));
@@ -181,8 +184,8 @@ describe("the creation time of a file", () => {
   });
 
   const lacksUnix = lacks("Unix", process.platform !== "win32");
-  test.skipIf(lacksUnix)("counts for a new file, whose times are equal", () => {
-    // Until the clock of the file system has advanced.
+  test.skipIf(lacksUnix)("is trusted for a new file, even though it equals the change time", () => {
+    // This loop waits until the file system's clock has advanced.
     const timesOf = (path: string) => statSync(path, { bigint: true });
     for (let count = 0; timesOf(folder).ctimeNs === timesOf(folder).birthtimeNs; count++) {
       writeFileSync(join(folder, "tick"), "");
@@ -198,7 +201,7 @@ describe("the creation time of a file", () => {
 });
 
 onLinux("the parents of a data folder", () => {
-  test("are synced if they have a new name, and only a real failure of that counts", async () => {
+  test("are synced if they gain a new entry, and errors that mean the sync is unsupported are ignored", async () => {
     const code = `
       let failure = null;
       wrap(fs, "fsyncSync", (_, file) => failure ? fail(failure) : console.log(fs.readlinkSync("/proc/self/fd/" + file)));
@@ -215,7 +218,7 @@ test.each([
   ["only IPv4", ["127.0.0.1", "10.0.0.1"], "127.0.0.1", "0.0.0.0"],
   ["only IPv6", ["::1", "fd00::1"], "::1", "::"],
   ["addresses that it does not tell", [], "127.0.0.1", "::"],
-])("the hosts of a machine with %s", (_, own, loopback, all) => {
+])("chooses the loopback and wildcard hosts for a machine with %s", (_, own, loopback, all) => {
   expect([loopbackHost(own), hostToBind("localhost", own), hostToReach("::", own)]).toEqual(
     Array(3).fill(loopback),
   );
@@ -223,7 +226,7 @@ test.each([
   expect([hostToReach("0.0.0.0", own), hostToReach("db", own)]).toEqual(["127.0.0.1", "db"]);
 });
 
-test("without 127.0.0.1, a node listens on ::1 by default, and a client looks there", async () => {
+test("on a machine without 127.0.0.1, nodes and clients default to ::1", async () => {
   const code = `
     wrap(require("node:os"), "networkInterfaces", () => ({ lo: [{ address: "::1" }] }));
     const { findCluster } = await load("connection/cluster-search.ts");
@@ -233,7 +236,7 @@ test("without 127.0.0.1, a node listens on ::1 by default, and a client looks th
   expect(await runAs("none", folder, code)).toBe("::1 [::1]:7101");
 });
 
-test("a node learns once which addresses a name has, and whether its socket has their family", async () => {
+test("the resolver reports a name's addresses only once, and a socket can send only to addresses of a matching family", async () => {
   const found: unknown[] = [];
   let now = 0;
   const resolver = new HostResolver({
@@ -247,7 +250,7 @@ test("a node learns once which addresses a name has, and whether its socket has 
   expect(hosts.map((host) => canSendTo(host, "10.0.0.2"))).toEqual([true, true, false, true, true]);
 });
 
-test("a node with several addresses counts once in the error of a client", () => {
+test("a node with several addresses appears only once in a client's error report", () => {
   const nodes = new Nodes(
     ["::1", "a.test"].map((host) => ({ id: nodeId(1), address: { host, port: 1 } })),
   );
@@ -255,17 +258,17 @@ test("a node with several addresses counts once in the error of a client", () =>
   expect(nodes.reports(millis(5))).toMatchObject([{ id: 1, address: { host: "a.test" } }]);
 });
 
-test("a checkout has LF, and `npm start` needs no POSIX shell", () => {
+test("checkouts use LF line endings, and `npm start` does not need a POSIX shell", () => {
   expect(readFileSync(join(import.meta.dir, "../../../.gitattributes"), "utf8")).toMatch(
     /^\* text=auto eol=lf$/m,
   );
-  // cmd.exe takes a slash for an option, unless the path is quoted.
+  // cmd.exe treats a slash as the start of an option unless the path is quoted.
   for (const script of Object.values(scripts))
     for (const command of script.split(" && "))
       expect(command).toMatch(/^(bun|node|tsc|biome|"[\w/-]+") /);
 });
 
-test("free space is counted in fragments where the runtime reports their size", () => {
+test("free space is computed from the fragment size if the runtime reports it", () => {
   const space = { blocks: 9, bavail: 2, bsize: 1 << 20 };
   expect([freeBytesOf(space), freeBytesOf({ ...space, frsize: 4096 })]).toEqual([2 << 20, 8192]);
 });

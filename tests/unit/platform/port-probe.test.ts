@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import { deferred } from "../../../src/platform/deferred.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 
-test("a probe names the address whose port is closed, and not one that is open", async () => {
+test("a probe reports a closed port with its address, and does not report an open port", async () => {
   const local = { host: "127.0.0.1", port: 0 };
   const [arrived, refused] = [deferred(), deferred()];
   const refusals = [];
@@ -24,7 +24,7 @@ test("a probe names the address whose port is closed, and not one that is open",
   }
 });
 
-test("a closed port is reported again at the next probe", async () => {
+test("a closed port is reported again on the next probe", async () => {
   const local = { host: "127.0.0.1", port: 0 };
   let refused = deferred();
   const closed = await openUdpSocket(local, { onDatagram() {} });

@@ -1,8 +1,8 @@
-/** Deferred callbacks, by which each client takes its turns. */
+/** Tests deferred callbacks, which clients use to schedule their turns. */
 import { expect, test } from "bun:test";
 import { RealTime } from "../../../src/platform/real-time.ts";
 
-test("no promise continues between the callbacks of one turn, and later ones get the next turn", async () => {
+test("callbacks deferred together run before any promise continuation, and nested callbacks wait for the next iteration", async () => {
   const { defer } = new RealTime();
   const order: string[] = [];
   const { promise, resolve } = Promise.withResolvers<void>();
@@ -16,7 +16,7 @@ test("no promise continues between the callbacks of one turn, and later ones get
   expect(order).toEqual(["first", "second", "promise", "later"]);
 });
 
-test("a callback that throws does not drop the others", () => {
+test("a callback that throws does not prevent the other callbacks from running", () => {
   const turns: (() => void)[] = [];
   const { setImmediate } = globalThis;
   Object.assign(globalThis, { setImmediate: (turn: () => void) => turns.push(turn) });

@@ -1,4 +1,4 @@
-/** ReplicaDriver: the order of its steps, and disk errors. */
+/** Tests the order of ReplicaDriver's steps and how it handles disk errors. */
 import { expect, test } from "bun:test";
 import { type Millis, millis, nodeId, term } from "../../../src/base/ids.ts";
 import { ReplicaDriver } from "../../../src/platform/replica-driver.ts";
@@ -7,15 +7,18 @@ import { type DiskFaultPlan, SimDisk } from "../../../src/simulator/disk.ts";
 import type { Disk } from "../../../src/storage/disk.ts";
 import { LoneReplica } from "../../harness/lone-replica.ts";
 
-/** After the longest election timeout: a single server elects itself in its first turn. */
+/**
+ * A time after the longest election timeout, so that a single server elects itself in its first
+ * turn.
+ */
 const afterElectionTimeout = millis(5_000);
 
 type Harness = {
   readonly driver: ReplicaDriver;
   readonly lone: LoneReplica;
-  /** Steps in their order: "send", and the kinds of disk operations. */
+  /** The driver's steps in order. Each is either "send" or the kind of a disk operation. */
   readonly steps: readonly string[];
-  /** Times for which the driver has set a timer. */
+  /** The times for which the driver has set a timer. */
   readonly timers: readonly Millis[];
   readonly stopped: Promise<unknown>;
 };
@@ -59,7 +62,7 @@ async function runTurns(isDone: () => boolean): Promise<void> {
   expect(isDone()).toBe(true);
 }
 
-test("datagrams are sent before the disk is written", async () => {
+test("datagrams are sent before the disk write starts", async () => {
   const { steps, driver } = start({ peers: 1, now: afterElectionTimeout });
   await runTurns(() => steps.includes("startSync"));
   driver.stop();
@@ -75,7 +78,7 @@ test("a failed write stops the server, and the remaining disk effects are not pe
   expect(steps).toEqual(["send", "append", "send"]);
 });
 
-test("the timer is replaced if an earlier deadline appears", async () => {
+test("the timer is rescheduled if an earlier deadline appears", async () => {
   const { driver, lone, timers } = start({ peers: 3, now: millis(0) });
   const heartbeat: Message = {
     ...{
@@ -90,14 +93,14 @@ test("the timer is replaced if an earlier deadline appears", async () => {
   };
   await runTurns(() => timers.length === 1);
   expect(timers[0]).toBeGreaterThanOrEqual(600);
-  // The heartbeat has a new term: the driver writes and syncs it, and the journal writes its
-  // trailer 200 ms later, long before an election timeout.
+  // The heartbeat has a new term, which the driver writes and syncs. The journal then writes its
+  // trailer 200 ms later, long before the election timeout.
   driver.push(lone.fromPeer(heartbeat));
   await runTurns(() => timers.includes(millis(200)));
   driver.stop();
 });
 
-test("each MiB of datagrams is handled at once, and each datagram only once", () => {
+test("datagrams are handled as soon as 1 MiB has accumulated, and each is handled only once", () => {
   const handled = [];
   const driver = new ReplicaDriver({
     replica: {
@@ -106,7 +109,7 @@ test("each MiB of datagrams is handled at once, and each datagram only once", ()
         return { datagrams: [], events: [], disk: [], stop: null, wakeAt: Infinity };
       },
     },
-    // No turn is ever scheduled, as under a flood that keeps the event loop busy.
+    // Deferred turns never run, as if a flood of datagrams were keeping the event loop busy.
     clock: { now: () => 0, scheduleAt: () => () => {}, defer() {} },
     send() {},
     onStopped: (error) => expect.unreachable(error),

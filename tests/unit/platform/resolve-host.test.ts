@@ -1,9 +1,12 @@
-/** Host names are resolved while a program runs. */
+/** Tests how host names are resolved and refreshed while a process is running. */
 import { expect, test } from "bun:test";
 import { type Millis, millis } from "../../../src/base/ids.ts";
 import { HostResolver } from "../../../src/platform/resolve-host.ts";
 
-/** A resolver whose lookups end at once, and whose clock stands still. */
+/**
+ * Returns a resolver whose lookups complete immediately and whose clock advances only when the test
+ * calls `wait`.
+ */
 function fakeResolver() {
   const names = new Map<string, readonly string[]>();
   const failures: string[] = [];
@@ -13,7 +16,7 @@ function fakeResolver() {
     clock: { now: () => now },
     onFailure: (host) => failures.push(host),
   });
-  /** The addresses after a lookup that starts now, if one is due. */
+  /** Starts a lookup if one is due, waits for it, and returns the host's addresses. */
   const addressesOf = async (host: string): Promise<readonly string[]> => {
     resolver.addressesOf(host);
     await Promise.resolve();
@@ -23,7 +26,7 @@ function fakeResolver() {
   return { names, failures, addressesOf, wait: (ms: number) => (now = millis(now + ms)) };
 }
 
-test("a name is looked up again while it is in use", async () => {
+test("a name is looked up again periodically while it is in use", async () => {
   const { names, addressesOf, wait } = fakeResolver();
   names.set("db-2", ["10.0.0.2"]);
   expect(await addressesOf("db-2")).toEqual(["10.0.0.2"]);
@@ -33,7 +36,7 @@ test("a name is looked up again while it is in use", async () => {
   expect(await addressesOf("db-2")).toEqual(["10.0.0.9"]);
 });
 
-test("a name that cannot be resolved is reported once, and keeps its last address", async () => {
+test("a name that cannot be resolved is reported once and keeps its last known address", async () => {
   const { names, failures, addressesOf, wait } = fakeResolver();
   expect(await addressesOf("db-2")).toEqual([]);
   wait(1000);
@@ -48,7 +51,7 @@ test("a name that cannot be resolved is reported once, and keeps its last addres
   expect(failures).toEqual(["db-2", "db-2"]);
 });
 
-test("numeric hosts need no lookup", async () => {
+test("IP addresses and localhost need no lookup", async () => {
   const { failures, addressesOf } = fakeResolver();
   expect(await addressesOf("10.0.0.1")).toEqual(["10.0.0.1"]);
   expect(await addressesOf("0:0::1")).toEqual(["::1"]);
@@ -56,7 +59,7 @@ test("numeric hosts need no lookup", async () => {
   expect(failures).toEqual([]);
 });
 
-test("a name that is no longer used leaves the cache, and a full cache still serves its names", async () => {
+test("unused names are evicted from the cache, and a full cache still serves the names that it holds", async () => {
   const { names, addressesOf, wait } = fakeResolver();
   for (let at = 0; at <= 256; at++) names.set(`db-${at}`, [`10.0.1.${at}`]);
   for (let at = 0; at < 256; at++) await addressesOf(`db-${at}`);

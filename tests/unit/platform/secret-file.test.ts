@@ -1,4 +1,7 @@
-/** Processes follow their secret file, and keep their keys if it becomes invalid. */
+/**
+ * Tests that a process picks up changes to its secret file, and keeps its keys if the file becomes
+ * invalid.
+ */
 import { afterAll, expect, spyOn, test } from "bun:test";
 import * as fs from "node:fs";
 import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -19,7 +22,7 @@ const folder = mkdtempSync(join(tmpdir(), "rusty-boat-secret-"));
 const path = join(folder, "secret");
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-test("a running process has the keys that the file contains now, the newest first", () => {
+test("a running process uses the keys that are currently in the file, newest first", () => {
   const [first, second] = [createSecret(), createSecret()];
   writeSecrets(path, [first]);
   const keys = followSecretFile(path);
@@ -31,7 +34,7 @@ test("a running process has the keys that the file contains now, the newest firs
 });
 
 posixTest(
-  "a process keeps its keys if the new file is damaged, missing, exposed, or for another role",
+  "a process keeps its keys if the new file is corrupt, missing, world-readable or for a different role",
   () => {
     const [secret, other] = [createSecret(), createSecret()];
     writeSecrets(path, [secret]);
@@ -57,28 +60,31 @@ posixTest(
   },
 );
 
-posixTest("for an exposed file, `chmod` is the advice only if this process could run it", () => {
-  const file = join(folder, "exposed");
-  writeSecrets(file, [createSecret()]);
-  chmodSync(file, 0o644);
-  const advice = (): readonly unknown[] => {
-    try {
-      return readSecrets(file);
-    } catch (error) {
-      return (error as OperatorError).details.suggestions;
-    }
-  };
-  const mount = expect.stringContaining("defaultMode: 0440");
-  expect(advice()).toEqual([`chmod 600 ${file}`, mount]);
-  const access = spyOn(fs, "accessSync").mockImplementation(() => {
-    throw Object.assign(new Error("read-only file system"), { code: "EROFS" });
-  });
-  const onReadOnlyMount = advice();
-  access.mockRestore();
-  expect(onReadOnlyMount).toEqual([expect.stringContaining("at the source of the mount"), mount]);
-});
+posixTest(
+  "the error for a world-readable file suggests `chmod` only if this process could run it",
+  () => {
+    const file = join(folder, "exposed");
+    writeSecrets(file, [createSecret()]);
+    chmodSync(file, 0o644);
+    const advice = (): readonly unknown[] => {
+      try {
+        return readSecrets(file);
+      } catch (error) {
+        return (error as OperatorError).details.suggestions;
+      }
+    };
+    const mount = expect.stringContaining("defaultMode: 0440");
+    expect(advice()).toEqual([`chmod 600 ${file}`, mount]);
+    const access = spyOn(fs, "accessSync").mockImplementation(() => {
+      throw Object.assign(new Error("read-only file system"), { code: "EROFS" });
+    });
+    const onReadOnlyMount = advice();
+    access.mockRestore();
+    expect(onReadOnlyMount).toEqual([expect.stringContaining("at the source of the mount"), mount]);
+  },
+);
 
-posixTest("if the file cannot be read any more, the process keeps its keys", () => {
+posixTest("a process keeps its keys if the file becomes unreadable", () => {
   const file = join(folder, "unreadable");
   writeSecrets(file, [createSecret()]);
   const problems: string[] = [];

@@ -1,4 +1,4 @@
-/** Bursts between real sockets, with and without the offloads of the kernel. */
+/** Tests bursts of datagrams between real sockets, with and without the kernel's UDP offloads. */
 import { afterEach, expect, mock, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
 import { millis } from "../../../src/base/ids.ts";
@@ -19,7 +19,7 @@ const trial = await openUdpSocket(local, { onDatagram() {} });
 trial.close();
 const lacksSegments = lacks("a kernel with UDP_SEGMENT", trial.acceptsSegments);
 
-/** Sends the buffers, and returns the sizes in which they arrive. */
+/** Sends the buffers and returns the sizes of the buffers that the receiver gets. */
 async function sizesAfter(buffers, { acceptsJoined = false } = {}) {
   const expected = concat(buffers.map(({ bytes }) => bytes));
   const received = [];
@@ -41,19 +41,22 @@ async function sizesAfter(buffers, { acceptsJoined = false } = {}) {
 
 const burst = { bytes: bodyOf(2500), segmentBytes: 1200 };
 
-test.skipIf(lacksSegments)("the kernel cuts a burst, and no datagram after it", async () => {
-  expect(await sizesAfter([burst, { bytes: bodyOf(3000) }])).toEqual([1200, 1200, 100, 3000]);
-});
+test.skipIf(lacksSegments)(
+  "the kernel splits a burst into segments, but does not split the datagram that follows it",
+  async () => {
+    expect(await sizesAfter([burst, { bytes: bodyOf(3000) }])).toEqual([1200, 1200, 100, 3000]);
+  },
+);
 
 test.skipIf(lacksSegments)(
-  "a burst arrives as one buffer if the receiver accepts that",
+  "a burst arrives as one buffer if the receiver accepts joined datagrams",
   async () => {
     expect(await sizesAfter([burst], { acceptsJoined: true })).toEqual([2500]);
   },
 );
 
 test.skipIf(lacksSegments)(
-  "a burst that the kernel refuses is sent datagram by datagram",
+  "a burst that the kernel rejects is sent one datagram at a time",
   async () => {
     const tooMany = { bytes: bodyOf(200 * 10), segmentBytes: 10 };
     expect(await sizesAfter([tooMany], { acceptsJoined: true })).toEqual(Array(200).fill(10));
@@ -66,7 +69,7 @@ test.each([
   ["off", "on"],
   ["off", "off"],
 ])(
-  "1 MiB is streamed with the offloads %s at the sender and %s at the receiver",
+  "1 MiB can be streamed with offloads %s at the sender and %s at the receiver",
   async (...modes) => {
     const body = bodyOf(1 << 20);
     const arrived = Promise.withResolvers();
@@ -98,14 +101,14 @@ test("a datagram that is too large for the path is not reported as a refused con
   if (lacks("IPv6 on loopback", socket !== null)) return;
   sockets.push(socket);
   const to = socket.address;
-  // With its headers, this is more than the 65,536 bytes of loopback.
+  // With its headers, this datagram exceeds the loopback MTU of 65,536 bytes.
   socket.send([{ to, bytes: new Uint8Array(65_500), isMtuProbe: true }]);
   socket.send([{ to, bytes: bodyOf(1) }]);
   await arrived.promise;
   expect(refusals).toBe(0);
 });
 
-test("a socket frees a large buffer after its receiver has returned, unless that keeps it", async () => {
+test("a socket frees a large buffer after the handler returns, unless the handler keeps its buffers", async () => {
   const lengthsOf = async (options) => {
     const { promise, resolve } = Promise.withResolvers();
     const onDatagram = (_, bytes) => resolve({ bytes, length: bytes.length });
@@ -119,7 +122,7 @@ test("a socket frees a large buffer after its receiver has returned, unless that
   expect(await lengthsOf({ keepsBytes: false })).toEqual([20_000, 0]);
 });
 
-test("the channels let their socket free its buffers", async () => {
+test("secure channels allow their socket to free its buffers", async () => {
   const openSocket = mock(openUdpSocket);
   const me = { cluster: 1, node: 1, incarnation: 1 };
   const options = { me, keys: wellKnownKeys, datagramBytesMax: 1200, onDatagram() {} };

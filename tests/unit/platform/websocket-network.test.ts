@@ -1,4 +1,4 @@
-/** A client moves to the next gateway, in whatever way its connection fails. */
+/** Tests that a client moves on to the next gateway, no matter how its connection fails. */
 import { expect, test } from "bun:test";
 import {
   encodeFrame,
@@ -7,7 +7,10 @@ import {
 } from "../../../src/platform/websocket-network.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
 
-/** What a socket does after it was created. It reports by events, as the runtimes do. */
+/**
+ * The ways in which a socket can fail after it is created. As in the real runtimes, a socket
+ * reports its state through events.
+ */
 const behaviors: Record<string, (socket: FakeSocket) => void> = {
   "error-without-close": (socket) => socket.emit("error"),
   "close-without-error": (socket) => socket.emit("close"),
@@ -45,7 +48,9 @@ class FakeSocket extends EventTarget {
     if (this.echoes) queue.push(() => this.receive(frame.slice().buffer));
   }
 
-  /** As in Node.js 22. */
+  /**
+   * Closes the socket. As in Node.js 22, closing a socket that is still connecting emits an error.
+   */
   close(): void {
     this.isClosed = true;
     if (this.readyState === 0) this.emit("error");
@@ -54,7 +59,10 @@ class FakeSocket extends EventTarget {
 
 const queue: (() => void)[] = [];
 
-/** The host of a URL names the behavior of its sockets; any other host works. */
+/**
+ * Returns a fake runtime in which a URL's host name selects an entry of `behaviors`. Sockets to any
+ * other host work normally.
+ */
 function fakeRuntime() {
   const clock = new SimClock();
   const sockets: FakeSocket[] = [];
@@ -72,7 +80,7 @@ function fakeRuntime() {
 
 const datagram = { to: { host: "10.0.0.1", port: 7101 }, bytes: Uint8Array.of(7) };
 
-/** A client that sends every 200 ms. */
+/** Starts a client whose `run` method sends a datagram every 200 ms. */
 function start(...hosts: readonly string[]) {
   const runtime = fakeRuntime();
   const client = { ...runtime, received: 0 };
@@ -93,7 +101,7 @@ function start(...hosts: readonly string[]) {
 }
 
 test.each(Object.keys(behaviors))(
-  "%s: the next gateway is in use within half of the default timeout, and stays",
+  "%s: the client switches to the next gateway within half the default timeout and stays there",
   (name) => {
     const client = start(name, "works");
     client.run(2400);
@@ -105,14 +113,14 @@ test.each(Object.keys(behaviors))(
   },
 );
 
-test.each(Object.keys(behaviors))("%s: the greeting fails with a reason", async (name) => {
+test.each(Object.keys(behaviors))("%s: reading the greeting fails with a reason", async (name) => {
   const runtime = fakeRuntime();
   const greeting = readGreeting([`ws://${name}`], runtime);
   runtime.clock.advance(5000);
   await expect(greeting).rejects.toMatchObject({ errors: [expect.any(Error)] });
 });
 
-test("a connection that has worked and becomes silent is replaced, and its late messages are ignored", () => {
+test("a working connection that goes silent is replaced, and its late messages are ignored", () => {
   const client = start("works");
   client.run(10_000);
   const first = client.sockets[0]!;
@@ -126,7 +134,7 @@ test("a connection that has worked and becomes silent is replaced, and its late 
   expect([client.received, client.sockets.length]).toEqual([received, 2]);
 });
 
-test("an idle connection stays, also after a datagram that has no response", () => {
+test("an idle connection stays open, even after a datagram that gets no response", () => {
   const client = start("works");
   client.run(1000);
   client.sockets[0]!.echoes = false;
@@ -135,7 +143,7 @@ test("an idle connection stays, also after a datagram that has no response", () 
   expect(client.sockets.length).toBe(1);
 });
 
-test("the attempts continue at a bounded rate, until the client is closed", () => {
+test("reconnection attempts continue at a limited rate until the client is closed", () => {
   const client = start("error-without-close");
   client.run(60_000);
   const attempts = client.sockets.length;
@@ -145,7 +153,7 @@ test("the attempts continue at a bounded rate, until the client is closed", () =
   expect(client.sockets.length).toBe(attempts);
 });
 
-test("each new connection that falls silent is replaced as quickly as the first one", () => {
+test("each new connection that goes silent is replaced as quickly as the first one", () => {
   const client = start("works");
   for (let lost = 0; lost < 8; lost++) {
     client.run(1000);
@@ -155,7 +163,7 @@ test("each new connection that falls silent is replaced as quickly as the first 
   }
 });
 
-test("a connection that has opened stays, even if nothing is ever sent", () => {
+test("a connection stays open even if nothing is ever sent", () => {
   const client = start("works");
   client.clock.advance(600_000);
   expect(client.sockets.map(({ isClosed }) => isClosed)).toEqual([false]);

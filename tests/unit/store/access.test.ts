@@ -1,4 +1,7 @@
-/** Rights as intervals, and the table of principals in snapshots and after a recovery. */
+/**
+ * Tests access rights as key intervals, and the table of principals in snapshots and after a
+ * recovery.
+ */
 
 import { expect, test } from "bun:test";
 import { encodeUtf8, fromBinaryString } from "../../../src/base/bytes.ts";
@@ -21,7 +24,7 @@ import {
 } from "../../../src/store/operations/rights.ts";
 import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
 
-test("the rights cover exactly the keys and the ranges that the grants contain", () => {
+test("rights cover exactly the keys and ranges that their grants contain", () => {
   const letters = ["\0", "a", "\xff"];
   const longer = (words: string[]) => [
     "",
@@ -53,7 +56,7 @@ test("the rights cover exactly the keys and the ranges that the grants contain",
   expect(wrong).toEqual([]);
 });
 
-test("the prefixes of names are those that the library uses", () => {
+test("the store's prefixes for locks, queues and rate limits match the ones that the library uses", () => {
   const locks = ["lock", "elect", "semaphore"].map((kind) => queuePrefix({ kind, name: "" }));
   expect(namePrefixes).toEqual([
     ...locks.map((one) => one.slice(0, -1)),
@@ -62,7 +65,7 @@ test("the prefixes of names are those that the library uses", () => {
   ]);
 });
 
-test("a right to write alone permits no operation whose reply depends on the value", () => {
+test("write-only access does not allow operations whose reply depends on the existing value", () => {
   const rights = rightsOf([{ access: "write", from: "", to: "", coversNames: false }]);
   const value = encodeUtf8("1");
   const missingRight = (operation) => authorize({ actor: { name: "u", rights } }, operation)?.right;
@@ -109,14 +112,14 @@ function machineAfter(log) {
   return machine;
 }
 
-test("a command with an author is decoded as it was encoded, and needs level 2", () => {
+test("a command with an author survives an encoding round trip and requires level 2", () => {
   expect(entries.map(({ body }) => decodeCommand(body))).toEqual(commands);
   expect(storeDefinition().create().apply(entries[2].body, entries[2], null)).toBeNull();
   for (let length = 0; length < entries[3].body.length; length++)
     expect(decodeCommand(entries[3].body.subarray(0, length))).toBeNull();
 });
 
-test("a snapshot has the keys, the authors, and the owners of sessions and leases", () => {
+test("a snapshot preserves named keys, the authors of changes, and the owners of sessions and leases", () => {
   const reader = machineAfter(entries).snapshot(1 << 15);
   const loader = storeDefinition().restore(latestLevel);
   for (let block = reader.next(); block !== null; block = reader.next())
@@ -132,7 +135,7 @@ test("a snapshot has the keys, the authors, and the owners of sessions and lease
   expect(keys.has("b/1")).toBe(false);
 });
 
-test("a recovery revokes all named keys, because the log may lack a revocation", () => {
+test("a recovery revokes all named keys, because the log may be missing a revocation", () => {
   const recover = (log, snapshot) =>
     recoveryJumpEntries(log, {
       snapshotRevision: 1,
