@@ -1,4 +1,7 @@
-/** Maintenance.Snapshot. tests/long/cluster/etcd-compared.test.ts saves a file with etcdctl and restores it. */
+/**
+ * Tests Maintenance.Snapshot. tests/long/cluster/etcd-compared.test.ts also saves a snapshot with
+ * etcdctl and restores it.
+ */
 import { expect, test } from "bun:test";
 import { concat, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
@@ -14,7 +17,10 @@ import { simulatedEtcd } from "./simulated-etcd.ts";
 
 type Pause = (store: EtcdServices["store"], call: Call) => Promise<unknown>;
 
-/** Saves two keys in two pages. The second one is read after `pause`. */
+/**
+ * Takes a snapshot of a store with two keys, one key per page. `pause` runs between the first page
+ * and the second.
+ */
 async function save(pause: Pause) {
   const { cluster, store } = await simulatedEtcd();
   for (const key of ["a", "b"]) await store.request(putOperation(key, encodeUtf8("ü")));
@@ -40,7 +46,7 @@ async function save(pause: Pause) {
 const overwrite = (store: EtcdServices["store"]) =>
   store.request(putOperation("b", encodeUtf8("later")));
 
-test("a snapshot is an export of one revision, with a size that etcdctl accepts", async () => {
+test("a snapshot is an export of a single revision, padded to a size that etcdctl accepts", async () => {
   const { error, file, responses } = await save(overwrite);
   expect(error).toBeNull();
   expect(decodeUtf8(file)?.trimEnd().split("\n")).toEqual([
@@ -53,7 +59,7 @@ test("a snapshot is an export of one revision, with a size that etcdctl accepts"
   expect(responses.map(({ remainingBytes }) => remainingBytes)).toEqual([1, 1, 1, 0]);
 });
 
-test("if its revision is compacted, a snapshot has a later one, with its leases", async () => {
+test("if its revision is compacted midway, a snapshot switches to a later revision and includes its TTLs", async () => {
   const { error, file } = await save(async (store) => {
     await store.request(
       putOperation("b", encodeUtf8("later"), { expiry: { kind: "ttl", ttlMs: 60_000 } }),
@@ -74,12 +80,12 @@ test("if its revision is compacted, a snapshot has a later one, with its leases"
   ]);
 });
 
-test("the server reads no page after the client has cancelled", async () => {
+test("the gateway reads no further page after the client cancels", async () => {
   const { pages } = await save((store, call) => overwrite(store).then(() => call.cancel()));
   expect(pages).toBe(1);
 });
 
-test("calls are limited, and a reader that stalls gets an error and frees its place", async () => {
+test("concurrent snapshot calls are limited, and a stalled reader gets an error and frees its slot", async () => {
   const { cluster, store } = await simulatedEtcd();
   const options = { signal: new AbortController().signal, stallMsMax: 1 };
   const stalled = { send: () => new Promise<void>(() => undefined) };
@@ -94,7 +100,7 @@ test("calls are limited, and a reader that stalls gets an error and frees its pl
   await cluster.close();
 });
 
-test("the status has the size of the store, and the alarms", async () => {
+test("the status includes the store's size and its alarms", async () => {
   const { cluster, store } = await simulatedEtcd();
   const status =
     parseNodeStatus(`(node 1 (role leader) (term 3) (leader 1) (commit 7) (log (last 7))
@@ -106,7 +112,7 @@ test("the status has the size of the store, and the alarms", async () => {
   await cluster.close();
 });
 
-test("a value that is larger than one response arrives whole", async () => {
+test("a value that is larger than one response arrives intact", async () => {
   const value = "x".repeat(100_000);
   const { error, file } = await save(async (store) => {
     await store.request(putOperation("b", encodeUtf8(value)));

@@ -1,4 +1,7 @@
-/** The server for etcd clients reads from a node that is behind only what its earlier responses permit. */
+/**
+ * Checks that the etcd gateway's reads from a lagging node stay consistent with the responses that
+ * it has already sent.
+ */
 import { expect, test } from "bun:test";
 import { millis, revision } from "../../../src/base/ids.ts";
 import type { Request } from "../../../src/client/request.ts";
@@ -6,7 +9,10 @@ import type { Client } from "../../../src/connection/client.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
 import { listAllKeys, type Reply } from "../../../src/store/operations/command.ts";
 
-/** A cluster in which the node that answers stale reads has not applied the compaction of revision 5. */
+/**
+ * Simulates a cluster in which the node that serves stale reads has not yet applied the compaction
+ * at revision 5.
+ */
 function reply({ operation, consistency }: Request): Reply {
   if (operation.kind === "compact") return { kind: "compacted", revision: operation.revision };
   if (operation.kind === "history")
@@ -22,7 +28,7 @@ function reply({ operation, consistency }: Request): Reply {
     : { kind: "revision-unavailable", revision: revision(4) };
 }
 
-test("a compacted revision cannot be read from a node that is behind", async () => {
+test("a compacted revision cannot be read even from a lagging node that still has it", async () => {
   const request = async (sent: Request) => ({ kind: "committed", reply: reply(sent), term: 1 });
   const store = new EtcdStore({ now: millis(0), request } as unknown as Client, 1);
   const read = () => store.list(listAllKeys, { revision: 4, isStale: true });

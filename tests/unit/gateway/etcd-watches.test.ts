@@ -1,4 +1,7 @@
-/** Streams of etcd's Watch service, on a simulated cluster. The right values are the responses of etcd 3.7.4. */
+/**
+ * Tests etcd Watch streams on a simulated cluster. The expected values are the responses of etcd
+ * 3.7.4.
+ */
 
 import { expect, onTestFinished, test } from "bun:test";
 import { compact } from "../../../src/gateway/etcd/keys/writes.ts";
@@ -47,7 +50,7 @@ async function startGateway(nodes = 1) {
   return { cluster, boat, store, feed, put, open };
 }
 
-test("watches that resume one after the other share a read, and each gets its event", async () => {
+test("watches that are resumed one after another share a single read, and each receives its event", async () => {
   const { cluster, store, put, open } = await startGateway();
   await Promise.all(upTo(300).map((at) => put(`w/${at}`)));
   let reads = 0;
@@ -56,7 +59,7 @@ test("watches that resume one after the other share a read, and each gets its ev
     reads += 1;
     return request(operation);
   };
-  // As Go's client: the next one after each response.
+  // Like etcd's Go client, create the next watch after each response.
   let created = 0;
   const resume = async () => {
     if (created < 300) stream.create({ key: `w/${created++}`, startRevision: 2 });
@@ -71,7 +74,7 @@ test("watches that resume one after the other share a read, and each gets its ev
   expect({ reads, errors: stream.errors }).toEqual({ reads: 1, errors: [] });
 });
 
-test("a watch gets each change once, with its previous value, while leaders fail", async () => {
+test("a watch receives each change exactly once, with its previous value, across leader failures", async () => {
   const { cluster, put, open } = await startGateway(3);
   const stream = open({ requiresLeader: true });
   stream.create({ key: "k", prevKv: true });
@@ -92,7 +95,7 @@ test("a watch gets each change once, with its previous value, while leaders fail
   expect(stream.errors).toEqual([]);
 });
 
-test("without a leader, only a stream with RequireLeader ends; a pause of the server ends none", async () => {
+test("losing the leader closes only streams with RequireLeader, and suspending the gateway closes no stream", async () => {
   const { cluster, boat, put, open } = await startGateway();
   const [strict, patient] = [open({ requiresLeader: true }), open()];
   strict.create({ key: "k" });
@@ -112,7 +115,7 @@ test("without a leader, only a stream with RequireLeader ends; a pause of the se
   expect(patient.revisions()).toEqual([2]);
 });
 
-test("a client that stalls during a burst delays no other one, and then gets everything", async () => {
+test("a client that stalls during a burst does not delay other clients, and later receives every event", async () => {
   const { cluster, put, open } = await startGateway();
   const stall = Promise.withResolvers<void>();
   const [slow, fast] = [open({ onSend: () => stall.promise }), open()];
@@ -126,10 +129,11 @@ test("a client that stalls during a burst delays no other one, and then gets eve
   expect(slow.revisions()).toEqual(fast.revisions());
 });
 
-test("under constant writes, a progress response comes between the events before and after it", async () => {
+test("under constant writes, a progress response follows all events up to its revision and precedes all later events", async () => {
   const { cluster, store, put, open } = await startGateway();
   await Promise.all(upTo(30).map((at) => put(`slow${at}`)));
-  // One watch is always behind, because it waits for its previous values. Another one has no events.
+  // The "slow" watch always lags because it has to wait for its previous values. The "idle" watch
+  // has no events.
   const get = store.sharedGet.bind(store);
   store.sharedGet = (operation) => cluster.advance("50ms").then(() => get(operation));
   const stream = open();
@@ -152,7 +156,7 @@ test("under constant writes, a progress response comes between the events before
   expect(stream.revisions()).toHaveLength(60);
 });
 
-test("an idle watch that asks for it gets the current revision at each interval, unless it starts in the future", async () => {
+test("an idle watch with progress_notify receives the current revision at each interval, unless it starts at a future revision", async () => {
   const { cluster, put, open } = await startGateway();
   const stream = open();
   for (const key of ["idle", "busy"]) stream.create({ key, progressNotify: true });
@@ -167,7 +171,7 @@ test("an idle watch that asks for it gets the current revision at each interval,
   expect(notifications).toMatchObject([{ watchId: 0, header: { revision: 2 } }]);
 });
 
-test("a watch can start at the revision of a compaction, but not before it", async () => {
+test("a watch can start at the compaction revision, but not before it", async () => {
   const { cluster, store, feed, put, open } = await startGateway();
   await put("k");
   await store.request({ kind: "delete", key: "k" });
@@ -181,7 +185,7 @@ test("a watch can start at the revision of a compaction, but not before it", asy
   expect(before.responses.at(-1)).toMatchObject({ canceled: true, compactRevision: 3 });
 });
 
-test("if another server has compacted its first revision, a watch is told one at which it can start", async () => {
+test("if another gateway has compacted a watch's start revision, the watch is canceled with a revision at which it can start", async () => {
   const { cluster, store, put, open } = await startGateway();
   for (const _ of upTo(2)) await put("k");
   await store.request({ kind: "compact", revision: store.revision });
@@ -191,7 +195,7 @@ test("if another server has compacted its first revision, a watch is told one at
   expect(stream.responses.at(-1)).toMatchObject({ canceled: true, compactRevision: 4 });
 });
 
-test("the id of a cancelled watch can be used again", async () => {
+test("a canceled watch's ID can be reused", async () => {
   const { cluster, put, open } = await startGateway();
   const stream = open();
   for (const _ of ["first watch", "second watch"]) {
@@ -204,7 +208,7 @@ test("the id of a cancelled watch can be used again", async () => {
   expect(stream.revisions()).toEqual([2, 3]);
 });
 
-test("a stream limits its waiting requests, not all that it ever had", async () => {
+test("a stream limits the number of pending requests, not the total number", async () => {
   const { open } = await startGateway();
   const stream = open();
   for (let round = 0; round < 3; round++) {
@@ -214,7 +218,7 @@ test("a stream limits its waiting requests, not all that it ever had", async () 
   expect(stream.errors).toEqual([]);
 });
 
-test("a request for progress that arrives during the last response gets one of its own", async () => {
+test("a progress request that arrives while the previous response is being sent gets its own response", async () => {
   const { cluster, open } = await startGateway();
   let requestsLeft = 0;
   const stream = open({
@@ -231,7 +235,7 @@ test("a request for progress that arrives during the last response gets one of i
   expect(stream.responses.filter(({ created }) => !created)).toHaveLength(2);
 });
 
-test("notifications of progress resume after an interval that had an event", async () => {
+test("progress notifications resume after an interval that contained an event", async () => {
   const { cluster, put, open } = await startGateway();
   const stream = open();
   stream.create({ key: "k", progressNotify: true });
@@ -259,7 +263,7 @@ test("one large revision is split into fragments of at most 1 MiB", async () => 
   ]);
 });
 
-test("a closed stream leaves no reader, and the next stream also notices a lost leader", async () => {
+test("closing a stream removes its reader from the feed, and a later stream still detects the loss of the leader", async () => {
   const { cluster, feed, open } = await startGateway();
   const first = open({ requiresLeader: true });
   first.create({ key: "k" });

@@ -1,4 +1,7 @@
-/** A sample of `bun run verify fuzz`: what etcd's clients send. */
+/**
+ * Runs a small sample of `bun run verify fuzz` on the input that etcd clients send: HPACK, HTTP/2
+ * and requests.
+ */
 import { testTargets } from "../../fuzz/sample.ts";
 import { hpack, http2, requests } from "../../fuzz/targets/etcd.ts";
 

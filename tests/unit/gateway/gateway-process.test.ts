@@ -1,4 +1,4 @@
-/** The HTTP server as a child process. */
+/** Tests how the HTTP gateway is supervised as a child process. */
 import { afterEach, expect, test } from "bun:test";
 import { GatewayProcess } from "../../../src/gateway/gateway-process.ts";
 import * as children from "../../../src/platform/child-process.ts";
@@ -6,7 +6,7 @@ import { restoreStubs, settle, stub, stubTime } from "../../harness/stubs.ts";
 
 afterEach(restoreStubs);
 
-test("a process that cannot be started is reported, and its parent continues", async () => {
+test("a gateway process that cannot be started is reported, and the parent keeps running", async () => {
   const reasons: string[] = [];
   const gateway = new GatewayProcess({
     command: "gateway",
@@ -18,7 +18,10 @@ test("a process that cannot be started is reported, and its parent continues", a
   expect(reasons).toEqual([expect.stringContaining("ENOENT")]);
 });
 
-/** A gateway whose processes are fakes. The test sends their messages and ends them. */
+/**
+ * Creates a `GatewayProcess` that spawns fake processes. The test sends their messages and makes
+ * them crash.
+ */
 function superviseFakes() {
   const time = stubTime();
   const [spawned, ports, pauses] = [[], [], []];
@@ -37,7 +40,7 @@ function superviseFakes() {
   return { gateway, time, spawned, ports, pauses };
 }
 
-test("each new process is announced once, and a late message of the last one is ignored", async () => {
+test("each new process's port is reported once, and a late message from the previous process is ignored", async () => {
   const { gateway, time, spawned, ports } = superviseFakes();
   for (const _ of [1, 2]) spawned[0].say({ port: 81, problem: null });
   await spawned[0].crash();
@@ -50,7 +53,7 @@ test("each new process is announced once, and a late message of the last one is 
   expect([ports, gateway.problem]).toEqual([[81, 82], null]);
 });
 
-test("the pause doubles with each crash, and is short again after a stable minute", async () => {
+test("the restart delay doubles with each crash, and resets after a minute without a crash", async () => {
   const { time, spawned, pauses } = superviseFakes();
   for (const runMs of [0, 0, 0, 60_001, 0]) {
     await time.advance(runMs);

@@ -1,4 +1,7 @@
-/** The rules of gRPC, with methods that only record their requests. The expected codes and texts are those of etcd 3.7.4. */
+/**
+ * Tests the gRPC protocol layer, using fake methods that only record their requests. The expected
+ * status codes and messages come from etcd 3.7.4.
+ */
 import { afterEach, describe, expect, mock, spyOn, test } from "bun:test";
 import { once } from "node:events";
 import { Duplex } from "node:stream";
@@ -24,7 +27,10 @@ const paths = {
 
 type Received = { readonly request: unknown; readonly call: Call; end(error: Error | null): void };
 
-/** `responds`: whether the methods respond at once. Otherwise the test ends the calls. */
+/**
+ * Connects a test client to a gRPC server in memory. If `responds` is true, the methods respond
+ * immediately. Otherwise the test has to end each call.
+ */
 function connect({ responds }: { readonly responds: boolean }) {
   const received: Received[] = [];
   for (const path of Object.values(paths)) {
@@ -59,7 +65,10 @@ function connect({ responds }: { readonly responds: boolean }) {
     peer.send(stream, grpcMessage(empty), { isLast });
     return stream;
   };
-  /** The streams in memory pass on their bytes before the next turn. */
+  /**
+   * Waits for the next event loop iteration, by which time the in-memory streams have delivered
+   * their bytes.
+   */
   const sync = (): Promise<void> => new Promise(setImmediate);
   return { peer, received, calls, connection, start, sync };
 }
@@ -78,7 +87,7 @@ describe("a put", () => {
     ["with the longest timeout", { "grpc-timeout": "99999999H" }, plain],
     ["with a second message", {}, Buffer.concat([plain, plain])],
     ["with the beginning of a second message", {}, Buffer.concat([plain, Buffer.alloc(2)])],
-  ])("%s is executed once, in frames of any size", async (_, headers, body) => {
+  ])("%s is executed once, regardless of the frame size", async (_, headers, body) => {
     for (const frameBytes of [1, 7, 1000]) {
       const { peer, received } = connect({ responds: true });
       peer.send(peer.open(paths.put, headers), body, { frameBytes });
@@ -118,7 +127,7 @@ describe("a put", () => {
     ["2 EOF", 200, {}, empty],
     ["2 unexpected EOF", 200, {}, plain.subarray(0, 6)],
   ])(
-    "is refused with %s and HTTP status %d, in one block of headers",
+    "that is invalid is rejected with gRPC status %s and HTTP status %d, in a single header block",
     async (status, http, headers, body) => {
       const { peer, received, calls } = connect({ responds: true });
       peer.send(peer.open(paths.put, headers), body);
@@ -131,7 +140,7 @@ describe("a put", () => {
   );
 });
 
-test("a method with many responses takes only one request, unless it is a watch or a keep-alive", async () => {
+test("a server-streaming method accepts only one request, whereas watch and keep-alive streams accept many", async () => {
   const { peer, received } = connect({ responds: false });
   for (const path of [paths.watch, paths.keepAlive, paths.observe])
     peer.send(peer.open(path), Buffer.concat([grpcMessage(empty), grpcMessage(empty)]));
@@ -145,7 +154,7 @@ test("a method with many responses takes only one request, unless it is a watch 
   ]);
 });
 
-test("the text of an error fits into one frame", async () => {
+test("a long error message is truncated to fit in one frame", async () => {
   const { peer, received, start, sync } = connect({ responds: false });
   start(paths.put);
   await sync();
@@ -154,9 +163,9 @@ test("the text of an error fits into one frame", async () => {
   expect(Math.max(...peer.frames.map(({ payload }) => payload.length))).toBeLessThan(1 << 14);
 });
 
-test("headers that are large only when decoded end their stream, and no other one", async () => {
+test("headers that exceed the limit only after decompression reset their own stream, but not other streams", async () => {
   const { peer, start } = connect({ responds: true });
-  // An entry of 3,967 bytes for the table, and 10,000 references to it.
+  // Add a 3,967-byte value to the dynamic table, and then refer to it 10,000 times.
   const entry = Buffer.concat([
     Buffer.from([0x40, 1, 97, 0x7f, 0x80, 30]),
     Buffer.alloc(3967, 120),
@@ -178,7 +187,7 @@ describe("nesting", () => {
   test.each([
     [128, "0"],
     [200, "3 etcdserver: too many operations in txn request"],
-  ])("of %d transactions gives %s", async (depth, status) => {
+  ])("of %d transactions results in the status %s", async (depth, status) => {
     const { peer } = connect({ responds: true });
     peer.send(peer.open(paths.txn), grpcMessage(Uint8Array.from(nested(depth))));
     expect(await peer.status(1)).toBe(status);
@@ -186,14 +195,14 @@ describe("nesting", () => {
 
   const read = (text: string) => [...new JsonValueReader().read(Buffer.from(text))];
 
-  test("in JSON is refused before the body is complete", () => {
+  test("that is too deep in JSON is rejected before the body is complete", () => {
     const level = '{"success":[{"request_txn":';
     expect(read(`${level.repeat(128)}{}${"}]}".repeat(128)}`)).toHaveLength(1);
     for (const text of [level.repeat(1000), `{"key":${"[".repeat(1000)}`])
       expect(() => read(text)).toThrow(NestingError);
   });
 
-  test("in a string of JSON does not count, wherever the chunks end", () => {
+  test("ignores brackets inside JSON strings, no matter where the chunks are split", () => {
     const values = [{ key: `\\"${"{".repeat(1000)}\\` }, { key: "é}" }];
     const reader = new JsonValueReader();
     const bytes = [...Buffer.from(values.map((value) => `${JSON.stringify(value)}\n`).join(""))];
@@ -202,8 +211,8 @@ describe("nesting", () => {
   });
 });
 
-describe("the signal of a call", () => {
-  test("is aborted at its deadline, also after a call with a later one", async () => {
+describe("a call's abort signal", () => {
+  test("fires at the call's deadline, even if an earlier call has a later deadline", async () => {
     const { peer, received, start } = connect({ responds: false });
     start(paths.put, { "grpc-timeout": "1H" });
     const streams = ["40m", "20m"].map((timeout) => start(paths.put, { "grpc-timeout": timeout }));
@@ -212,7 +221,7 @@ describe("the signal of a call", () => {
     expect(received.filter(({ call }) => !call.signal.aborted)).toEqual([received[0]!]);
   });
 
-  test("is aborted when the caller leaves", async () => {
+  test("fires when the caller resets the stream", async () => {
     const { peer, received, calls, start, sync } = connect({ responds: false });
     start(paths.put);
     await sync();
@@ -223,8 +232,8 @@ describe("the signal of a call", () => {
   });
 });
 
-describe("a server that stops", () => {
-  test("serves the calls that were sent before the client knew, ignores later ones, and then closes", async () => {
+describe("a server that is shutting down", () => {
+  test("serves the calls that the client sent before it saw GOAWAY, ignores later calls, and then closes the connection", async () => {
     const { peer, received, connection, start, sync } = connect({ responds: false });
     const before = start(paths.put);
     await sync();
@@ -243,7 +252,7 @@ describe("a server that stops", () => {
     expect(peer.frames.filter(({ stream }) => stream === late)).toEqual([]);
   });
 
-  test("ends the calls without an end, and a waiting lock only after it has left the queue", async () => {
+  test("cancels open-ended streams immediately, but ends a waiting lock call only after it has left the queue", async () => {
     const { peer, received, calls, start, sync } = connect({ responds: false });
     const lock = start(paths.lock);
     const finite = [start(paths.put), start(paths.keepAlive)];

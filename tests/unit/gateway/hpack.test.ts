@@ -1,8 +1,11 @@
-/** Eviction from HPACK's dynamic table (RFC 7541, section 4). */
+/** Tests eviction from HPACK's dynamic table (RFC 7541, section 4). */
 import { expect, test } from "bun:test";
 import { HeaderDecoder, HpackError } from "../../../src/gateway/etcd/grpc/hpack.ts";
 
-/** A literal that is added to the table. Its entry has 33 bytes and those of the value. */
+/**
+ * Encodes a literal header that is added to the dynamic table. With a one-character name, its entry
+ * takes 33 bytes plus the length of the value.
+ */
 const added = (name: string, value = "") => [
   0x40,
   1,
@@ -10,10 +13,10 @@ const added = (name: string, value = "") => [
   value.length,
   ...Buffer.from(value),
 ];
-/** Sets the size of the table, between 31 and 158 bytes. */
+/** Encodes a dynamic table size update. `bytes` must be between 31 and 158. */
 const resized = (bytes: number) => [0x3f, bytes - 31];
 
-/** The names in the dynamic table, the newest first. */
+/** Returns the header names in the dynamic table, newest first. */
 function namesIn(decoder: HeaderDecoder): string {
   let names = "";
   try {

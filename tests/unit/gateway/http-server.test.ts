@@ -1,4 +1,7 @@
-/** The HTTP server in front of a node in this process: who may use each route, what it answers, and an orderly stop. */
+/**
+ * Tests the HTTP gateway against a node in this process: the role that each route requires, its
+ * responses, and graceful shutdown.
+ */
 import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -75,7 +78,10 @@ function startGateway(options: object = {}) {
       const response = await ask(...asked);
       return [response.status, await response.json()];
     },
-    /** A request whose body is sent later. */
+    /**
+     * Starts a request and holds back most of its body. Returns a function that sends the rest and
+     * resolves with the response.
+     */
     async begin(path: string, body: string) {
       const socket = connectTcp(gateway.port, "127.0.0.1");
       const head = [`POST ${path} HTTP/1.1`, "host: localhost", "authorization: Bearer link"];
@@ -87,12 +93,15 @@ function startGateway(options: object = {}) {
         return `${await once(socket, "data").finally(() => socket.destroy())}`;
       };
     },
-    // The stop waits for a pause, which a test need not do.
+    // Do not await the drain, because it includes a delay that the tests do not need to wait for.
     [Symbol.dispose]: () => void gateway.drain(),
   };
 }
 
-/** The status for each of `roles`. The requests have no body, and are no WebSocket. */
+/**
+ * The expected status of each route, for each role in `roles`. The requests have no body and are
+ * not WebSocket upgrades.
+ */
 const statusesByRoute = {
   "GET /": [200, 200, 200, 200],
   "GET /livez": [200, 200, 200, 200],
@@ -106,26 +115,29 @@ const statusesByRoute = {
   "POST /control": [401, 401, 401, 400],
 };
 
-describe("each route", () => {
-  test.each(["", "/boat"])("needs its role, also for HEAD, below the path %p", async (path) => {
-    using http = startGateway({ path });
-    expect([...neededRoles.keys()]).toEqual(Object.keys(statusesByRoute));
-    for (const [route, expected] of Object.entries(statusesByRoute)) {
-      const below = route.replace(" ", ` ${path}`).replace(/(?<=t)\/$/, "");
-      for (const asked of new Set([route, below, below.replace("GET", "HEAD")])) {
-        const statuses = await Promise.all(roles.map((role) => http.status(asked, keyOf(role))));
-        expect([asked, statuses]).toEqual([asked, expected]);
+describe("every route", () => {
+  test.each(["", "/boat"])(
+    "requires the right role, including for HEAD requests and under the base path %p",
+    async (path) => {
+      using http = startGateway({ path });
+      expect([...neededRoles.keys()]).toEqual(Object.keys(statusesByRoute));
+      for (const [route, expected] of Object.entries(statusesByRoute)) {
+        const below = route.replace(" ", ` ${path}`).replace(/(?<=t)\/$/, "");
+        for (const asked of new Set([route, below, below.replace("GET", "HEAD")])) {
+          const statuses = await Promise.all(roles.map((role) => http.status(asked, keyOf(role))));
+          expect([asked, statuses]).toEqual([asked, expected]);
+        }
       }
-    }
-    for (const route of ["POST /", "GET /request", "GET /boatlivez", "GET /other/livez"])
-      expect(await http.seen(route)).toEqual([404, { error: `${route} does not exist` }]);
-    expect(await http.seen(`GET /peer:${"0".repeat(64)}`)).toEqual([
-      404,
-      { error: "GET /peer:<hidden> does not exist" },
-    ]);
-  });
+      for (const route of ["POST /", "GET /request", "GET /boatlivez", "GET /other/livez"])
+        expect(await http.seen(route)).toEqual([404, { error: `${route} does not exist` }]);
+      expect(await http.seen(`GET /peer:${"0".repeat(64)}`)).toEqual([
+        404,
+        { error: "GET /peer:<hidden> does not exist" },
+      ]);
+    },
+  );
 
-  test("but the health checks is refused on a network without a certificate", async () => {
+  test("except the health checks is rejected on a network interface without a certificate", async () => {
     using http = startGateway({ listen: { host: "0.0.0.0", port: 0 } });
     const error = "without a certificate and a secret, only /livez and /readyz exist";
     for (const route of Object.keys(statusesByRoute)) {
@@ -134,7 +146,7 @@ describe("each route", () => {
     }
   });
 
-  test("says which key it needs", async () => {
+  test("explains which key it requires", async () => {
     using http = startGateway();
     const needs = "GET /session needs a key: Authorization: Bearer reader:…";
     const withKey = (key: string) => http.seen("GET /session", { authorization: key });
@@ -150,7 +162,7 @@ describe("each route", () => {
   });
 });
 
-test("other names and sites are refused, unless they are listed", async () => {
+test("foreign host names and origins are rejected unless they are listed", async () => {
   const [listed, other] = ["https://proxy.example", "https://other.example"];
   using http = startGateway({ origins: [listed] });
   const key = keyOf("reader");
@@ -177,7 +189,7 @@ test("other names and sites are refused, unless they are listed", async () => {
   socket.destroy();
 });
 
-test("GET and HEAD have the same headers, which keep the page from other sites and the feed from caches", async () => {
+test("GET and HEAD return the same headers, which stop other sites from embedding the web UI and caches from storing the feed", async () => {
   using http = startGateway();
   const policy =
     "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; img-src data:; connect-src 'self'; frame-ancestors 'none'";
@@ -203,7 +215,7 @@ test("GET and HEAD have the same headers, which keep the page from other sites a
   expect(await (await http.ask("GET /")).text()).toStartWith("<!doctype html>");
 });
 
-test("health, metrics and status describe the own node, or all nodes", async () => {
+test("health, metrics and status describe only the gateway's own node if it has one", async () => {
   const stopped = { id: 2, address: { host: "127.0.0.1", port: 1 } };
   const nodes = [{ id: 1, address }, stopped];
   using own = startGateway({ nodes, ownNode: nodes[0] });
@@ -223,7 +235,7 @@ test("health, metrics and status describe the own node, or all nodes", async () 
   ]);
 });
 
-test("the session names the role, and a link's key that only reads", async () => {
+test("/session returns the caller's role and a read-only key for links", async () => {
   using http = startGateway();
   const linkKey = readerTokenOf("link");
   for (const [key, role] of [
@@ -242,7 +254,7 @@ test("the session names the role, and a link's key that only reads", async () =>
   ]);
 });
 
-test("an operation is executed with the rights of its sender", async () => {
+test("/request executes an operation with the caller's permissions", async () => {
   using http = startGateway();
   using send = spyOn(Connection.prototype, "send");
   const execute = async (role: string, operation: object, search = "") => {
@@ -289,7 +301,7 @@ test("an operation is executed with the rights of its sender", async () => {
   }
 });
 
-test("an action is passed on, and its failure is explained", async () => {
+test("/control forwards an action, and explains why it failed", async () => {
   const body = '{"kind":"heal"}';
   using http = startGateway();
   expect(await http.seen("POST /control", undefined, { body })).toEqual([200, { ok: true }]);
@@ -305,7 +317,7 @@ test("an action is passed on, and its failure is explained", async () => {
   }
 });
 
-test("the feed has the past and then the present, and a closed one frees its place", async () => {
+test("/feed sends past activity and then live activity, and closing a feed frees its slot", async () => {
   using http = startGateway();
   await using boat = await connect({ nodes: `ws://${http.host}`, timeoutMs: 60_000 });
   await boat.put("earlier", "1");
@@ -327,7 +339,7 @@ test("the feed has the past and then the present, and a closed one frees its pla
   await until(async () => (await http.status("GET /feed")) === 200);
 });
 
-test("a server that drains ends feeds and WebSockets, and finishes its requests", async () => {
+test("a draining gateway closes feeds and WebSockets, and finishes the requests in progress", async () => {
   const http = startGateway();
   const feed = await http.ask("GET /feed");
   const webSocket = new WebSocket(`ws://${http.host}/client`);

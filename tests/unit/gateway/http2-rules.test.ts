@@ -1,4 +1,7 @@
-/** The rules of RFC 9113 for a server, as conversations: the frames of a client, and what the server sends and reports. */
+/**
+ * Tests the HTTP/2 server against the rules of RFC 9113. Each case lists the frames that a client
+ * sends, and what the server should send back and report to its handlers.
+ */
 import { afterEach, beforeEach, describe, expect, jest, test } from "bun:test";
 import { EventEmitter } from "node:events";
 import { encodeHeaders } from "../../../src/gateway/etcd/grpc/hpack.ts";
@@ -37,7 +40,7 @@ const data = (stream: number, bytes: number) =>
     frame("DATA", 0, stream, zeros(Math.min(16_384, bytes - 16_384 * at))),
   );
 
-/** A block of headers in as many frames as it needs. */
+/** Splits a header block into a HEADERS frame and as many CONTINUATION frames as needed. */
 function continued(stream: number, bytes: Uint8Array, frameBytes = 16_384) {
   const count = Math.ceil(bytes.length / frameBytes);
   return Array.from({ length: count }, (_, at) => {
@@ -98,7 +101,10 @@ async function start(first: Uint8Array = preface) {
       onCancel: () => reports.push("cancel"),
     };
   });
-  /** Returns what the handlers have got, and then what the client has got, since the last call. */
+  /**
+   * Feeds `frames` to the server. Returns the handler events since the last call, followed by the
+   * frames that the server has sent.
+   */
   const say = async (...frames) => {
     for (const bytes of frames.flat()) socket.emit("data", bytes);
     jest.advanceTimersByTime(0);
@@ -113,10 +119,13 @@ async function start(first: Uint8Array = preface) {
 }
 
 const fails = (code: string, lastStream = 0) => `GOAWAY ${lastStream} ${code}, FIN, destroyed`;
-/** With stream 1 open. */
+/** The expected output for a connection error while stream 1 is open. */
 const failsOpen = (code: string) => `open 3, cancel, ${fails(code, 1)}`;
 
-/** A request whose headers count as `bytes`: their text, and 32 for each. */
+/**
+ * Encodes request headers with a total size of `bytes`. Each header counts as the length of its
+ * name and value plus 32.
+ */
 const headersOf = (bytes: number) => encodeHeaders({ ...required, x: "x".repeat(bytes - 157) });
 
 const conversations = {
@@ -269,11 +278,14 @@ const conversations = {
   "10.5.1 a block without an end": [[continued(1, headersOf(257 << 10))], fails("protocol")],
 };
 
-test.each(Object.entries(conversations))("section %s", async (_, [frames, expected]) => {
-  expect(await (await start()).say(...frames)).toBe(expected);
-});
+test.each(Object.entries(conversations))(
+  "the server follows RFC 9113, section %s",
+  async (_, [frames, expected]) => {
+    expect(await (await start()).say(...frames)).toBe(expected);
+  },
+);
 
-test("the server announces its limits, and reads the preface and frames from single bytes", async () => {
+test("the server announces its limits, and can read the preface and frames one byte at a time", async () => {
   const { greeting, say } = await start(zeros(0));
   const [streams, initialWindow, headerBytes] = ["000300002710", "000400400000", "000600010000"];
   expect(greeting).toBe(
@@ -285,7 +297,7 @@ test("the server announces its limits, and reads the preface and frames from sin
   expect(wrong.greeting).toEndWith(fails("protocol"));
 });
 
-test("a stream beyond the announced number is refused, until another one has ended", async () => {
+test("a stream beyond the announced limit is refused until another stream has ended", async () => {
   const { say, streams } = await start();
   const opened = Array.from({ length: 10_001 }, (_, at) =>
     frame("HEADERS", endHeaders | endStream, 2 * at + 1, [0x83, 0x86, 0x84]),
@@ -295,7 +307,7 @@ test("a stream beyond the announced number is refused, until another one has end
   expect(await say(open(20_003))).toBe("open 3, HEADERS 1 1 end");
 });
 
-test("the answer to a ping is delayed, each time", async () => {
+test("the acknowledgement of each ping is delayed", async () => {
   const { say, wait } = await start();
   for (const text of ["12345678", "abcdefgh"]) {
     expect(await say(frame("PING", 0, 0, text))).toBe("");
@@ -307,7 +319,7 @@ describe("a response", () => {
   const isSettled = async (promise: Promise<void>) =>
     Promise.race([promise.then(() => true), new Promise((resolve) => nextTurn(resolve, false))]);
 
-  test("has its headers once, and nothing after its trailers", async () => {
+  test("sends its headers only once, and sends nothing after its trailers", async () => {
     const { say, streams } = await start();
     await say(open(1));
     const [stream] = streams;
@@ -323,7 +335,7 @@ describe("a response", () => {
     expect(await say()).toBe("HEADERS 1 2, DATA 1 16384, DATA 1 1, HEADERS 1 3 end, RST 1 none");
   });
 
-  test("waits for both windows, and is dropped on request", async () => {
+  test("waits for both the stream window and the connection window, and can be reset while it is waiting", async () => {
     const { say, streams } = await start();
     await say(setting(4, 10), open(1, endStream), open(3, endStream));
     expect(streams[0].send(zeros(65_540))).toBe(false);
@@ -344,7 +356,7 @@ describe("a response", () => {
     expect(await isSettled(dropped)).toBe(true);
   });
 
-  test("waits for a socket that is full, which is not read meanwhile", async () => {
+  test("waits while the socket's buffer is full, and the server stops reading in the meantime", async () => {
     const { say, streams, socket } = await start();
     await say(open(1));
     socket.writableNeedDrain = true;
@@ -364,7 +376,7 @@ describe("a response", () => {
 });
 
 test.each(["answers", "does not answer"])(
-  "section 6.8: a connection drains if the client %s the ping",
+  "section 6.8: a connection drains gracefully if the client %s the ping",
   async (how) => {
     const { say, wait, streams, connection } = await start();
     connection.drain();

@@ -1,4 +1,7 @@
-/** The HTTP/2 server for gRPC: the compression of headers, and flow control with a client of another implementation. */
+/**
+ * Tests the HTTP/2 server that carries gRPC: header compression, and flow control against a client
+ * from another implementation.
+ */
 import { describe, expect, spyOn, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:http2";
@@ -16,20 +19,20 @@ describe("headers", () => {
   const request = [":method GET", ":scheme http", ":path /", ":authority www.example.com"];
 
   test.each([
-    // RFC 7541, sections C.3 and C.4.
+    // These are the examples in RFC 7541, appendices C.3 and C.4.
     [
       "without",
       "8286 8441 0f77 7777 2e65 7861 6d70 6c65 2e63 6f6d",
       "8286 84be 5808 6e6f 2d63 6163 6865",
     ],
     ["with", "8286 8441 8cf1 e3c2 e5f2 3a6b a0ab 90f4 ff", "8286 84be 5886 a8eb 1064 9cbf"],
-  ])("%s compressed texts are decoded, and later ones refer to them", (_, first, second) => {
+  ])("%s Huffman coding are decoded, and later headers can refer to them", (_, first, second) => {
     const decoder = new HeaderDecoder();
     expect(decode(decoder, first)).toEqual(request);
     expect(decode(decoder, second)).toEqual([...request, "cache-control no-cache"]);
   });
 
-  test("are decoded as they were encoded", () => {
+  test("survive an encode and decode round trip", () => {
     const long = "x".repeat(300);
     const encoded = encodeHeaders({ "grpc-status": "0", long });
     expect(new HeaderDecoder().decode(encoded)).toEqual([
@@ -38,12 +41,15 @@ describe("headers", () => {
     ]);
   });
 
-  test.each(["be", "41", "418c f1e3", "3fe1ffff7f", "0082 ffff"])("%s is malformed", (hex) => {
-    expect(() => decode(new HeaderDecoder(), hex)).toThrow(HpackError);
-  });
+  test.each(["be", "41", "418c f1e3", "3fe1ffff7f", "0082 ffff"])(
+    "with the bytes %s are rejected as malformed",
+    (hex) => {
+      expect(() => decode(new HeaderDecoder(), hex)).toThrow(HpackError);
+    },
+  );
 });
 
-test("a response that is larger than the window of the client arrives completely, and so does a large request", async () => {
+test("a request and a response that exceed the flow control windows arrive intact", async () => {
   const body = new Uint8Array(5 << 20).map((_, at) => at * 7);
   const server = createServer((socket) => {
     new Http2Connection(socket, (stream) => {
@@ -74,7 +80,7 @@ test("a response that is larger than the window of the client arrives completely
   server.close();
 });
 
-test("hostile bytes end the connection, and nothing else", async () => {
+test("arbitrary frames never make the connection throw", async () => {
   const preface = encodeUtf8("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
   const frame = fc
     .record({
@@ -113,7 +119,10 @@ describe("a connection", () => {
   const valid = ":method=POST :scheme=http :path=/";
   const pingData = [1, 2, 3, 4, 5, 6, 7, 8];
 
-  /** Returns a function that sends a frame, and resolves with the next write of the server. Each request gets empty trailers. */
+  /**
+   * Opens a connection. Returns a function that sends a frame and resolves with the server's next
+   * write. The server answers each request with `response` and empty trailers.
+   */
   async function open(response = new Uint8Array(0)) {
     let written = Promise.withResolvers<Uint8Array>();
     const socket = new Duplex({
@@ -140,13 +149,13 @@ describe("a connection", () => {
     };
   }
 
-  test("answers every ping, also if it has nothing else to send", async () => {
+  test("answers every ping, even if it has nothing else to send", async () => {
     const send = await open();
     expect(await send(frame(6, 0, 0, pingData))).toEqual(frame(6, 1, 0, pingData));
     expect(await send(frame(6, 0, 0, pingData))).toEqual(frame(6, 1, 0, pingData));
   });
 
-  test("delays the answer to one ping at a time", async () => {
+  test("delays only one ping acknowledgement at a time", async () => {
     const send = await open();
     const otherData = pingData.toReversed();
     void send(frame(6, 0, 0, pingData));
@@ -162,7 +171,7 @@ describe("a connection", () => {
   const initialWindow = (bytes: number) => frame(4, 0, 0, [0, 4, 0, 0, 0, bytes]);
   const settingsAck = frame(4, 1, 0, []);
 
-  test("sends as much as a new initial window, and an update of the stream, permit", async () => {
+  test("sends only as much data as changes to the initial window and stream window updates allow", async () => {
     const send = await open(Uint8Array.of(1, 2, 3, 4, 5, 6));
     expect(await send(concat([initialWindow(1), request(1)]))).toEqual(
       concat([settingsAck, frame(0, 0, 1, [1])]),
@@ -172,7 +181,7 @@ describe("a connection", () => {
     expect(await send(frame(8, 0, 1, [0, 0, 0, 2]))).toEqual(frame(0, 0, 1, [4]));
   });
 
-  test("visits its streams once for all settings and window updates that arrive together", async () => {
+  test("visits each stream only once for a batch of settings and window updates", async () => {
     const send = await open(Uint8Array.of(1));
     const requests = Array.from({ length: 100 }, (_, at) => request(2 * at + 1));
     await send(concat([initialWindow(0), ...requests]));
@@ -182,7 +191,7 @@ describe("a connection", () => {
     expect(visit).toHaveBeenCalledTimes(requests.length + 1);
   });
 
-  test("copies the parts of a block of headers once, however many they are", async () => {
+  test("copies each fragment of a header block only once, no matter how many there are", async () => {
     const send = await open();
     const parts = Array.from({ length: 1000 }, () => frame(9, 0, 1, [0x90]));
     const frames = concat([frame(1, 1, 1, [0x83, 0x86, 0x84]), ...parts, frame(9, 4, 1, [])]);
@@ -191,9 +200,9 @@ describe("a connection", () => {
     expect(copy.mock.calls.reduce((sum, [{ length }]) => sum + length, 0)).toBeLessThan(2000);
   });
 
-  test("checks the headers after those that an earlier request had, too", async () => {
+  test("validates headers even if they start like those in an earlier valid request", async () => {
     const send = await open();
-    // Entries of the static table: POST, http, /, accept-encoding; then GET.
+    // These are indexes in the static table: POST, http, / and accept-encoding. 0x82 is GET.
     const known = [0x83, 0x86, 0x84, 0x90];
     expect(await send(frame(1, 5, 1, known))).toEqual(frame(1, 5, 1, []));
     expect(await send(frame(1, 5, 3, known))).toEqual(frame(1, 5, 3, []));
@@ -210,7 +219,7 @@ describe("a connection", () => {
     `${valid} Upper=case`,
     `${valid} connection=close`,
     `${valid} te=gzip`,
-  ])("resets a stream with the headers %s", async (headers) => {
+  ])("resets a stream with the invalid headers %s", async (headers) => {
     const send = await open();
     expect(await send(headersFrame(headers))).toEqual(frame(3, 0, 1, [0, 0, 0, 1]));
   });

@@ -1,8 +1,8 @@
-/** Splitting the body of a request to the JSON API into its messages. */
+/** Tests how the body of a JSON API request is split into messages. */
 import { expect, test } from "bun:test";
 import { JsonValueReader } from "../../../src/gateway/etcd/json-values.ts";
 
-test("a stream has the same messages and sizes in chunks of any length", () => {
+test("a body yields the same messages and sizes regardless of the chunk length", () => {
   const messages = [{ a: '}\\"' }, { b: [1, {}] }, {}];
   const body = Buffer.from(messages.map((message) => JSON.stringify(message)).join(""));
   for (let length = 1; length <= body.length; length++) {
@@ -15,7 +15,7 @@ test("a stream has the same messages and sizes in chunks of any length", () => {
   }
 });
 
-test("the size limit applies to each message, however many chunks it has", () => {
+test("the size limit applies to each message, no matter how many chunks it spans", () => {
   const reader = new JsonValueReader();
   const read = (text: string) => [...reader.read(Buffer.from(text))];
   const mebibyte = "x".repeat(1 << 20);

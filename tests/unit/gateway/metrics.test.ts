@@ -1,4 +1,4 @@
-/** The text format of Prometheus, and the health checks. */
+/** Tests the Prometheus text format of the metrics, and the health checks. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import type { FeedMessage } from "../../../src/client/status/cluster-activity.ts";
@@ -39,7 +39,8 @@ test.each([
   'rusty_boat_follower_lag_entries{node="1",follower="3"} 5',
   'rusty_boat_keys{node="1"} 4',
   'rusty_boat_events_total{node="1",name="dropped-malformed"} 6',
-  // The sample contains one duration up to 0.05 ms and two up to 0.07 ms, 0.5 ms together.
+  // The sample data has one duration of up to 0.05 ms and two of up to 0.07 ms, with a sum of
+  // 0.5 ms.
   'etcd_disk_wal_fsync_duration_seconds_bucket{node="1",le="0.00005"} 1',
   'etcd_disk_wal_fsync_duration_seconds_bucket{node="1",le="0.00007071"} 3',
   'etcd_disk_wal_fsync_duration_seconds_sum{node="1"} 0.0005',
@@ -65,14 +66,14 @@ test("a node without a leader is alive, but not ready", async () => {
   expect((await health("/readyz", message(status))).status).toBe(200);
 });
 
-test("a node that does not respond, or whose disk does not, is not alive", async () => {
+test("a node is not alive if it does not respond or its disk is stalled", async () => {
   expect((await health("/livez", silent)).text).toContain("the node does not respond: refused");
   expect((await health("/readyz", silent)).text).not.toContain("[+]");
   const stalled = message(status.replace("(role", "(disk stalled) (role"));
   expect((await health("/livez", stalled)).status).toBe(503);
 });
 
-test("a node that repairs its journal, has lost it, or lags far behind, is not ready", async () => {
+test("a node is alive but not ready if it is repairing its journal, has lost it, or is far behind", async () => {
   for (const change of [
     ["(role leader)", "(role repairing)"],
     ["(commit 7)", "(commit 2000)"],
@@ -84,7 +85,7 @@ test("a node that repairs its journal, has lost it, or lags far behind, is not r
   }
 });
 
-test("a node that loads a snapshot is alive but not ready, and reports no empty store", async () => {
+test("a node that is loading a snapshot is alive but not ready, and omits its store metrics instead of reporting zeros", async () => {
   const loading = message(
     status.replace("(store (revision 5) (keys 4))", "(loading-snapshot (loaded 1))"),
   );

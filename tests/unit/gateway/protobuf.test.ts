@@ -1,4 +1,4 @@
-/** The encoding of Protocol Buffers: known bytes, round trips, and malformed input. */
+/** Tests the Protocol Buffers encoding with known bytes, round trips and malformed input. */
 import { describe, expect, test } from "bun:test";
 import { fromHex, toHex } from "../../../src/base/bytes.ts";
 import {
@@ -31,17 +31,17 @@ const decode = (hex: string) => sample.decode(fromHex(hex)!);
 
 describe("a message", () => {
   test.each([
-    // The examples of https://protobuf.dev/programming-guides/encoding.
+    // These examples come from https://protobuf.dev/programming-guides/encoding.
     ["089601", { amount: 150 }],
     ["120774657374696e67", { label: "testing" }],
     ["1a03089601", { inner: { id: 150 } }],
     ["2206038e029ea705", { amounts: [3, 270, 86942] }],
     ["08feffffffffffffffff01", { amount: -2 }],
-  ])("%s is decoded", (hex, fields) => {
+  ])("is decoded from the bytes %s", (hex, fields) => {
     expect(decode(hex)).toEqual(sample.create(fields));
   });
 
-  test("has the same fields after encoding and decoding", () => {
+  test("survives a round trip through both the binary and the JSON encoding", () => {
     const integer = fc.oneof(fc.integer(), fc.maxSafeInteger());
     const value = fc.record({
       amount: integer,
@@ -62,7 +62,7 @@ describe("a message", () => {
     );
   });
 
-  test("keeps no unknown fields, and reads the last of several values", () => {
+  test("drops unknown fields, and keeps the last value of a field that occurs twice", () => {
     expect(decode("a0060108020803")).toEqual(sample.create({ amount: 3 }));
   });
 
@@ -72,11 +72,11 @@ describe("a message", () => {
     ["an integer as bytes, in an inner message", "1a030a0101"],
     ["a text that is not in UTF-8", "1201ff"],
     ["an inner message that ends in a field", "1a010801"],
-  ])("is refused with %s", (_, hex) => {
+  ])("is rejected if it contains %s", (_, hex) => {
     expect(() => decode(hex)).toThrow(DecodeError);
   });
 
-  test("shares no bytes with its encoding, or with the next one", () => {
+  test("does not share memory with its encoding, and later encodings do not overwrite it", () => {
     const encoded = sample.encode(sample.create({ blob: Uint8Array.of(1) }), 2);
     sample.encode(sample.create({ blob: Uint8Array.of(2) }), 2);
     const { blob } = sample.decode(encoded.subarray(2));
@@ -84,13 +84,13 @@ describe("a message", () => {
     expect(blob).toEqual(Uint8Array.of(1));
   });
 
-  test("is encoded correctly after an error in the middle of another one", () => {
+  test("is encoded correctly after the encoding of another message failed midway", () => {
     const broken = sample.create({ amount: 1, inner: { id: "" as never } });
     expect(() => sample.encode(broken)).toThrow();
     expect(toHex(sample.encode(sample.create({ amount: 150 })))).toBe("089601");
   });
 
-  test("is refused if it is malformed, whatever its bytes are", () => {
+  test("made of random bytes either decodes or throws a DecodeError", () => {
     fc.assert(
       fc.property(fc.uint8Array(), (random) => {
         try {
@@ -103,7 +103,7 @@ describe("a message", () => {
   });
 });
 
-test("JSON has the names of the .proto file, 64-bit integers as strings, and bytes in base64", () => {
+test("JSON uses the field names from the .proto file, strings for 64-bit integers, and base64 for bytes", () => {
   const request = rangeRequest.create({ key: "a", rangeEnd: "b", limit: 5, sortTarget: "MOD" });
   const json = { key: "YQ==", range_end: "Yg==", limit: "5", sort_target: "MOD" };
   expect(rangeRequest.messageToJson(request)).toEqual(json);
@@ -114,23 +114,23 @@ test("JSON has the names of the .proto file, 64-bit integers as strings, and byt
   expect(rangeRequest.messageFromJson(unknown)).toEqual(rangeRequest.create({}));
 });
 
-test("a message can be larger than the buffer", () => {
+test("a message can be larger than the encoder's buffer", () => {
   const blob = new Uint8Array(100_000).fill(7);
   expect(sample.decode(sample.encode(sample.create({ blob }))).blob).toEqual(blob);
 });
 
-test("transactions can be nested as deep as etcd allows", () => {
+test("transactions can be nested as deeply as etcd allows", () => {
   let request = txnRequest.create({});
   for (let depth = 0; depth < 128; depth++)
     request = txnRequest.create({ success: [requestOp.create({ requestTxn: request })] });
   expect(txnRequest.decode(txnRequest.encode(request))).toEqual(request);
 });
 
-test("the encoding has no missing fields", () => {
+test("fields with default values are omitted from the encoding", () => {
   expect(toHex(sample.encode(sample.create({})))).toBe("");
 });
 
-test("base64 with a character that belongs to no byte is refused", () => {
+test("base64 with a leftover character or extra padding is rejected", () => {
   expect(bytes.fromJson("aGk")).toEqual(bytes.fromJson("aGk="));
   for (const json of ["hello", "hello=", "aGk=="])
     expect(() => bytes.fromJson(json)).toThrow("base64");

@@ -1,4 +1,4 @@
-/** The metrics of queues, on a simulated cluster. */
+/** Tests queue metrics on a simulated cluster. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import { QueueMetrics, queueMetricLimits } from "../../../src/library/monitoring/queue-metrics.ts";
@@ -26,7 +26,7 @@ function metrics() {
   };
 }
 
-test("a queue has its depth, its failures and the age of its oldest due job, under an escaped name", async () => {
+test("a queue's metrics report its depth, its failures and the age of its oldest due job, with its name escaped", async () => {
   const queue = t.boat.queue('a"\\\n\tb');
   await queue.add(0);
   const worker = await queue.work(() => Promise.reject(new Error("no")), {
@@ -55,7 +55,7 @@ test("a queue has its depth, its failures and the age of its oldest due job, und
   ]);
 });
 
-test("a queue has its limits, the one that is reached, and its skipped moments", async () => {
+test("a queue's metrics report its limits, which limit is blocking it, and its skipped scheduled runs", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ running: 1, runningPerGroup: 2, rate: { jobs: 9, windowMs: 500 } });
   await queue.repeat("plain", 0, { everyMs: 60_000 });
@@ -81,7 +81,7 @@ test("a queue has its limits, the one that is reached, and its skipped moments",
   ]);
 });
 
-test("scrapes share a reading, whose requests do not grow with the jobs", async () => {
+test("concurrent scrapes share one read, and its number of requests does not grow with the number of jobs", async () => {
   const queue = t.boat.queue("q");
   const { scrape } = metrics();
   const cost = async () => (await requestsOf(() => Promise.all(times(5, scrape)))).length;
@@ -93,7 +93,7 @@ test("scrapes share a reading, whose requests do not grow with the jobs", async 
   expect(await cost()).toBe(few);
 });
 
-test("without a leader, a scrape does not wait, and soon says that the queues are missing", async () => {
+test("without a leader, a scrape falls back to the cached values, and the next scrape reports the queue metrics as incomplete", async () => {
   await t.boat.queue("q").add(0);
   const { scrape, endWait } = metrics();
   const first = await scrape();
@@ -105,7 +105,7 @@ test("without a leader, a scrape does not wait, and soon says that the queues ar
   expect(await scrape()).toEqual(["rusty_boat_queue_metrics_complete 0"]);
 });
 
-test("pages of queues have each name once, among other keys", async () => {
+test("paging through the queues returns each name once, and skips unrelated keys", async () => {
   const names = ["a", "a-b", "a/b", "b", "c", "é"];
   for (const name of names)
     await t.boat.transact((tx) =>

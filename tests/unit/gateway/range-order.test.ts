@@ -1,4 +1,4 @@
-/** Sorting a range that is larger than the memory for sorting, and than one page. */
+/** Tests sorting a range that exceeds both the sort memory limit and one page. */
 import { expect, test } from "bun:test";
 import { RangeResources, rangeLimits } from "../../../src/gateway/etcd/keys/range-buffers.ts";
 import { orderOf, sortPages } from "../../../src/gateway/etcd/keys/range-order.ts";
@@ -21,7 +21,7 @@ test("all keys arrive in order and in full pages, and the sorted runs are freed"
     revisions.toSorted((a, b) => a - b),
   );
   expect(sorted.map(({ length }) => length)).toEqual([10, 10, 10, 5]);
-  // A run is written after every eight keys.
+  // A sorted run is spilled after every eight keys.
   expect(spilled.size - 1).toBe(4);
   expect(shared).toMatchObject({ memoryBytes: 0, fileBytes: 0 });
 });

@@ -1,4 +1,7 @@
-/** A range that is copied because listing it takes longer than the history lasts. */
+/**
+ * Tests ranges that are read from a copy, because their revision is compacted before they can be
+ * listed.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { BackupSource } from "../../../src/backup/source.ts";
 import { copiedSource } from "../../../src/gateway/etcd/keys/range-source.ts";
@@ -11,7 +14,7 @@ test.each([
   [7, "abcdefg"],
   [3, "abc"],
 ])(
-  "a copy of three pages with the limit %d yields %s, and counts all keys",
+  "a three-page copy with the limit %d yields %s, and still counts all keys",
   async (keysMax, keys) => {
     const pages = () => ["abc", "def", "gh"].map((page) => [...page]);
     stub(BackupSource.prototype, "copy", async () => ({ pages, revision: 5 }));
