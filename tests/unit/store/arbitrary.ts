@@ -1,4 +1,4 @@
-/** Random operations. */
+/** Generators of random store operations for property tests. */
 
 import { type Revision, revision as toRevision } from "../../../src/base/ids.ts";
 import {
@@ -16,7 +16,7 @@ import { fc } from "../../harness/properties.ts";
 
 const kind = <Kind extends string>(name: Kind) => fc.constant(name);
 
-/** All operations with these keys, values and numbers. */
+/** Returns a generator of operations that are built from the given keys, values and numbers. */
 export function operationsWith(parts: {
   readonly key: fc.Arbitrary<string>;
   readonly value: fc.Arbitrary<Uint8Array>;
@@ -132,7 +132,10 @@ export function operationsWith(parts: {
   );
 }
 
-/** Few keys, values and numbers, so that the operations affect each other. */
+/**
+ * Generates operations from a small set of keys, values and numbers, so that the operations
+ * interact with each other.
+ */
 export const anyOperation: fc.Arbitrary<Operation> = operationsWith({
   key: fc.constantFrom("a", "aa", "ab", "b", "b\xff", "b\xffz", "c\0", "é", "\xff"),
   value: fc

@@ -1,4 +1,7 @@
-/** The header with the author of a command, by the layout at the top of its file. */
+/**
+ * Tests the header that identifies a command's author, against the byte layout that is documented
+ * at the top of its source file.
+ */
 import { expect, test } from "bun:test";
 import {
   commandOffset,
@@ -15,7 +18,7 @@ test.each([
   [null, true, 0],
   [Uint8Array.of(9, 8), false, 0],
 ])(
-  "an author with the child %j (on behalf: %j) is read back, but not from a cut header",
+  "an author with the child %j (on behalf: %j) survives a round trip, and a truncated header is rejected",
   (child, isOnBehalf, direct) => {
     const author = { serial: 7, name: "bö", child, isOnBehalf };
     const header = encodeAuthor(author);
@@ -37,7 +40,7 @@ test.each([
   },
 );
 
-test("a command without the marker has no author, whatever follows", () => {
+test("a command without the marker byte has no author, whatever its other bytes are", () => {
   const bytes = new Uint8Array(20).with(0, 0x93);
   expect([commandOffset(bytes), decodeAuthor(bytes)]).toEqual([0, null]);
   expect([11, 12].map((length) => commandOffset(bytes.with(0, 0xc1).subarray(0, length)))).toEqual([

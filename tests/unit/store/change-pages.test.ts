@@ -1,11 +1,11 @@
-/** How the store splits its changes into pages for a backup. */
+/** Tests how the store splits its changes into pages for a backup. */
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { readChangePage } from "../../../src/store/watches/change-pages.ts";
 
-test("a page of changes ends between two revisions", () => {
+test("a page of changes ends at a revision boundary", () => {
   const store = createStore();
   for (const at of [2, 3, 4])
     for (const key of ["a", "b"])

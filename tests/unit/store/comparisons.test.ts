@@ -1,4 +1,4 @@
-/** Comparisons of transactions, and the lease that they see after a write. */
+/** Tests comparisons in transactions, including the lease that they see after a write. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
@@ -30,7 +30,7 @@ function branchAfter(writes: readonly Operation[], compare: Compare): string | u
 test.each([
   ["aa", "b"],
   ["a", "aa"],
-])("the value %s is less than %s", (less, greater) => {
+])("the value %s compares as less than %s", (less, greater) => {
   const below = (value: string): Compare => ({
     kind: "value",
     keys: "k",
@@ -41,7 +41,7 @@ test.each([
   expect(branchAfter([put("k", greater)], below(less))).toBe("else");
 });
 
-test("a comparison of a range must hold for each of its keys", () => {
+test("a range comparison must hold for every key in the range", () => {
   const keys = { prefix: "k", from: "", to: "" };
   const areNew: Compare = { kind: "number", field: "version", keys, relation: "=", operand: 1 };
   const writes = [put("k1", ""), put("k2", "")];
@@ -49,7 +49,7 @@ test("a comparison of a range must hold for each of its keys", () => {
   for (const again of writes) expect(branchAfter([...writes, again], areNew)).toBe("else");
 });
 
-test("an increment and a compare-and-swap keep the lease of the key, and a put removes it", () => {
+test("increment and compare-and-swap keep the key's lease, but a put removes it", () => {
   const one = encodeUtf8("1");
   const leased = putOperation("k", one, { expiry: { kind: "ttl", ttlMs: 5000 } });
   const hasLease: Compare = {

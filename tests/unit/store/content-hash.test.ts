@@ -1,4 +1,7 @@
-/** The content hash: updated with every change, and equal to the hash calculated from scratch. */
+/**
+ * Tests that the content hash, which is updated with every change, equals the hash computed from
+ * scratch.
+ */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { formatHash, revision as toRevision } from "../../../src/base/ids.ts";
@@ -30,7 +33,7 @@ function storeOf(changes: readonly Change[]): Keyspace {
   return store;
 }
 
-test("depends only on the contents, not on their history", () => {
+test("the content hash depends only on the contents, not on their history", () => {
   fc.assert(
     fc.property(fc.array(change, { maxLength: 40 }), (changes) => {
       const store = storeOf(changes);
@@ -44,7 +47,7 @@ test("depends only on the contents, not on their history", () => {
   );
 });
 
-test("is 0 for an empty store, also after all keys were deleted", () => {
+test("the content hash is 0 after all keys have been deleted", () => {
   const emptied = storeOf([
     { key: "a", value: "1", revision: 2 },
     { key: "a", value: "2", revision: 3 },
@@ -54,7 +57,7 @@ test("is 0 for an empty store, also after all keys were deleted", () => {
   expect(formatHash(emptied.keys.contentHash)).toBe("00000000");
 });
 
-describe("distinguishes", () => {
+describe("the content hash changes with", () => {
   const base: Change = { key: "key", value: "value", revision: 7 };
   const others: readonly [string, readonly Change[]][] = [
     ["another value", [{ ...base, value: "valuf" }]],
@@ -70,7 +73,7 @@ describe("distinguishes", () => {
     });
   }
 
-  test("two keys that swapped their values", () => {
+  test("values that are swapped between two keys", () => {
     const one = storeOf([base, { key: "other", value: "x", revision: 7 }]);
     const other = storeOf([
       { ...base, value: "x" },

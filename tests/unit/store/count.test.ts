@@ -1,4 +1,7 @@
-/** Counts and reversed lists on a node, and by ordinary pages where the nodes do not know them. */
+/**
+ * Tests counts and reverse lists, both on nodes that support them and with the fallback to ordinary
+ * pages.
+ */
 import { expect, test } from "bun:test";
 import { millis, noRevision, revision } from "../../../src/base/ids.ts";
 import type { ListedReply } from "../../../src/client/pages.ts";
@@ -13,7 +16,11 @@ import {
 } from "../../../src/store/operations/command.ts";
 import { createStore, readStore } from "../../../src/store/store.ts";
 
-/** Ten keys with the prefix at revision 2; seven at revision 3, which also adds others. One request passes four keys. */
+/**
+ * Counts the keys under a prefix at revision `at`, and returns the count followed by the kinds of
+ * the requests sent. The prefix has ten keys at revision 2 and seven at revision 3, which also adds
+ * keys outside it. Each request scans at most four keys.
+ */
 function count(at: number, refusedFrom = Number.POSITIVE_INFINITY) {
   const store = createStore({ countKeysMax: 4 });
   for (const key of ["a", ...[..."0123456789"].map((digit) => `k${digit}`), "z"])
@@ -37,15 +44,15 @@ function count(at: number, refusedFrom = Number.POSITIVE_INFINITY) {
   ]);
 }
 
-test("the current keys are counted by one request", async () => {
+test("the current keys are counted in a single request", async () => {
   expect(await count(noRevision)).toEqual([7, "count"]);
 });
 
-test("after many changes, a request passes a limited number of keys, and the pages add up", async () => {
+test("after many changes, each request scans a limited number of keys, and the pages add up to the total", async () => {
   expect(await count(2)).toEqual([10, "count", "count", "count"]);
 });
 
-test("a count equals the length of the list at every revision, and needs one request after few changes", () => {
+test("a count equals the list's length at every revision, and needs only one request if there were few changes", () => {
   const store = createStore({ countKeysMax: 500 });
   const keyOf = (at: number) => `k${at % 7}/${at}`.padEnd(40, "x");
   for (let at = 0; at < 900; at++)
@@ -66,7 +73,7 @@ test("a count equals the length of the list at every revision, and needs one req
   }
 });
 
-test("the keys of a lease are sorted, and continue in the next page", () => {
+test("a lease's keys are listed in sorted order across pages", () => {
   const store = createStore({ listBytesMax: 12 });
   createLease(store.leases, { id: 7, origin: "grant", ttlMs: 1000, now: millis(0) });
   for (const key of "cadb")
@@ -76,13 +83,13 @@ test("the keys of a lease are sorted, and continue in the next page", () => {
   expect(page("c")).toMatchObject({ keys: ["d"], hasMore: false });
 });
 
-test("a list continues where a node cannot count", async () => {
+test("a count falls back to listing keys if a node does not support counts", async () => {
   expect(await count(2, 0)).toEqual([10, "count", "list"]);
   expect(await count(2, 1)).toEqual([10, "count", "count", "list"]);
 });
 
 test.each([true, false])(
-  "a reversed list of an earlier revision (the node can do it: %p)",
+  "a reverse list at an earlier revision returns that revision's keys (supported by the node: %p)",
   async (isKnown) => {
     const store = createStore();
     const keys = Array.from({ length: 900 }, (_, at) => `k${1000 + at}`.padEnd(30, "x"));

@@ -1,4 +1,4 @@
-/** The fast path for an encoded put has the same effect as the ordinary command. */
+/** Tests that the fast path for an encoded put has the same effect as the ordinary path. */
 
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -28,7 +28,7 @@ const anyCommand: fc.Arbitrary<StoreCommand> = fc.record({
   operation: fc.oneof({ weight: 3, arbitrary: anyPut }, { weight: 1, arbitrary: anyOperation }),
 });
 
-test("with any other commands", () => {
+test("the fast path for puts matches the ordinary path in any mix of commands", () => {
   fc.assert(
     fc.property(fc.array(anyCommand, { size: "max", maxLength: 50 }), (log) => {
       const limits = { historyChangesMax: 5 };

@@ -1,4 +1,4 @@
-/** Limits of operations, and malformed commands and replies. */
+/** Tests the limits on operations, and the decoding of malformed commands and replies. */
 import { expect, test } from "bun:test";
 import { entryLimits } from "../../../src/protocol/entry.ts";
 import { packValue } from "../../../src/protocol/messagepack.ts";
@@ -201,7 +201,7 @@ const table: readonly (readonly [string, Operation, InvalidOperationReason | nul
 ];
 
 for (const [description, operation, problem] of table) {
-  test(`${description}: ${problem ?? "valid"}`, () => {
+  test(`validating ${description} yields ${problem ?? "valid"}`, () => {
     expect(validateOperation(operation)).toBe(problem);
     const command = {
       kind: "request",
@@ -225,14 +225,14 @@ const tooLong = new Uint8Array(storeLimits.keyBytesMax + 1);
 
 const tooManyLeases = Array.from({ length: 256 + 4000 + 1 }, (_, at) => at + 1);
 
-/** Kinds in the order of their declaration. */
+/** The operation kinds in declaration order, which determines their codes. */
 const operations = [
   ...["noop", "put", "delete", "delete-range", "cas", "get", "list", "history", "incr", "txn"],
   ...["compact", "lease-grant", "lease-revoke", "lease-keep-alive", "leases"],
 ];
 const compares = ["exists", "number", "value", "not", "and", "or"];
 
-/** The encoded form of an operation: its kind, and then its fields. */
+/** Returns the encoded form of an operation: the code of its kind, followed by its fields. */
 const operation = (kind: string, ...fields: readonly unknown[]) => [
   operations.indexOf(kind),
   ...fields,
@@ -248,7 +248,10 @@ const unconditional = [0];
 const isTrue = compare("and", []);
 const one = [0, key];
 
-/** The first ones are valid: they show that the others are malformed only because of their change. */
+/**
+ * Valid commands. They show that the malformed commands below are rejected only because of the
+ * defect that each one introduces.
+ */
 const valid: readonly (readonly [string, unknown])[] = [
   ["a put with a lease", request("put", key, key, unconditional, [1, 12])],
   ["a list", request("list", empty, empty, empty, empty, 10, true, 0)],
@@ -257,7 +260,7 @@ const valid: readonly (readonly [string, unknown])[] = [
 ];
 
 for (const [description, fields] of valid) {
-  test(`${description} in its encoded form is accepted`, () => {
+  test(`the encoded form of ${description} is accepted`, () => {
     expect(decodeCommand(packValue(fields))).not.toBeNull();
   });
 }
@@ -352,7 +355,7 @@ test("a key with a character above 0xff cannot be encoded", () => {
   }
 });
 
-/** Kinds in the order of their declaration. */
+/** The reply kinds in declaration order, which determines their codes. */
 const replies = [
   ...["absent", "written", "deleted", "range-deleted", "found", "listed", "incremented"],
   ...["transacted", "registered", "history", "done", "compacted", "condition-failed"],
@@ -363,12 +366,12 @@ const replies = [
 const reply = (kind: string, ...fields: readonly unknown[]) => [replies.indexOf(kind), ...fields];
 const item = [key, 3, 2, 1, 0, null];
 
-test("replies in their encoded form are accepted", () => {
+test("correctly encoded replies are accepted", () => {
   const valid = [reply("listed", 3, [item], key), reply("transacted", 1, 0, [reply("absent")])];
   for (const fields of valid) expect(replySchema.decode(packValue(fields))).not.toBeNull();
 });
 
-test("the operations of level 2 and their replies have fixed codes", () => {
+test("level 2 operations and their replies have stable codes", () => {
   expect(decodeCommand(packValue([1, 1, 1, 0, [17, key, empty, empty, empty, 3]]))).toMatchObject({
     operation: { kind: "count", prefix: "k", revision: 3 },
   });

@@ -1,4 +1,4 @@
-/** A sample of `bun run verify fuzz`: commands and snapshots. */
+/** Runs a small sample of `bun run verify fuzz` against commands and snapshots. */
 import { testTargets } from "../../fuzz/sample.ts";
 import { commands } from "../../fuzz/targets/commands.ts";
 import { snapshot } from "../../fuzz/targets/files.ts";

@@ -4,7 +4,9 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { HashIndex } from "../../../src/store/keys/hash-index.ts";
 import { noRecord } from "../../../src/store/keys/slab-allocator.ts";
 
-/** In these tests, a key is a number below 256, and so is the low byte of its records. */
+/**
+ * In these tests, a key is a number below 256, which is also stored in the low byte of its records.
+ */
 const rangeOf = (key: number): ByteRange => ({ bytes: emptyBytes, from: key, to: key });
 
 test.each<[string, (key: number) => number]>([
@@ -23,7 +25,7 @@ test.each<[string, (key: number) => number]>([
       index.remove(hashOf(key), previous);
       expected.delete(key);
     } else {
-      // Half of the pointers are negative.
+      // Half of these record pointers are negative.
       const record = (random.below(2 ** 24) << 8) | key;
       index.set(hashOf(key), { previous, record });
       expected.set(key, record);
@@ -31,7 +33,7 @@ test.each<[string, (key: number) => number]>([
   }
 });
 
-test("keys that are binary counters fill the shards unevenly, so that the shards do not all grow in the same turn", () => {
+test("keys that are binary counters fill the shards unevenly, so the shards do not all grow in the same turn", () => {
   const index = new HashIndex(() => false);
   const sizes = new Array<number>(256).fill(0);
   const bytes = new Uint8Array(8);
@@ -39,6 +41,6 @@ test("keys that are binary counters fill the shards unevenly, so that the shards
     new DataView(bytes.buffer).setUint32(4, counter);
     sizes[index.bucketHash({ bytes, from: 0, to: bytes.length }) >>> 24]! += 1;
   }
-  // For random hashes, the standard deviation of a size is 16.
+  // With random hashes, the shard sizes have a standard deviation of 16.
   expect(Math.max(...sizes) - Math.min(...sizes)).toBeGreaterThan(3 * 16);
 });

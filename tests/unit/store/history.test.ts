@@ -1,4 +1,4 @@
-/** Lists at earlier revisions. */
+/** Tests reads at earlier revisions. */
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -20,7 +20,7 @@ const put = (key: string, text: string): Operation => ({
   ...putOperation(key, encodeUtf8(text)),
 });
 
-/** A store with one client session, which is registered by entry 1. */
+/** Returns a store with one client session, which is registered by log entry 1. */
 function newStore(limits: Partial<StoreLimits> = {}) {
   const store = createStore(limits);
   let index = 1;
@@ -53,7 +53,7 @@ describe("a paginated list", () => {
   });
   const changes = fc.array(change, { maxLength: 6 });
 
-  test("shows the revision of the first page, whatever changes in between", () => {
+  test("stays at the first page's revision, whatever changes between pages", () => {
     const scenario = fc.record({
       begin: changes,
       limit: fc.integer({ min: 1, max: 4 }),
@@ -91,7 +91,7 @@ describe("a paginated list", () => {
     );
   });
 
-  test("passes a bounded number of keys that were created later", () => {
+  test("skips only a limited number of newer keys per page", () => {
     const { write, page, at: now } = newStore();
     write(put("a", "old"));
     write(put("z", "old"));
@@ -107,7 +107,7 @@ describe("a paginated list", () => {
     expect(second.continueAfter).toBe(null);
   });
 
-  test("that is a log entry can show an earlier revision, on every server", () => {
+  test("can read an earlier revision even if it goes through the log", () => {
     const { write, page, at: now } = newStore();
     for (const key of "abc") write(put(key, "v"));
     const index = now();
@@ -118,19 +118,20 @@ describe("a paginated list", () => {
   });
 });
 
-test("a compacted revision cannot be read, nor one that this server has not applied", () => {
+test("a revision cannot be read if it has been compacted or this server has not applied it yet", () => {
   const { store, write, page, at: now } = newStore({ historyChangesMax: 3 });
   for (const key of "abcdef") write(put(key, "v"));
   const { compactRevision } = store.keys;
   expect(Number(compactRevision)).toBe(3);
-  // Watches need the changes of their first revision, and those of the compacted one are gone.
+  // A watch needs the changes made at its first revision, and the changes made at the compaction
+  // revision are gone.
   expect(Number(store.keys.firstKnownRevision)).toBe(4);
   expect(keysOf(listed(page({ revision: compactRevision })).items)).toBe("ab");
   for (const revision of [toRevision(2), nextRevision(now())])
     expect(page({ revision })).toEqual({ kind: "revision-unavailable", revision });
 });
 
-test("the history of a key has no version that a compaction has removed, even if it is still in memory", () => {
+test("a key's history excludes compacted versions, even if they are still in memory", () => {
   const { store, write } = newStore();
   for (const text of ["a", "b", "c", "d"]) write(put("k", text));
   write({ kind: "compact", revision: toRevision(4) });

@@ -1,4 +1,4 @@
-/** The id of a store, what follows from it, and the mark of a restore. */
+/** Tests the store ID, the session and lease IDs that depend on it, and the restore mark. */
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { featureLevel, logIndex, millis, term } from "../../../src/base/ids.ts";
@@ -68,7 +68,7 @@ const begin = (mark, next = null, more = {}) => ({
   ...more,
 });
 
-test("two stores with equal logs know none of each other's sessions and leases", () => {
+test("two stores with identical logs do not recognize each other's sessions or leases", () => {
   const [first, second] = [TestStore.named(1), TestStore.named(2, monday + 1000)];
   const [session] = [first.register(), second.register()];
   const [old, young] = [first.write(grant).lease, second.write(grant).lease];
@@ -77,12 +77,12 @@ test("two stores with equal logs know none of each other's sessions and leases",
   expect(second.write({ kind: "lease-revoke", lease: old }).kind).toBe("lease-unknown");
 });
 
-test("with a wrong clock, their lease ids still differ", () => {
+test("two stores issue different lease IDs even if the clock is wrong", () => {
   const [first, second] = [TestStore.named(1, 0), TestStore.named(2, 0)];
   expect(first.write(grant).lease).not.toBe(second.write(grant).lease);
 });
 
-test("an upgrade keeps sessions, leases and revisions, and a second id is ignored", () => {
+test("an upgrade preserves sessions, leases and revisions, and a second store ID is ignored", () => {
   const store = new TestStore(2);
   const session = store.register();
   const { lease } = store.write(grant, session);
@@ -98,12 +98,12 @@ test("an upgrade keeps sessions, leases and revisions, and a second id is ignore
   expect(store.write(put("k", 1), session).revision).toBe(3);
 });
 
-test("a client cannot give the store an id", () => {
+test("a client cannot assign the store an ID", () => {
   const command = encodeCommand(chooseStoreId(seededRandom(1), monday));
   expect(new TestStore().machine.validate(command)).toBeNull();
 });
 
-test("a snapshot and the status keep the identity", () => {
+test("the store's identity survives a snapshot and a round trip through the status format", () => {
   const store = TestStore.named(1);
   store.write(begin('from "süd"\n', successor(2, 77)));
   const { identity } = store;
@@ -114,7 +114,7 @@ test("a snapshot and the status keep the identity", () => {
 });
 
 describe("a restore", () => {
-  test("makes an empty store a successor, whose earlier sessions and leases have ended", () => {
+  test("turns an empty store into a successor and ends its earlier sessions and leases", () => {
     const store = TestStore.named(1);
     const [other, own] = [store.register(), store.register()];
     const { lease } = store.write(grant, other);
@@ -128,7 +128,7 @@ describe("a restore", () => {
     expect(store.write(grant).lease).toBeGreaterThan(next.revision);
   });
 
-  test("is resumed by its mark, and keeps its id", () => {
+  test("can be resumed with the same mark, and keeps the same store ID", () => {
     const store = TestStore.named(1);
     const { identity } = store.write(begin("a", successor(2)));
     store.write(put("k", 1));
@@ -145,7 +145,7 @@ describe("a restore", () => {
     expect(store.write(begin("a", successor(3))).reason).toBe("not-empty");
   });
 
-  test("in place names its parent at the end, from level 4 on, and only under its own mark", () => {
+  test("in place records its parent store when it ends, but only at level 4 or higher and with the matching mark", () => {
     const store = TestStore.named(1);
     const { id } = store.identity;
     const end = (mark) => ({ kind: "restore-end", mark, parent: 77 });
@@ -158,7 +158,7 @@ describe("a restore", () => {
     expect(store.write({ ...end("a"), parent: 78 }).identity).toEqual(successor);
   });
 
-  test("in place only sets the mark, and can take over another one", () => {
+  test("in place only sets the mark, and can take over from another restore", () => {
     const store = TestStore.named(1);
     const { identity } = store;
     store.write(put("k", 1));
@@ -167,14 +167,14 @@ describe("a restore", () => {
     expect(store.write(begin("b", null, { replaces: "a" })).identity.restoreMark).toBe("b");
   });
 
-  test("needs a mark and an id within their limits", () => {
+  test("is rejected if its mark or store ID is out of range", () => {
     const invalid = [begin(""), begin("é".repeat(513)), begin("a", { ...successor(1), id: 5 })];
     for (const step of invalid) expect(validateOperation(step)).toBe("invalid-restore");
   });
 });
 
 for (const unixMs of [monday + 1000, 0])
-  test(`a recovery at ${unixMs} gives a successor without sessions, and higher lease ids than the lost entries`, () => {
+  test(`a recovery at time ${unixMs} creates a successor with no sessions and with lease IDs above those in the lost entries`, () => {
     const [store, lost] = [TestStore.named(1), TestStore.named(1)];
     const { id } = store.identity;
     const session = store.register();

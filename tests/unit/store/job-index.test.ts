@@ -1,4 +1,7 @@
-/** The index of groups in memory (feature level 5): the order of starts, their cost, snapshots, and the step from level 4. */
+/**
+ * Tests the in-memory index of job groups (feature level 5): the order in which jobs start, the
+ * cost of starting them, snapshots, and the upgrade from level 4.
+ */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -16,7 +19,11 @@ import { keys, plainRank, Queue, times } from "./queue-store.ts";
 const always = { kind: "and", operands: [] };
 const remove = ({ key }) => ({ kind: "delete", key });
 
-/** The rules, by a search of all jobs. A group's turn is its last start, or when its next job became due. */
+/**
+ * A reference model that applies the scheduling rules by searching all jobs. A group's place in the
+ * round robin is the time of its last start or the time when its next job became due, whichever is
+ * later.
+ */
 class Model {
   waiting = [];
   running = [];
@@ -48,14 +55,15 @@ class Model {
 }
 
 test.each(times(6, (seed) => seed))(
-  "jobs start in the order of the model, also after restarts, seed %d",
+  "jobs start in the same order as in the model, even across restarts (seed %d)",
   (seed) => {
     const random = seededRandom(seed);
     const pick = (...choices) => choices[random.below(choices.length || 1)];
     const draw = (list) => list.splice(random.below(list.length || 1), 1)[0];
     const [queue, model] = [new Queue(), new Model()];
     const groups = ["a", "a/b", "b", "c".repeat(256)];
-    // A group without any key forgets its last start. A job that is never due prevents that.
+    // A group without any keys forgets its last start, so each group gets a job that never becomes
+    // due.
     queue.add(groups.map((group) => ({ id: 0, group, delayMs: 1e9 })));
     let id = 0;
     const actions = {
@@ -85,7 +93,7 @@ test.each(times(6, (seed) => seed))(
         const blocked = model.waiting.filter(
           (job) => job.dueAt <= now && !model.paused.has(job.group),
         );
-        // If the take itself fills a group, it does not look at the group's delayed jobs.
+        // If the take itself fills a group's slots, it does not look at that group's delayed jobs.
         if (blocked.length === 0) expect(blockedBy).toBeUndefined();
         else if (ids.length === 0 || blocked.every((job) => job.delayMs === 0))
           expect(blockedBy).toBe("running");
@@ -136,7 +144,7 @@ test.each([
   ["a group", { group: "large" }],
   ["no group", { priority: 1 }],
 ])(
-  "when many delayed jobs of %s become due, the first take moves none, and serves the others",
+  "when many delayed jobs with %s become due, the first take does not move them all and still serves other groups",
   (_, fields) => {
     const queue = new Queue();
     queue.add(times(3000, (id) => ({ id, delayMs: 3, priority: 1, ...fields })));
@@ -144,12 +152,12 @@ test.each([
     for (const _ of times(3, String)) queue.write({ kind: "noop" });
     const before = queue.store.keys.changesEnd;
     expect(queue.take(2).ids).toEqual([0, -1]);
-    // Each job loses a key and gets one, and the clock is written.
+    // Each of the two jobs deletes one key and creates another, and the clock key is written once.
     expect(queue.store.keys.changesEnd - before).toBe(5);
   },
 );
 
-test("the most urgent job starts first among more lanes than one step makes due, also after a restart", () => {
+test("the highest-priority job starts first even if more lanes become due than one step can handle, across a restart", () => {
   const queue = new Queue();
   queue.add(times(4100, (id) => ({ id, group: "a", priority: -id, delayMs: 3 })));
   for (const _ of times(3, String)) queue.write({ kind: "noop" });
@@ -158,7 +166,7 @@ test("the most urgent job starts first among more lanes than one step makes due,
   expect(queue.take(1).ids).toEqual([4099]);
 });
 
-test("a take that the store refuses uses no turn, and two takes of one transaction share the limit", () => {
+test("a rejected take does not use up a group's turn, and two takes in one transaction share the limit", () => {
   const queue = new Queue();
   queue.setLimits({ runningPerGroup: 1 });
   queue.add(["a", "b", "a"].map((group, id) => ({ id, group })));
@@ -176,7 +184,7 @@ test("a take that the store refuses uses no turn, and two takes of one transacti
   ]);
 });
 
-test("groups take no space besides their jobs, waiting or running", () => {
+test("groups use no space beyond their waiting and running jobs", () => {
   const queue = new Queue();
   queue.setLimits({ runningPerGroup: 1 });
   queue.add(times(200, (id) => ({ id, group: `g${id % 100}`, delayMs: id % 2 })));
@@ -187,7 +195,7 @@ test("groups take no space besides their jobs, waiting or running", () => {
   expect(open + other).toBe(usedBytes(queue.store));
 });
 
-test("after the step from level 4, all jobs keep their limits, and the stored index is deleted", () => {
+test("after an upgrade from level 4, limits still apply to all jobs and the stored index is deleted", () => {
   const queue = new Queue(4);
   const schedule = groupOfSchedule("s");
   queue.setLimits({ runningPerGroup: 1 });
@@ -221,7 +229,7 @@ test("after the step from level 4, all jobs keep their limits, and the stored in
   expect([ids, holdsSlot(), queue.take(9).ids]).toEqual([[6], false, [7]]);
 });
 
-test("the lists with which release 0.4.0 finds waiting groups get the oldest groups of the index", () => {
+test("the list requests that release 0.4.0 uses to find waiting groups return the oldest groups in the index", () => {
   const queue = new Queue();
   queue.setLimits({ runningPerGroup: 1 });
   queue.add(["full", "full"].map((group, id) => ({ id, group })));
@@ -242,7 +250,7 @@ test("the lists with which release 0.4.0 finds waiting groups get the oldest gro
   expect(groupsIn("open", 8, 0)).toEqual([]);
 });
 
-test("a group that loses its last job no longer counts as open", () => {
+test("a group stops counting as open when its last job is removed", () => {
   const queue = new Queue();
   const [key] = queue.add(["a", "b"].map((group, id) => ({ id, group })));
   const query = { kind: "queue-query", topic: "groups", prefix: keys.all, group: "", after: "" };

@@ -1,4 +1,4 @@
-/** The store's reader of job records, against JSON.parse. */
+/** Compares the store's parser for job records with JSON.parse. */
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { parseStrings, RecordFields } from "../../../src/store/operations/job-record.ts";
@@ -7,27 +7,30 @@ const tricky = ['a"b', "\\", '\\"', ',"id":"x"}', "ü\n\u{1f600}", "[{", ""];
 const binary = (text: string) => toBinaryString(encodeUtf8(text));
 const fieldsOf = (text: string) => new RecordFields(encodeUtf8(text));
 
-test.each(tricky)("the text %j confuses no field", (text) => {
-  const record = { data: { id: text, list: [text, { expiries: 9 }] }, id: text, expiries: 2 };
-  const fields = fieldsOf(JSON.stringify(record));
-  expect([fields.text("id"), fields.number("expiries"), fields.json("list")]).toEqual([
-    binary(text),
-    2,
-    undefined,
-  ]);
-  const changed = fields.with({ data: undefined, expiries: "0", added: "true" });
-  expect(JSON.parse(Buffer.from(changed).toString())).toEqual({
-    id: text,
-    expiries: 0,
-    added: true,
-  });
-});
+test.each(tricky)(
+  "fields are read and replaced correctly in a record that contains the string %j",
+  (text) => {
+    const record = { data: { id: text, list: [text, { expiries: 9 }] }, id: text, expiries: 2 };
+    const fields = fieldsOf(JSON.stringify(record));
+    expect([fields.text("id"), fields.number("expiries"), fields.json("list")]).toEqual([
+      binary(text),
+      2,
+      undefined,
+    ]);
+    const changed = fields.with({ data: undefined, expiries: "0", added: "true" });
+    expect(JSON.parse(Buffer.from(changed).toString())).toEqual({
+      id: text,
+      expiries: 0,
+      added: true,
+    });
+  },
+);
 
-test("a list of ids is read as keys name them", () => {
+test("a list of IDs is parsed into the binary strings that keys use", () => {
   expect(parseStrings(encodeUtf8(JSON.stringify(tricky)))).toEqual(tricky.map(binary));
 });
 
-test("data of any depth is skipped, and a record that is cut off has no further fields", () => {
+test("data is skipped however deeply it is nested, and a truncated field is treated as missing", () => {
   const json = `{"data":${"[".repeat(200_000)}${"]".repeat(200_000)},"id":"a"}`;
   expect(fieldsOf(json).text("id")).toBe("a");
   const short = '{"failures":1,"id":"a\\"b"}';

@@ -1,4 +1,4 @@
-/** Revisions and lease ids after a restore. */
+/** Tests the revision jump, which raises revisions and lease IDs after a restore. */
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { getOperation, storeLimits } from "../../../src/store/operations/command.ts";
@@ -12,7 +12,7 @@ const jump = (target: number, compactsAlways = false) =>
 const grant = { kind: "lease-grant", ttlMs: 1000, lease: 0 } as const;
 const unixMs = Date.UTC(2027, 0, 1);
 
-test("after a jump, revisions and lease ids are above its target, also after a snapshot", () => {
+test("after a jump, new revisions and lease IDs are above its target, even after a restart from a snapshot", () => {
   const bench = new SessionStore();
   expect(bench.write(jump(2 ** 40))).toMatchObject({ kind: "jumped", revision: 2 ** 40 });
   bench.restart();
@@ -20,7 +20,7 @@ test("after a jump, revisions and lease ids are above its target, also after a s
   expect(bench.write(put("k", 1))).toMatchObject({ revision: 2 ** 40 + 1 });
 });
 
-test("a jump never lowers the revision or the lease ids", () => {
+test("a jump never lowers the revision or the lease IDs", () => {
   const bench = new SessionStore();
   bench.write(jump(1000));
   expect(bench.write(jump(500))).toMatchObject({ revision: 1000 });
@@ -31,14 +31,17 @@ test.each([
   { hasKey: false, compactsAlways: false, expected: "revision-unavailable" },
   { hasKey: true, compactsAlways: true, expected: "revision-unavailable" },
   { hasKey: true, compactsAlways: false, expected: "found" },
-])("a read at a skipped revision: %o", ({ hasKey, compactsAlways, expected }) => {
-  const bench = new SessionStore();
-  if (hasKey) bench.write(put("k", 1));
-  bench.write(jump(1000, compactsAlways));
-  expect(readStore(bench.store, getOperation("k", revision(999))).kind).toBe(expected);
-});
+])(
+  "a read at a skipped revision succeeds only if the jump did not compact the store: %o",
+  ({ hasKey, compactsAlways, expected }) => {
+    const bench = new SessionStore();
+    if (hasKey) bench.write(put("k", 1));
+    bench.write(jump(1000, compactsAlways));
+    expect(readStore(bench.store, getOperation("k", revision(999))).kind).toBe(expected);
+  },
+);
 
-test("a later restore jumps above what an earlier one can have given out, whichever backup it uses", () => {
+test("a later restore jumps above any revision that an earlier restore could have issued, whichever backup it uses", () => {
   const first = chooseJump({ unixMs, knownRevision: 503 }).revision;
   for (const knownRevision of [0, 503, first + 10]) {
     const second = chooseJump({ unixMs: unixMs + 1000, knownRevision }).revision;
@@ -46,7 +49,7 @@ test("a later restore jumps above what an earlier one can have given out, whiche
   }
 });
 
-test("with a wrong clock, the jump is above the backup and leaves room", () => {
+test("if the clock is wrong, the jump still lands above the backup and leaves room for further revisions", () => {
   expect<number>(chooseJump({ unixMs: 0, knownRevision: 503 }).revision).toBe(503 + 2 ** 32);
   const late = chooseJump({ unixMs: Date.UTC(2200, 0), knownRevision: 503 });
   expect([late.revision, validateOperation(late)]).toEqual([storeLimits.jumpRevisionMax, null]);

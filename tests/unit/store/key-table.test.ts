@@ -1,4 +1,4 @@
-/** The key table behaves like a Map of which a copy is kept at every revision. */
+/** Tests that the key table behaves like a Map that is copied at every revision. */
 import { heapStats } from "bun:jsc";
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString, toHex } from "../../../src/base/bytes.ts";
@@ -22,7 +22,7 @@ const value = (length: number, fill: number): Uint8Array => new Uint8Array(lengt
 const put = (table: KeyTable, name: string, content: Uint8Array, revision: number): number =>
   table.put(name, content, { revision: toRevision(revision), lease: 0 });
 
-/** Records that were allocated and are not freed. */
+/** Number of records that have been allocated and not yet freed. */
 let recordCount = 0;
 
 const { allocate, append, free } = SlabAllocator.prototype;
@@ -32,7 +32,10 @@ const counted = (create: typeof allocate) =>
     return create.call(this, bytes);
   };
 
-/** Overwrites the header of the record, so that reading it gives a wrong result at once. */
+/**
+ * Frees a record and overwrites its header, so that any use after free gives a wrong result
+ * immediately.
+ */
 function freeAndOverwrite(this: SlabAllocator, record: number): void {
   recordCount -= 1;
   this.bytes[slabIndex(record)]!.fill(0x7f, byteOffset(record), byteOffset(record) + 68);
@@ -47,13 +50,18 @@ afterAll(() => {
   Object.assign(SlabAllocator.prototype, { allocate, append, free });
 });
 
-/** Few enough keys that they collide, and enough that the table grows. */
+/**
+ * There are few enough keys that steps often hit the same key, but enough to make the table grow.
+ */
 const anyKey = fc.integer({ min: 0, max: 40 }).map((number) => key(`k${number}`));
 const anyLength = fc.oneof(fc.integer({ min: 0, max: 200 }), fc.integer({ min: 0, max: 20_000 }));
 const anyStep = fc.record({
   key: anyKey,
   length: fc.option(anyLength, { nil: null, freq: 3 }),
-  /** Several changes can have the same revision. Some revisions are above 2^32. */
+  /**
+   * Number of revisions to skip. Zero lets several changes share a revision, and 2^33 produces
+   * revisions above 2^32.
+   */
   skipped: fc.oneof(fc.integer({ min: 0, max: 2 }), fc.constant(2 ** 33)),
   lease: fc.integer({ min: 0, max: 2 }),
 });
@@ -66,7 +74,7 @@ const anyLimits = fc.record({
 
 type Contents = ReadonlyMap<string, StoredValue>;
 
-/** The contents at each revision, as copies of a Map. */
+/** A reference model that keeps a separate copy of a Map for each revision. */
 class Model {
   readonly revisions: { readonly revision: number; readonly contents: Contents }[] = [
     { revision: 1, contents: new Map() },
@@ -89,13 +97,15 @@ class Model {
   }
 }
 
-/** Applies the steps to both. A key is written once per revision. */
+/**
+ * Applies the steps to both the table and the model. A key is written at most once per revision.
+ */
 function applySteps(table: KeyTable, model: Model, steps: readonly Step[]) {
   for (const [at, step] of steps.entries()) {
     const known = model.current.contents.get(step.key);
     const isTaken = model.changes.some((one) => one.startsWith(`${model.entry} ${step.key} `));
     if (isTaken || step.skipped > 0 || model.entry === 1) {
-      // As in the store: not between two changes of the same revision.
+      // Like the store, the test limits the history only between revisions.
       table.limitHistory();
       if (step.lease === 2) table.reclaim();
       model.entry += 1 + step.skipped;
@@ -161,11 +171,11 @@ function expectEqual(table: KeyTable, model: Model): void {
   const after = Number(table.compactRevision);
   const changes = model.changes.filter((change) => Number(change.split(" ")[0]) > after);
   expect(changesOf(table, after)).toEqual(changes);
-  // k1, and k10 to k19
+  // The prefix matches k1 and k10 to k19.
   expect(changesOf(table, after, key("k1"))).toEqual(changes.filter((one) => one.includes(" k1")));
 }
 
-/** All versions in the order of a snapshot. */
+/** Returns all versions in snapshot order, and calls `between` after each slice. */
 function scan(table: KeyTable, bytesMin: number, between: () => void = () => undefined) {
   const progress = table.beginScan();
   const versions: KeyVersion[] = [];
@@ -179,7 +189,7 @@ function scan(table: KeyTable, bytesMin: number, between: () => void = () => und
   return versions;
 }
 
-test("has the contents of a Map at every revision that is not compacted", () => {
+test("the table matches a Map at every revision that has not been compacted", () => {
   fc.assert(
     fc.property(anySteps, anyLimits, (steps, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
@@ -190,7 +200,7 @@ test("has the contents of a Map at every revision that is not compacted", () => 
   );
 });
 
-test("a scan returns the versions from its beginning, and a table restored from them is equal", () => {
+test("a scan returns the versions that existed when it began, and a table restored from them equals the original", () => {
   fc.assert(
     fc.property(anySteps, anySteps, anyLimits, (before, during, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
@@ -213,7 +223,7 @@ test("a scan returns the versions from its beginning, and a table restored from 
       restored.endRestore();
       expect([restored.contentHash, restored.historyBytes]).toEqual([contentHash, historyBytes]);
       expectEqual(restored, model);
-      // Both continue in the same way.
+      // The restored table must also match the model after further changes.
       applySteps(restored, model, during);
       expectEqual(restored, model);
     }),
@@ -221,8 +231,8 @@ test("a scan returns the versions from its beginning, and a table restored from 
   );
 });
 
-test("scans that follow each other return their versions, and afterwards every record is freed", () => {
-  // Few keys, so that they are often deleted and created again.
+test("consecutive scans each return the right versions, and every record is freed afterwards", () => {
+  // With only a few keys, each key is often deleted and created again.
   const step = fc.tuple(anyStep, fc.nat(5), fc.constantFrom(null, 1, 2, 100));
   const steps = fc.array(
     step.map(([one, number, length]) => ({ ...one, key: key(`k${number}`), length })),
@@ -247,14 +257,14 @@ test("scans that follow each other return their versions, and afterwards every r
         table.compact(table.revision);
         put(table, key("last"), value(1, 1), ++revision);
       }
-      // The last version, and the one before it.
+      // Only the latest version and its predecessor remain.
       expect(recordCount).toBe(2);
     }),
     { numRuns: 300 },
   );
 });
 
-test("one of thousands of versions of a key is found, also while old ones are freed during a scan", () => {
+test("any of a key's thousands of versions can be found, even while old versions are being freed during a scan", () => {
   const table = new KeyTable({ historyChangesMax: 4000, historyBytesMax: 1 << 30 });
   const random = seededRandom(5);
   const valueAt = (revision: number) => value(1, revision % 251);
@@ -292,7 +302,7 @@ function reclaimAll(table: KeyTable): void {
   }
 }
 
-test("versions that are moved to fuller slabs can be read at all revisions", () => {
+test("versions that have been moved to fuller slabs can still be read at every revision", () => {
   const table = new KeyTable({ historyChangesMax: 1500, historyBytesMax: 1 << 30 });
   const random = seededRandom(7);
   const versions: { name: string; revision: number; isDeletion: boolean }[] = [];
@@ -312,7 +322,7 @@ test("versions that are moved to fuller slabs can be read at all revisions", () 
   while (!table.isScanComplete(progress)) scanned += readVersions(table, progress).length;
   expect(scanned).toBe(6000);
   table.endScan();
-  // These fill freed slots, so that they are moved as well.
+  // These writes fill freed slots, so their versions will be moved too.
   for (let at = 0; at < 50; at++) write(`late${at % 20}`, false);
   const expected = new KeyTable(table.limits);
   for (const { name, revision, isDeletion } of versions) {
@@ -332,7 +342,7 @@ test("versions that are moved to fuller slabs can be read at all revisions", () 
   expect(contentsAt(table, table.revision)).toEqual(contentsAt(expected, table.revision));
 });
 
-test("recent versions that are moved keep their changes and their milestones", () => {
+test("recent versions can still be read as changes and at earlier revisions after they are moved", () => {
   const table = new KeyTable();
   const write = (name: string) => put(table, name, value(1000, table.revision), table.revision + 1);
   const deleteOld = (step: number): void => {
@@ -345,7 +355,8 @@ test("recent versions that are moved keep their changes and their milestones", (
   reclaimAll(table);
   deleteOld(1);
   const deletedAt = table.revision;
-  // Each of these lands among the old keys, and is almost alone in its slab when they are freed.
+  // Each new version is stored among the old keys, and is almost alone in its slab once they are
+  // freed.
   for (let at = 0; at < 40; at++) write(`new${at % 10}`);
   const read = () => [
     changesOf(table, deletedAt),
@@ -360,8 +371,8 @@ test("recent versions that are moved keep their changes and their milestones", (
   expect(read()).toEqual(before);
 });
 
-describe("memory", () => {
-  test("of values of 4 KiB is at most a tenth more than they need, and is released without further writes", () => {
+describe("the key table's memory", () => {
+  test("has at most 10% overhead for 4 KiB values, and is released without further writes", () => {
     const table = new KeyTable();
     for (let at = 0; at < 1500; at++) put(table, `key-${at}`, value(4096, 1), at + 2);
     expect(table.allocatedBytes).toBeLessThan(1.1 * 1500 * 4096);
@@ -371,7 +382,7 @@ describe("memory", () => {
     expect(table.allocatedBytes).toBeLessThanOrEqual(2 << 16);
   });
 
-  test("of keys that are deleted while others are moved is released too", () => {
+  test("is released for keys that are deleted while other keys are being moved", () => {
     const table = new KeyTable();
     for (let at = 0; at < 1500; at++) put(table, `key-${at}`, value(4096, 1), at + 2);
     for (const end of [200, 1000, 1500]) {
@@ -384,7 +395,7 @@ describe("memory", () => {
     expect(table.allocatedBytes).toBeLessThan(1.5 * table.liveBytes);
   });
 
-  test("of the hash index shrinks with the number of keys", () => {
+  test("for the hash index shrinks as keys are removed", () => {
     const index = new HashIndex(() => true);
     const hashOf = (record: number): number => Math.imul(record, 0x9e3779b1);
     for (let record = 0; record < 50_000; record++)
@@ -405,13 +416,13 @@ describe("memory", () => {
     return table.allocatedBytes;
   };
 
-  test("of replaced versions is reused", () => {
+  test("is reused when versions are replaced", () => {
     const write = (table: KeyTable, revision: number) =>
       put(table, key(`k${revision % 10}`), value(100, revision), revision);
     expect(bytesAfter(10_000, write)).toBe(bytesAfter(1000, write));
   });
 
-  test("has no object per key for the garbage collector to visit", () => {
+  test("contains no per-key objects for the garbage collector to visit", () => {
     const countObjects = (): number => {
       Bun.gc(true);
       return heapStats().objectCount;
@@ -422,7 +433,7 @@ describe("memory", () => {
     expect(countObjects() - before).toBeLessThan(table.size / 10);
   });
 
-  test("of deleted keys is reused", () => {
+  test("is reused when keys are deleted", () => {
     const write = (table: KeyTable, revision: number) =>
       revision % 2 === 1
         ? put(table, key(`k${revision}`), value(100, revision), revision)
@@ -430,7 +441,7 @@ describe("memory", () => {
     expect(bytesAfter(10_000, write)).toBe(bytesAfter(1000, write));
   });
 
-  test("does not grow while a few of many writes replace versions that a scan needs", () => {
+  test("stays small if only a few of many writes replace versions that a scan still needs", () => {
     const table = new KeyTable({ historyChangesMax: 10, historyBytesMax: 1 << 20 });
     let revision = 1;
     for (let at = 0; at < 100; at++) put(table, `cold-${at}`, value(64, 1), ++revision);
@@ -439,11 +450,11 @@ describe("memory", () => {
       put(table, at % 400 === 0 ? `cold-${at / 400}` : "hot", value(64, at), ++revision);
       table.limitHistory();
     }
-    // The writes have 5 MiB in total.
+    // The writes add up to 5 MiB.
     expect(table.allocatedBytes).toBeLessThan(1 << 19);
   });
 
-  test("does not grow while the same key changes during a scan", () => {
+  test("stays bounded if the same key keeps changing during a scan", () => {
     const table = new KeyTable({ historyChangesMax: 10, historyBytesMax: 1 << 20 });
     let revision = 1;
     const write = (count: number) => {
@@ -456,7 +467,7 @@ describe("memory", () => {
     const before = table.allocatedBytes;
     table.beginScan();
     write(5000);
-    // The scan needs the versions from its beginning, and none of the later ones.
+    // The scan needs only the versions that existed when it began.
     expect(table.allocatedBytes).toBeLessThan(3 * before);
     table.endScan();
     write(5000);
@@ -464,7 +475,7 @@ describe("memory", () => {
   });
 });
 
-test("a write compacts few changes at once, also after many new keys", () => {
+test("each write compacts only a few changes, even after many keys have been created", () => {
   const table = new KeyTable({ historyChangesMax: 1 << 20, historyBytesMax: 1 << 16 });
   let revision = 1;
   const write = (name: string): number => {
@@ -484,7 +495,7 @@ test("a key that is too long is not found", () => {
   expect(table.get("k".repeat(5000))).toBeUndefined();
 });
 
-test("a returned copy does not change with the key", () => {
+test("a value returned by get is a copy that later writes do not change", () => {
   const table = new KeyTable({ historyChangesMax: 0, historyBytesMax: 0 });
   put(table, key("k"), value(1000, 1), 2);
   const before = table.get(key("k"));
@@ -495,7 +506,7 @@ test("a returned copy does not change with the key", () => {
   expect(before).toMatchObject({ value: value(1000, 1), revision: toRevision(2) });
 });
 
-test("the version of a key that is written more than 2^32 times stops at the maximum", () => {
+test("a key's version number saturates at 2^32 - 1", () => {
   const table = new KeyTable();
   table.beginRestore(toRevision(2), toRevision(2));
   const [signedMax, max] = [2 ** 31 - 1, 2 ** 32 - 1];
@@ -517,7 +528,7 @@ test("the version of a key that is written more than 2^32 times stops at the max
   }
 });
 
-test("200,000 keys are distinguished, although some have the same hash", () => {
+test("200,000 keys stay distinct even though some have the same hash", () => {
   const table = new KeyTable(storeLimits);
   const random = seededRandom(1);
   const names = new Set<string>();
@@ -537,7 +548,7 @@ test("200,000 keys are distinguished, although some have the same hash", () => {
   }
 });
 
-test("the history is compacted to its limit of bytes, also with few changes", () => {
+test("the history is compacted to its byte limit even if it has only a few changes", () => {
   const table = new KeyTable({ historyChangesMax: 1000, historyBytesMax: 3500 });
   for (let revision = 2; revision <= 10; revision++) put(table, "k", value(1000, 1), revision);
   table.limitHistory();
