@@ -1,8 +1,10 @@
 /**
- * Damages ranges of small journals. A durable vote or entry may be forgotten only if the damage looks like a torn write: no
- * remaining batch header proves that the changed byte was durable (docs/internals/file-format.md, "Undetected damage").
+ * Corrupts byte ranges in small journals. A durable vote or entry may be lost only if the damage is
+ * indistinguishable from a torn write, which means that no surviving batch header proves that the
+ * changed bytes were durable (docs/internals/file-format.md, "Undetected damage").
  *
- * Ranges begin and end near the frames of records. With ALL_RANGES=1, they begin and end at every byte.
+ * By default, the ranges start and end near record boundaries. Set ALL_RANGES=1 to try every start
+ * and end offset.
  */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -25,7 +27,10 @@ const scan = (bytes: Uint8Array, policy: "strict" | "salvage") =>
 
 type Journal = { readonly bytes: Uint8Array; readonly records: readonly LocatedRecord[] };
 
-/** A batch has a vote and an entry. In an "overwrite", the entry replaces the whole log. */
+/**
+ * Builds a journal from space-separated steps. A "batch" writes a vote and an entry. An "overwrite"
+ * does the same, but its entry replaces the whole log.
+ */
 function journalOf(steps: string): Journal {
   const bench = new Workbench();
   for (const [at, step] of steps.split(" ").entries()) {
@@ -41,7 +46,10 @@ function journalOf(steps: string): Journal {
   return { bytes, records: [...readSegment(fileOf(bytes))] };
 }
 
-/** Returns how opening or repairing the damaged journal violates the property, or null. */
+/**
+ * Opens or salvages the damaged journal, and returns a description of what went wrong, or null if
+ * no provably durable data was lost.
+ */
 function findViolation({ bytes, records }: Journal, damaged: Uint8Array): string | null {
   const firstChange = (from: number): number => {
     let at = from;
@@ -86,30 +94,33 @@ const journals = [
     : []),
 ];
 
-test.each(journals)("no damaged range loses a record that is proven durable: %s", (steps) => {
-  const journal = journalOf(steps);
-  const { bytes, records } = journal;
-  const bounds = isExhaustive
-    ? [...bytes.keys()]
-    : records.flatMap(({ offset }) => [offset, offset + frameBytes]);
-  bounds.push(bytes.length);
-  const fills = {
-    zeros: bytes.map(() => 0),
-    garbage: bytes.map((byte, at) => byte ^ (1 + (at % 251))),
-  };
-  for (const [fill, source] of Object.entries(fills)) {
-    for (const start of bounds) {
-      for (const end of bounds.filter((end) => end > start)) {
-        const damaged = bytes.slice();
-        damaged.set(source.subarray(start, end), start);
-        expect(findViolation(journal, damaged), `${fill} in ${start}..${end}`).toBeNull();
+test.each(journals)(
+  "a provably durable record is never silently lost, whichever byte range is damaged: %s",
+  (steps) => {
+    const journal = journalOf(steps);
+    const { bytes, records } = journal;
+    const bounds = isExhaustive
+      ? [...bytes.keys()]
+      : records.flatMap(({ offset }) => [offset, offset + frameBytes]);
+    bounds.push(bytes.length);
+    const fills = {
+      zeros: bytes.map(() => 0),
+      garbage: bytes.map((byte, at) => byte ^ (1 + (at % 251))),
+    };
+    for (const [fill, source] of Object.entries(fills)) {
+      for (const start of bounds) {
+        for (const end of bounds.filter((end) => end > start)) {
+          const damaged = bytes.slice();
+          damaged.set(source.subarray(start, end), start);
+          expect(findViolation(journal, damaged), `${fill} in ${start}..${end}`).toBeNull();
+        }
       }
     }
-  }
-});
+  },
+);
 
 test.each(journals)(
-  "no set of damaged checksums loses a record that is proven durable: %s",
+  "a provably durable record is never silently lost, whichever checksums are damaged: %s",
   (steps) => {
     const journal = journalOf(steps);
     const offsets = journal.records.slice(isExhaustive ? 1 : -6).map(({ offset }) => offset);

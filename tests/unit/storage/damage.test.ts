@@ -1,4 +1,7 @@
-/** Truncated and damaged logs: a small log is truncated at every byte, and every bit is flipped. */
+/**
+ * Tests truncated and corrupt journals by truncating a small journal at every byte and flipping
+ * each of its bits.
+ */
 import { describe, expect, test } from "bun:test";
 import { bytesEqual, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { OperatorError } from "../../../src/base/error.ts";
@@ -10,7 +13,7 @@ import { entryPicture, me, newDisk, open, scan, Workbench } from "./workbench.ts
 
 const active = "node1.log";
 
-/** Three durable batches with a few records each, and optionally a trailer. */
+/** Creates a journal with three durable batches of a few records each, and optionally a trailer. */
 function threeBatches(end: "trailer" | "no-trailer"): Workbench {
   const bench = new Workbench();
   bench.recordState(1, me);
@@ -28,7 +31,7 @@ function threeBatches(end: "trailer" | "no-trailer"): Workbench {
   return bench;
 }
 
-/** Returns a disk on which the bytes of one file are changed durably. */
+/** Returns a fully synced copy of `disk` in which the file `name` has been modified by `change`. */
 function withBytes(
   disk: SimDisk,
   name: string,
@@ -91,8 +94,8 @@ const damagedAt = (name: string, offset: number): Outcome => ({
   message: `data/${name} is damaged at byte ${offset}`,
 });
 
-describe("one flipped bit", () => {
-  test("in a log with a trailer is reported with its offset; in the trailer itself, only the trailer is truncated", () => {
+describe("a single flipped bit", () => {
+  test("in a log with a trailer is reported with its offset, unless it is in the trailer, which is then truncated", () => {
     const { disk, entries } = threeBatches("trailer");
     const records = spans(disk, active);
     const trailer = records.at(-1)!;
@@ -108,7 +111,7 @@ describe("one flipped bit", () => {
     }
   });
 
-  test("in a log without a trailer is reported, or truncates the last batch", () => {
+  test("in a log without a trailer is reported, unless it is in the last batch, which is then truncated", () => {
     const { disk } = threeBatches("no-trailer");
     const records = spans(disk, active);
     const lastWrite = lastOf(records, "batch-header").offset;
@@ -122,7 +125,7 @@ describe("one flipped bit", () => {
     }
   });
 
-  test("in a closed segment is reported", () => {
+  test("in a closed segment is reported with its offset", () => {
     const bench = threeBatches("no-trailer");
     for (let count = 0; count < 6; count++) {
       bench.recordEntry(new Uint8Array(900).fill(count));
@@ -138,7 +141,7 @@ describe("one flipped bit", () => {
     }
   });
 
-  test("is reported by verification at the same offset, without changes", () => {
+  test("is found at the same offset by a scan, which does not modify the files", () => {
     const { disk } = threeBatches("trailer");
     const records = spans(disk, active);
     for (let bit = 0; bit < disk.size(active) * 8; bit += 11) {
@@ -153,8 +156,8 @@ describe("one flipped bit", () => {
   });
 });
 
-describe("the end of the file", () => {
-  test("truncated anywhere after the header: complete records are kept, the rest is backed up", () => {
+describe("if the end of the file is", () => {
+  test("cut off anywhere after the header, complete records are kept and the remaining bytes are backed up", () => {
     const { disk, entries } = threeBatches("trailer");
     const records = spans(disk, active);
     const size = disk.size(active);
@@ -182,7 +185,7 @@ describe("the end of the file", () => {
     }
   });
 
-  test("truncated inside the header: damage, because a crash cannot cause it", () => {
+  test("cut off inside the header, it is reported as damage, because a crash cannot cause that", () => {
     const { disk } = threeBatches("trailer");
     for (let left = 0; left < spans(disk, active)[0]!.end; left++) {
       const shorter = withBytes(disk, active, (bytes) => bytes.slice(0, left));
@@ -197,14 +200,14 @@ describe("the end of the file", () => {
   ];
   for (const [name, replace] of patterns) {
     for (const end of ["trailer", "no-trailer"] as const) {
-      test(`(${end}) overwritten with 1 to 64 bytes of ${name}: the node starts and reports the truncation`, () => {
+      test(`overwritten with 1 to 64 bytes of ${name}, the node starts and reports a truncation (${end})`, () => {
         const { disk, entries } = threeBatches(end);
         for (let count = 1; count <= 64; count++) {
           const from = disk.size(active) - count;
           const changed = withBytes(disk, active, (bytes) =>
             bytes.map((byte, at) => (at < from ? byte : replace(byte))),
           );
-          // If the last bytes were already zeros, the file has not changed.
+          // Skip this case if the last bytes were already zeros, because the file has not changed.
           if (bytesEqual(changed.read(active, 0, 9999), disk.read(active, 0, 9999))) continue;
           const { recovered } = open(changed);
           expect(recovered.truncatedTail!.offset + recovered.truncatedTail!.bytes).toBe(
@@ -218,7 +221,7 @@ describe("the end of the file", () => {
     }
   }
 
-  test("extended by zeros or random bytes: exactly these are truncated", () => {
+  test("extended with zeros or garbage, only the extra bytes are truncated", () => {
     for (const fill of [0, 0xa5]) {
       const { disk, entries } = threeBatches("no-trailer");
       const size = disk.size(active);
@@ -235,7 +238,7 @@ describe("the end of the file", () => {
 });
 
 describe("a trailer that never reached the disk", () => {
-  test("is not treated as damage if the next batch did", () => {
+  test("is not treated as damage if only the next batch was written", () => {
     const bench = threeBatches("trailer");
     const trailerAt = spans(bench.disk, active).at(-1)!.offset;
     bench.recordEntry(encodeUtf8("after the trailer"));
@@ -244,7 +247,7 @@ describe("a trailer that never reached the disk", () => {
     expect(outcomeOf(torn)).toMatchObject({ kind: "opened", cutAt: trailerAt });
   });
 
-  test("is covered by the second batch after it", () => {
+  test("is treated as damage once a second batch proves that it was synced", () => {
     const bench = threeBatches("trailer");
     const trailerAt = spans(bench.disk, active).at(-1)!.offset;
     for (const text of ["after the trailer", "and one more"]) {
@@ -259,7 +262,7 @@ describe("a trailer that never reached the disk", () => {
 });
 
 describe("truncated bytes", () => {
-  test("have no effect if they reappear on the disk", () => {
+  test("are ignored if they reappear on the disk", () => {
     const bench = threeBatches("trailer");
     const trailerAt = spans(bench.disk, active).at(-1)!.offset;
     bench.recordEntry(encodeUtf8("after the trailer"));
@@ -275,7 +278,7 @@ describe("truncated bytes", () => {
     expect(outcomeOf(again)).toMatchObject({ kind: "opened", cutAt: torn.size(active) });
   });
 
-  test("are backed up once if the same truncation is repeated, and beside other backups of the same offset", () => {
+  test("are backed up once if they are identical, and under a new name if different bytes are cut at the same offset", () => {
     const { disk } = threeBatches("no-trailer");
     const size = disk.size(active);
     const grown =
@@ -294,7 +297,7 @@ describe("truncated bytes", () => {
     expect(kept.map((name) => folder.read(name, 0, 1)[0])).toEqual([1, 2, 3]);
   });
 
-  test("are in the journal or in their backup after a power cut at any time", () => {
+  test("are either still in the journal or in their backup after a power cut at any point", () => {
     const { disk } = threeBatches("no-trailer");
     const size = disk.size(active);
     const torn = withBytes(disk, active, (bytes) => new Uint8Array([...bytes, 7, 8, 9]));

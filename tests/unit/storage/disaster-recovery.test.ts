@@ -1,4 +1,7 @@
-/** Disaster recovery: selecting the most up-to-date journal, estimating data loss, and creating new journals. */
+/**
+ * Tests disaster recovery: choosing the most up-to-date journal, estimating data loss, and creating
+ * the journals for the new cluster.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -29,7 +32,7 @@ const five: Configuration = {
   learners: [],
 };
 
-/** A journal with this number of entries in each term. */
+/** Creates a journal that has `terms[i]` entries in term i + 1, with commit index `known`. */
 function journalOf(node: number, terms: readonly number[], known = 0): SimDisk {
   const disk = newDisk();
   const writer = new LogWriter(node, { segmentBytesMax: 4096, disk });
@@ -44,7 +47,7 @@ function journalOf(node: number, terms: readonly number[], known = 0): SimDisk {
   return disk;
 }
 
-/** 40 committed entries, one of which is damaged. */
+/** Creates a journal with 40 committed entries, one of which is damaged. */
 function damagedJournal(): SimDisk {
   const disk = journalOf(1, [40], 40);
   disk.flipBit(must(disk.list()[0], "there is a closed segment"), 8 * 2000);
@@ -55,7 +58,7 @@ const candidate = (node: number, terms: readonly number[], known = 0): JournalCa
   readCandidate(journalOf(node, terms, known), nodeId(node), restoreStore);
 
 describe("the most up-to-date journal", () => {
-  test("has the highest last term, and among those the highest last index", () => {
+  test("is the one with the highest last term, with ties broken by the last index", () => {
     const [long, late, later] = [candidate(1, [20]), candidate(2, [5, 3]), candidate(3, [5, 4])];
     expect(mostUpToDate([long, late, later])).toBe(later as never);
     expect(mostUpToDate([later, late, long])).toBe(later as never);
@@ -63,7 +66,7 @@ describe("the most up-to-date journal", () => {
     expect(mostUpToDate([])).toBeNull();
   });
 
-  test("can be damaged: only the entries before the first missing one count", () => {
+  test("may be damaged, in which case only the entries before its first gap count", () => {
     const damaged = readCandidate(damagedJournal(), nodeId(1), restoreStore);
     const { damaged: range, last, commitIndex } = must(mostUpToDate([damaged]), "it is readable");
     expect(range).toEqual({ from: last.index + 1, to: 40 });
@@ -73,7 +76,7 @@ describe("the most up-to-date journal", () => {
     expect(mostUpToDate([damaged, complete])).toBe(complete as never);
   });
 
-  test("has a readable header", () => {
+  test("must have a readable header", () => {
     const disk = journalOf(1, [5]);
     disk.flipBit("node1.log", 8 * 20);
     const unreadable = readCandidate(disk, nodeId(1), restoreStore);
@@ -82,12 +85,12 @@ describe("the most up-to-date journal", () => {
   });
 });
 
-describe("the estimated data loss", () => {
+describe("the data loss estimate", () => {
   const lossAmong = (...candidates: readonly JournalCandidate[]) =>
     estimateLoss(must(mostUpToDate(candidates), "there is one"), candidates);
 
-  test("contains no acknowledged entries if a majority is readable", () => {
-    // Three voters: two are a majority, one is not.
+  test("includes no acknowledged entries if a majority of the journals is readable", () => {
+    // The cluster has three voters, so two journals are a majority and one is not.
     expect(lossAmong(candidate(1, [9], 7), candidate(2, [8]))).toEqual({
       ...{ hasMajority: true, committed: logIndex(7), lost: null },
       uncertain: { from: 8, to: 9 },
@@ -100,7 +103,7 @@ describe("the estimated data loss", () => {
     [[1, 2, 3], [1, 2, 4], true],
     [[1, 2, 3], [1, 4, 5], false],
   ])(
-    "with the voters %j, the old voters %j and two logs, has a majority: %p",
+    "for voters %j and outgoing voters %j counts the logs of n1 and n2 as a majority: %p",
     (voters, outgoing, expected) => {
       const configuration = {
         voters: voters.map(nodeId),
@@ -112,7 +115,7 @@ describe("the estimated data loss", () => {
     },
   );
 
-  test("is unknown if a location file proves that a log of the majority has lost its end", () => {
+  test("does not count a log toward the majority if its location file proves that it has lost its end", () => {
     const disk = journalOf(2, [8]);
     const bytes = disk.size("node2.log");
     recordLocation(disk, nodeId(2), { segment: 1, bytes });
@@ -124,7 +127,7 @@ describe("the estimated data loss", () => {
     expect(loss().hasMajority).toBe(false);
   });
 
-  test("does not count the new journal of a node that has lost its files", () => {
+  test("does not count the new journal of a node whose data was wiped", () => {
     const empty = must(mostUpToDate([candidate(2, [])]), "it is readable");
     const hasMajority = (recorded: number): boolean => {
       const disk = newDisk();
@@ -135,7 +138,7 @@ describe("the estimated data loss", () => {
     expect(hasMajority(empty.incarnation + 1)).toBe(false);
   });
 
-  test("counts the voters of the most up-to-date log, also if another log is selected", () => {
+  test("uses the voters from the most up-to-date log, even if a different log is selected", () => {
     const outdated = must(mostUpToDate([candidate(1, [3])]), "it is readable");
     const newer = must(mostUpToDate([candidate(2, [9])]), "it is readable");
     expect(estimateLoss(outdated, [outdated, newer]).hasMajority).toBe(true);
@@ -143,7 +146,7 @@ describe("the estimated data loss", () => {
     expect(estimateLoss(outdated, [outdated, removed]).hasMajority).toBe(false);
   });
 
-  test("contains committed entries that only a damaged log shows", () => {
+  test("includes committed entries that are known only from a damaged log", () => {
     const disk = journalOf(2, [30], 30);
     disk.flipBit("node2.log", 8 * 400);
     const damaged = readCandidate(disk, nodeId(2), restoreStore);
@@ -153,7 +156,7 @@ describe("the estimated data loss", () => {
   });
 });
 
-test("the estimate does not use members that were replaced after a segment boundary", () => {
+test("the data loss estimate ignores a configuration entry that was overwritten in a later segment", () => {
   const bench = new Workbench();
   bench.recordState(1, nodeId(1));
   bench.recordEntry(new Uint8Array(segmentBytesMax));
@@ -168,13 +171,14 @@ test("the estimate does not use members that were replaced after a segment bound
   bench.removeObsoleteFiles();
   expect(bench.removed).toBe(1);
   const found = readCandidate(bench.disk, nodeId(1), restoreStore);
-  // One of the three voters is readable. In the replaced configuration it was the only one.
+  // Only one of the three voters is readable. In the overwritten configuration, it would have been
+  // the only voter.
   expect(estimateLoss(must(mostUpToDate([found]), "it is readable"), [found]).hasMajority).toBe(
     false,
   );
 });
 
-describe("a journal for a new cluster", () => {
+describe("a recovered journal for a new cluster", () => {
   const identity = { node: nodeId(4), cluster: 0x777, incarnation: 0x99 };
 
   function rewritten(oldDisk: SimDisk) {
@@ -191,7 +195,7 @@ describe("a journal for a new cluster", () => {
     );
     const disk = newDisk();
     installRepairedJournal(disk, { ...plan, identity });
-    // The new journal must already be durable.
+    // Cut the power to check that the new journal is already durable.
     disk.crash("lose-all");
     const create = { incarnation: 1, configuration: five };
     const open = (expected: number) =>
@@ -200,7 +204,7 @@ describe("a journal for a new cluster", () => {
     return { open, recovered: open(identity.cluster).recovered, old: { ...old.salvage, entries } };
   }
 
-  test("has the term of a received snapshot that the old journal had not recorded yet", () => {
+  test("takes its term from a received snapshot even if the old journal had not recorded that term yet", () => {
     const bench = new Workbench();
     bench.recordState(1, null);
     bench.syncAll();
@@ -227,24 +231,24 @@ describe("a journal for a new cluster", () => {
     expect(recovered.truncatedTail).toBeNull();
   });
 
-  test("has the old term without a vote", () => {
+  test("keeps the old term but clears the vote", () => {
     const { recovered } = rewritten(journalOf(1, [3, 2, 0]));
     expect(recovered.hardState).toEqual({ term: term(3), votedFor: null });
   });
 
-  test("cannot be opened in the old cluster", () => {
+  test("cannot be opened with the old cluster ID", () => {
     const { open, old } = rewritten(journalOf(1, [5]));
     expect(() => open(old.identity.cluster)).toThrow("does not belong to this node");
   });
 
-  test("of a damaged one ends before the first missing entry", () => {
+  test("ends before the first missing entry if the old journal was damaged", () => {
     const { recovered, old } = rewritten(damagedJournal());
     expect(old.log.last.index).toBe(logIndex(40));
     expect(recovered.entries.length).toBe(old.entries.length + 1);
     expect(recovered.entries.length).toBeLessThan(40);
   });
 
-  test("begins with the same snapshot, which has the new cluster id", () => {
+  test("starts with the same snapshot, rewritten with the new cluster ID", () => {
     const bench = new Workbench();
     bench.recordState(1, null);
     const fill = (count: number) => {
@@ -269,7 +273,7 @@ describe("a journal for a new cluster", () => {
     expect(recovered.entries.at(-1)?.body).toEqual(five);
   });
 
-  test("continues the cluster time", () => {
+  test("continues from the old cluster time", () => {
     const { recovered, old } = rewritten(journalOf(1, [7]));
     expect(recovered.entries.at(-1)?.time).toBe(old.entries.at(-1)?.time ?? millis(0));
   });

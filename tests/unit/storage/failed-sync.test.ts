@@ -1,6 +1,7 @@
 /**
- * After a failed sync, the kernel can return bytes that are not on the disk, and a later sync succeeds without writing them.
- * A node that restarts without a power cut must not treat such bytes as durable.
+ * Tests restarts after a failed sync. The kernel may keep returning bytes that never reached the
+ * disk, and a later sync can succeed without writing them. A node that restarts without a power cut
+ * must not assume that those bytes are durable.
  */
 import { describe, expect, test } from "bun:test";
 import type { SimDisk } from "../../../src/simulator/disk.ts";
@@ -8,7 +9,7 @@ import type { DiskOperation } from "../../../src/storage/disk.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
 import { contents, me, open, Workbench } from "./workbench.ts";
 
-/** A journal after the sync of the last batch failed and the process ended. */
+/** Creates a journal whose process exited after the sync of its last batch failed. */
 function afterFailedSync(): { disk: SimDisk; written: string; durable: string } {
   const bench = new Workbench();
   bench.recordState(1, me);
@@ -28,26 +29,26 @@ function failNext(disk: SimDisk, operation: DiskOperation): void {
   disk.faults = ({ kind }) => (kind === operation ? { kind: "sync-lost" } : null);
 }
 
-describe("a node that restarts after a failed sync without a power cut", () => {
-  test("reads all written records", () => {
+describe("a node that restarts after a failed sync", () => {
+  test("reads all written records if there was no power cut", () => {
     const { disk, written } = afterFailedSync();
     expect(contents(open(disk).recovered)).toBe(written);
   });
 
-  test("still has them after a later power cut, because it has rewritten them", () => {
+  test("keeps those records through a later power cut, because it rewrites them on startup", () => {
     const { disk, written } = afterFailedSync();
     open(disk);
     disk.crash("lose-all");
     expect(contents(open(disk).recovered)).toBe(written);
   });
 
-  test("recovers only the durable records if the power is cut before the restart", () => {
+  test("recovers only the durable records if the power was cut before the restart", () => {
     const { disk, durable } = afterFailedSync();
     disk.crash("lose-all");
     expect(contents(open(disk).recovered)).toBe(durable);
   });
 
-  test("can be restarted after another failure", () => {
+  test("loses nothing if a sync fails again during startup", () => {
     const { disk, written } = afterFailedSync();
     failNext(disk, "sync");
     expect(() => open(disk)).toThrow("cannot open the journal");

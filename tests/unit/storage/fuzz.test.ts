@@ -1,4 +1,4 @@
-/** A sample of `bun run verify fuzz`: journals. */
+/** Runs a short version of the journal target of `bun run verify fuzz`. */
 import { testTargets } from "../../fuzz/sample.ts";
 import { journal } from "../../fuzz/targets/files.ts";
 

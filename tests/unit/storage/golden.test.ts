@@ -1,6 +1,7 @@
 /**
- * The bytes of every kind of record and block, as documented in docs/internals/file-format.md. If a test here fails, the file format
- * has changed: it needs a new version and a reader for the old one.
+ * Checks the bytes of every kind of record and block against docs/internals/file-format.md. If a
+ * test here fails, the file format has changed, which requires a new format version and a reader
+ * for the old one.
  */
 
 import { expect, test } from "bun:test";
@@ -57,7 +58,7 @@ const header: Omit<SegmentHeader, "kind" | "version"> = {
   configuration: three,
 };
 
-/** A file with records of all kinds: a header and one batch. */
+/** Returns a segment with a header and one batch, which together contain every kind of record. */
 function goldenFile(): Uint8Array {
   const first = encodeSegmentHeader(header);
   const headerChecksum = new DataView(first.buffer).getUint32(0, true);
@@ -177,7 +178,7 @@ const expected: readonly Golden[] = [
   },
 ];
 
-/** The header of the next file, with an active snapshot. */
+/** The header of the second segment, which refers to an active snapshot. */
 const laterHeader: Golden = {
   name: "header",
   sexp: '(header (offset 0) (term 1) (voted-for 1) (version 2) (identity (node 1) (cluster "000000001234") (incarnation "00000000abcd")) (segment 2) (previous-checksum 24301) (previous (index 3) (term 1)) (commit-index 2) (open-count 1) (snapshot (last (index 2) (term 1)) (bytes 152) (checksum 1273713249)) (peers) (members (voters 1 2 3) (outgoing) (learners)))',
@@ -187,7 +188,7 @@ const laterHeader: Golden = {
     "0100000000009800000000006152eb4b030000000000010002000300",
 };
 
-/** The blocks of a snapshot. */
+/** The expected blocks of the golden snapshot, in hex. */
 const snapshotBlocks: readonly string[] = [
   "b570e0a32e00000152555354534e415002003412000000000200000000000100000000000401000000000300" +
     "000000000100020003000000",
@@ -220,12 +221,12 @@ function goldenSnapshot(): { readonly blocks: readonly string[]; readonly id: Sn
   return { blocks, id: encoder.id() };
 }
 
-test("snapshot blocks have the documented bytes", () => {
+test("snapshot blocks match the golden bytes", () => {
   const id = { last: snapshotId.last, bytes: 200, checksum: 0xf013aa8b };
   expect(goldenSnapshot()).toEqual({ blocks: snapshotBlocks, id });
 });
 
-test("a header with an active snapshot has version 2 and the documented bytes", () => {
+test("a header with an active snapshot uses version 2 and matches the golden bytes", () => {
   const bytes = encodeSegmentHeader({
     ...header,
     segment: 2,
@@ -244,7 +245,7 @@ test("a header with an active snapshot has version 2 and the documented bytes", 
   expect({ name: "header", sexp, hex: toHex(bytes) }).toEqual(laterHeader);
 });
 
-test("records of all kinds have the documented bytes", () => {
+test("every kind of record matches the golden bytes", () => {
   expect(goldens()).toEqual([...expected]);
 });
 
@@ -253,7 +254,7 @@ const document = readFileSync(
   "utf8",
 );
 
-test("docs/internals/file-format.md contains the code of each operation", () => {
+test("docs/internals/file-format.md lists the code of each operation", () => {
   for (const text of [
     ...["(noop)", '(put "k" "v")', '(delete "k")', '(delete-range "k")', '(cas "k" "v" "w")'],
     ...['(get "k")', '(list "k")', '(history "k")', '(incr "k")', '(do (get "k"))', "(compact 3)"],
@@ -261,13 +262,13 @@ test("docs/internals/file-format.md contains the code of each operation", () => 
   ]) {
     const parsed = parseOperation(parseSexp(text));
     if (parsed.kind === "refused") throw new Error(parsed.problem);
-    // The first element of the array, after the byte with its length.
+    // The operation code is the first array element, which follows the array's length byte.
     const code = operationSchema.encode(parsed.operation)[1];
     expect(document).toMatch(new RegExp(`[|,] ${code} ${parsed.operation.kind}(,| \\|)`));
   }
 });
 
-test("docs/internals/file-format.md contains these bytes and s-expressions", () => {
+test("docs/internals/file-format.md quotes the golden bytes and s-expressions", () => {
   const text = document.replace(/\s+/g, " ");
   for (const block of snapshotBlocks) expect(text).toContain(inGroups(block));
   for (const golden of [...expected, laterHeader]) {
@@ -276,7 +277,7 @@ test("docs/internals/file-format.md contains these bytes and s-expressions", () 
   }
 });
 
-test("the checksum of a batch header does not cancel out of the record checksum", () => {
+test("a batch header's own checksum does not cancel out in its record checksum", () => {
   const before = { hardState: header.hardState, last: header.previous, overwrittenCount: 0 };
   const checksums = [1, 2, 3].map((openCount) => {
     const record = new Uint8Array(batchHeaderRecordBytes);

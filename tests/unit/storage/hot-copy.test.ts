@@ -1,4 +1,8 @@
-/** A copy that is made while the node writes is an earlier journal, or is refused with its cause and the command that rescues it. */
+/**
+ * Tests copies of a data folder that are taken while the node is writing. Such a copy must either
+ * open as an earlier state of the journal, or be rejected with an error that explains the cause and
+ * suggests `cluster recover`.
+ */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { SimDisk } from "../../../src/simulator/disk.ts";
@@ -45,7 +49,7 @@ function journalWithOneEntry(): Workbench {
   return bench;
 }
 
-test("a copy with a hole names its cause, and is rescued up to the hole", () => {
+test("a copy with a hole is rejected with an explanation, and can be recovered up to the hole", () => {
   const bench = journalWithOneEntry();
   const copy = copyWhile(bench.disk, (count) => {
     if (count === 1) for (let batch = 0; batch < 3; batch++) write(bench, 500);
@@ -59,7 +63,7 @@ test("a copy with a hole names its cause, and is rescued up to the hole", () => 
   expect(readCandidate(copy, me, restoreStore)).toMatchObject({ last: { index: 1 } });
 });
 
-test("a hole that begins inside a record is recognized, but a flipped bit is no hole", () => {
+test("a hole that starts inside a record is recognized, but a flipped bit is not mistaken for a hole", () => {
   const bench = journalWithOneEntry();
   for (let batch = 0; batch < 3; batch++) write(bench, 1000);
   const [hole, flipped] = [bench.disk.copy(), bench.disk.copy()];
@@ -69,7 +73,7 @@ test("a hole that begins inside a record is recognized, but a flipped bit is no 
   expect(refusalOf(() => open(flipped)).suggestions).not.toContainEqual(rescue);
 });
 
-test("a copy that has missed the active file during a rotation is rescued from the closed ones", () => {
+test("a copy that missed the active segment during a rotation can be recovered from the closed segments", () => {
   const bench = journalWithOneEntry();
   for (const bytes of [5000, 10]) write(bench, bytes);
   bench.disk.remove(file);
@@ -78,7 +82,7 @@ test("a copy that has missed the active file during a rotation is rescued from t
   expect(candidate).toMatchObject({ last: { index: 2 }, hasLostEnd: true });
 });
 
-test("a copy during rotations and snapshots is an earlier state, or names the rescue", () => {
+test("a copy taken during rotations and snapshots either opens as an earlier state or suggests cluster recover", () => {
   const outcomes = new Set<string>();
   for (let seed = 1; seed <= 150; seed++) {
     const random = seededRandom(seed);

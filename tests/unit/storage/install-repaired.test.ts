@@ -1,4 +1,4 @@
-/** The layout and the durability of a repaired journal. */
+/** Tests the layout and durability of a repaired journal. */
 
 import { expect, test } from "bun:test";
 import { logIndex, millis, term } from "../../../src/base/ids.ts";
@@ -34,7 +34,7 @@ const repaired = (bodyBytes: number): RepairedJournal => ({
   })),
 });
 
-test("a repaired journal has batches of about 16 KiB, a trailer, and its commit index", () => {
+test("a repaired journal is written in batches of about 16 KiB, ends with a trailer and keeps its commit index", () => {
   const disk = newDisk();
   installRepairedJournal(disk, repaired(9000));
   const records = [...readSegment(findSegmentFiles(disk, me).files[0]!)];
@@ -44,19 +44,22 @@ test("a repaired journal has batches of about 16 KiB, a trailer, and its commit 
   expect(open(disk).recovered.commitIndex).toBe(logIndex(4));
 });
 
-test.each(["fetched", "local"])("a repaired journal and its %s snapshot are durable", (origin) => {
-  const disk = newDisk();
-  if (origin === "local") disk.create(snapshotName(me, base.index), bytes);
-  installRepairedJournal(disk, {
-    ...repaired(1),
-    snapshot: { id, bytes: origin === "local" ? null : [bytes] },
-  });
-  disk.crash("lose-all");
-  expect(disk.list()).toContain("node1.log");
-  expect(open(disk).recovered.snapshot?.id).toEqual(id);
-});
+test.each(["fetched", "local"])(
+  "a repaired journal and its %s snapshot survive a power cut",
+  (origin) => {
+    const disk = newDisk();
+    if (origin === "local") disk.create(snapshotName(me, base.index), bytes);
+    installRepairedJournal(disk, {
+      ...repaired(1),
+      snapshot: { id, bytes: origin === "local" ? null : [bytes] },
+    });
+    disk.crash("lose-all");
+    expect(disk.list()).toContain("node1.log");
+    expect(open(disk).recovered.snapshot?.id).toEqual(id);
+  },
+);
 
-test("a power cut never leaves an old segment beside the repaired active file", () => {
+test("a power cut never leaves an old segment alongside the repaired active segment", () => {
   const disk = newDisk();
   const closed = "node1.000000000000001.log";
   disk.create(closed, new Uint8Array(8));
@@ -72,7 +75,7 @@ test("a power cut never leaves an old segment beside the repaired active file", 
   installRepairedJournal(disk, repaired(1));
 });
 
-test("each repair keeps the file that it replaces under a new name", () => {
+test("each repair keeps the replaced file under a new, unique name", () => {
   const disk = newDisk();
   installRepairedJournal(disk, repaired(1));
   const again = { ...repaired(1), snapshot: { id, bytes: null } };

@@ -1,4 +1,7 @@
-/** The journal writer: group commit, positions, segment rotation, trailers, and invalid records. */
+/**
+ * Tests the journal writer: group commit, positions, segment rotation, trailers and invalid
+ * records.
+ */
 import { describe, expect, test } from "bun:test";
 import { AssertionError } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -30,7 +33,7 @@ const batchHeadersOf = (disk: SimDisk): readonly BatchHeader[] =>
     .filter((record) => record.kind === "batch-header");
 
 describe("group commit", () => {
-  test("writes nothing without records", () => {
+  test("writes nothing if there are no records", () => {
     expect(createJournal().journal.flush(none)).toEqual([]);
   });
 
@@ -42,7 +45,7 @@ describe("group commit", () => {
     expect(journal.flush(none)).toEqual([]);
   });
 
-  test("writes records that are added during a sync in the next batch", () => {
+  test("defers records that are added during a sync to the next batch", () => {
     const { disk, journal } = createJournal();
     journal.recordState({ term: term(1), votedFor: me });
     const first = journal.flush(none);
@@ -57,7 +60,7 @@ describe("group commit", () => {
     expect(open(disk).recovered.hardState.term).toBe(term(3));
   });
 
-  test("makes a position durable only when its sync has completed", () => {
+  test("reports a position as durable only after its sync has completed", () => {
     const { journal } = createJournal();
     expect(journal.durable).toBe(journal.position);
     journal.recordState({ term: term(1), votedFor: me });
@@ -72,7 +75,7 @@ describe("group commit", () => {
     expect(journal.onSynced(2)).toBe(second);
   });
 
-  test("asserts that a completed sync was started", () => {
+  test("fails an assertion if a sync completes that was never started", () => {
     const { journal } = createJournal();
     expect(() => journal.onSynced(1)).toThrow(AssertionError);
     journal.recordState({ term: term(1), votedFor: me });
@@ -80,7 +83,7 @@ describe("group commit", () => {
     expect(() => journal.onSynced(2)).toThrow(AssertionError);
   });
 
-  test("does not change returned bytes while the next batch is collected", () => {
+  test("does not modify a flushed batch's bytes while it collects the next batch", () => {
     const { journal } = createJournal();
     journal.recordState({ term: term(1), votedFor: me });
     const [append] = journal.flush(none);
@@ -93,7 +96,7 @@ describe("group commit", () => {
 });
 
 describe("a batch header", () => {
-  test("begins each batch and records that all bytes before it are durable", () => {
+  test("starts each batch and records that all earlier bytes are durable", () => {
     const bench = new Workbench();
     for (const number of [1, 2, 3]) {
       bench.recordState(number, me);
@@ -104,7 +107,7 @@ describe("a batch header", () => {
     for (const header of headers) expect(header.durableOffset).toBe(header.offset);
   });
 
-  test("contains the commit index, up to the last entry before it", () => {
+  test("contains the commit index, capped at the last entry before its batch", () => {
     const bench = new Workbench();
     bench.recordState(1, me);
     for (let count = 0; count < 5; count++) bench.recordEntry(null);
@@ -118,7 +121,7 @@ describe("a batch header", () => {
     expect(bench.recovered.commitIndex).toBe(logIndex(5));
   });
 
-  test("does not cover an entry with its commit index that the same batch replaces", () => {
+  test("caps its commit index below any entry that its batch replaces", () => {
     const bench = new Workbench();
     bench.recordState(1, me);
     for (let count = 0; count < 5; count++) bench.recordEntry(null);
@@ -132,7 +135,7 @@ describe("a batch header", () => {
 });
 
 describe("a trailer", () => {
-  test("is written once after a batch, covers it, and is not synced", () => {
+  test("is written once after a synced batch, marks that batch as durable, and is not synced itself", () => {
     const bench = new Workbench();
     expect(bench.journal.writeTrailer(none)).toEqual([]);
     bench.recordState(1, me);
@@ -148,7 +151,7 @@ describe("a trailer", () => {
     expect(bench.journal.writeTrailer(none)).toEqual([]);
   });
 
-  test("is not covered by the durable offset of the next batch header", () => {
+  test("is not marked as durable by the next batch header", () => {
     const bench = new Workbench();
     bench.recordState(1, me);
     bench.syncAll();
@@ -181,7 +184,7 @@ describe("a full segment", () => {
     ]);
   });
 
-  test("gets a unique name in log order after entries were replaced", () => {
+  test("gets a unique name that sorts in log order, even after entries were replaced", () => {
     const bench = new Workbench();
     for (let round = 1; round <= 5; round++) {
       bench.recordState(round, me);
@@ -197,7 +200,7 @@ describe("a full segment", () => {
     expect(contents(bench.recovered)).toBe(bench.states.at(-1)!);
   });
 
-  test("is followed by a header with term, vote, peers and configuration", () => {
+  test("is followed by a segment whose header has the term, vote, peers and configuration", () => {
     const bench = new Workbench();
     bench.recordState(4, nodeId(3));
     bench.recordPeer(nodeId(2), 0x22);
@@ -218,7 +221,7 @@ describe("a full segment", () => {
   });
 });
 
-describe("the members after a restart", () => {
+describe("the configuration after a restart", () => {
   const changed: Configuration = { ...three, learners: [nodeId(4)] };
 
   /** Closes the current segment, then removes the files that a new snapshot covers. */
@@ -233,7 +236,7 @@ describe("the members after a restart", () => {
     bench.removeObsoleteFiles();
   }
 
-  test("are not those of an entry that was replaced in a removed segment", () => {
+  test("ignores an entry that was overwritten in a segment that has since been removed", () => {
     const bench = new Workbench();
     bench.recordState(1, me);
     bench.recordEntry(changed);
@@ -245,7 +248,7 @@ describe("the members after a restart", () => {
     expect(bench.recovered.configuration).toEqual(three);
   });
 
-  test("are not those of an entry that was replaced after a segment boundary", () => {
+  test("ignores an entry that was overwritten in a later segment", () => {
     const bench = new Workbench();
     bench.recordState(1, me);
     bench.recordEntry(new Uint8Array(segmentBytesMax));
@@ -266,7 +269,7 @@ describe("the members after a restart", () => {
     expect(bench.recovered.configuration).toEqual(three);
   });
 
-  test("are those of a received snapshot whose record was removed", () => {
+  test("comes from a received snapshot even if that snapshot's record has been removed", () => {
     const bench = new Workbench();
     bench.recordState(1, me);
     bench.recordSnapshot("discarded", changed);
@@ -279,7 +282,7 @@ describe("the members after a restart", () => {
   });
 });
 
-describe("the writer asserts that there is no", () => {
+describe("the writer fails an assertion on a", () => {
   const invalidRecords: readonly (readonly [string, (bench: Workbench) => void])[] = [
     ["gap before an entry", (bench) => bench.recordEntry(null, logIndex(9))],
     ["decreasing term", (bench) => bench.recordState(1, null)],

@@ -1,4 +1,7 @@
-/** The location file follows the journal of a running node, so that a start notices if the disk has lost synced writes. */
+/**
+ * Tests that a running node keeps its location file up to date with the end of the journal, so that
+ * the next start can detect if the disk has lost synced writes.
+ */
 import { describe, expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { SimClock } from "../../../src/simulator/clock.ts";
@@ -56,7 +59,7 @@ function runningNode({ syncMs = 5 } = {}) {
         clock.advance(ms);
       }
     },
-    /** Whether a start would notice that the last write is gone after a power cut. */
+    /** Returns whether the next start would detect that the last write was lost in a power cut. */
     noticesLoss(leaves: "zeros" | "nothing" = "zeros"): boolean {
       const left = disk.copy();
       left.crash("lose-all");
@@ -72,19 +75,22 @@ function runningNode({ syncMs = 5 } = {}) {
   };
 }
 
-test.each(["zeros", "nothing"])("an idle node notices a lost end that leaves %s", (leaves) => {
-  const node = runningNode();
-  for (let time = 0; time < 3; time++) {
-    node.write();
-    expect(node.noticesLoss(leaves)).toBe(false);
-    node.clock.advance(250);
-    expect(node.noticesLoss(leaves)).toBe(true);
-    node.clock.advance(1000);
-  }
-  expect(node.disk.list()).toEqual(["node1.location-4", file]);
-});
+test.each(["zeros", "nothing"])(
+  "after a node goes idle, a restart detects a lost write that leaves %s behind",
+  (leaves) => {
+    const node = runningNode();
+    for (let time = 0; time < 3; time++) {
+      node.write();
+      expect(node.noticesLoss(leaves)).toBe(false);
+      node.clock.advance(250);
+      expect(node.noticesLoss(leaves)).toBe(true);
+      node.clock.advance(1000);
+    }
+    expect(node.disk.list()).toEqual(["node1.location-4", file]);
+  },
+);
 
-test("a write starts no operation on the location file, and an idle node has no timer", () => {
+test("a write does not touch the location file immediately, and an idle node sets no timers", () => {
   const node = runningNode();
   node.write();
   expect(node.disk.list()).toEqual(["node1.location-1", file]);
@@ -96,13 +102,13 @@ test("a write starts no operation on the location file, and an idle node has no 
   expect([node.timers(), node.disk.operationCount]).toEqual(before);
 });
 
-test("a busy node records its end every three seconds", () => {
+test("a busy node records the end of its journal every three seconds", () => {
   const node = runningNode();
   node.writeEvery(50, 200);
   expect(node.updates.map((ms) => Math.floor(ms / 1000))).toEqual([3, 6, 9]);
 });
 
-test("a slow series of writes causes at most one update a second", () => {
+test("a slow series of writes causes at most one update per second", () => {
   const node = runningNode();
   node.writeEvery(300, 12);
   expect(node.updates.length).toBeGreaterThanOrEqual(3);
@@ -110,7 +116,7 @@ test("a slow series of writes causes at most one update a second", () => {
     expect(time - node.updates[at]).toBeGreaterThanOrEqual(1000);
 });
 
-test("a write during an update is recorded by the next one, without a further turn", () => {
+test("a write during an update is recorded by the next update, without needing another replica turn", () => {
   const node = runningNode({ syncMs: 100 });
   node.writeEvery(250, 2);
   expect(node.noticesLoss()).toBe(false);
@@ -131,15 +137,18 @@ test("a power cut during an update leaves a valid location file", () => {
   }
 });
 
-test.each([0, 200, 205])("a stop %i ms after a write records it, and nothing later", (ms) => {
-  const node = runningNode();
-  node.writeEvery(ms, 1);
-  node.recorder.recordNow();
-  expect(node.noticesLoss()).toBe(true);
-  const files = node.disk.list();
-  node.writeEvery(5000, 1);
-  expect(node.disk.list()).toEqual(files);
-});
+test.each([0, 200, 205])(
+  "a shutdown %i ms after a write records that write, and no updates follow",
+  (ms) => {
+    const node = runningNode();
+    node.writeEvery(ms, 1);
+    node.recorder.recordNow();
+    expect(node.noticesLoss()).toBe(true);
+    const files = node.disk.list();
+    node.writeEvery(5000, 1);
+    expect(node.disk.list()).toEqual(files);
+  },
+);
 
 describe.each([
   ["create", { kind: "refused", code: "disk-full" }],
@@ -148,7 +157,7 @@ describe.each([
 ])("if %s fails", (failing, fault) => {
   const fail = ({ kind, file: name }) => (kind === failing && name !== file ? fault : null);
 
-  test("the node warns once for each outage, and catches up", () => {
+  test("the node warns once per outage and catches up afterward", () => {
     const node = runningNode();
     for (const outages of [1, 2]) {
       node.disk.faults = fail;
@@ -163,7 +172,7 @@ describe.each([
     expect(node.warnings[0]).toStartWith("n1 cannot update the location file of its journal: ");
   });
 
-  test("a stop tries again", () => {
+  test("the update is retried at shutdown", () => {
     const node = runningNode();
     node.disk.faults = fail;
     node.writeEvery(2000, 1);

@@ -1,4 +1,7 @@
-/** A start never removes a snapshot that holds more than the log. */
+/**
+ * Tests that startup never deletes a snapshot that may be the only copy of entries that the log has
+ * lost.
+ */
 import { expect, test } from "bun:test";
 import {
   checkNotCopied,
@@ -13,7 +16,10 @@ const file = "node1.log";
 const snapshot = "node1.000000000000002.snap";
 const alone = { voters: [me], outgoing: [], learners: [] };
 
-/** Two entries and a snapshot of both. `ends` are the offsets after the entries. */
+/**
+ * Creates a journal with two entries and a snapshot that covers both. `ends` contains each entry's
+ * end offset.
+ */
 function journalWithSnapshot(members) {
   const bench = new Workbench(newDisk(), 4096);
   recordLocation(bench.disk, me, bench.journal.end);
@@ -29,7 +35,7 @@ function journalWithSnapshot(members) {
   return { disk: bench.disk, ends };
 }
 
-test("a snapshot without a log is refused, and all files are kept", () => {
+test("a snapshot without a log is rejected, and no files are deleted", () => {
   const { disk } = journalWithSnapshot(three);
   disk.remove(file);
   const files = disk.list();
@@ -38,19 +44,20 @@ test("a snapshot without a log is refused, and all files are kept", () => {
   expect(disk.list()).toEqual(files);
 });
 
-test("a location file without log and snapshot shows that the journal was deleted", () => {
+test("a location file with neither a log nor a snapshot shows that the journal was deleted", () => {
   const { disk } = journalWithSnapshot(three);
   disk.remove(file);
   expect(isJournalDeleted(disk, me)).toBe(false);
   disk.remove(snapshot);
   expect(isJournalDeleted(disk, me)).toBe(true);
-  // The first location file of a new node exists before its journal does.
+  // A new node creates its first location file before its journal, so that file does not indicate a
+  // deletion.
   checkNotCopied(disk, me);
   expect(isJournalDeleted(disk, me)).toBe(false);
   expect(isJournalDeleted(newDisk(), me)).toBe(false);
 });
 
-test("the only member refuses a log that ends before its snapshot, which a recovery then uses", () => {
+test("a single-node cluster rejects a log that ends before its snapshot, and recovery uses that snapshot", () => {
   const { disk, ends } = journalWithSnapshot(alone);
   disk.loseEnd(file, ends[0], "zeros");
   expect(() => open(disk)).toThrow("was truncated");
@@ -60,7 +67,7 @@ test("the only member refuses a log that ends before its snapshot, which a recov
 test.each([
   ["the log has all its entries", alone, 1],
   ["it may have come from a leader", three, 0],
-])("a snapshot without its record is removed if %s", (_, members, keptEntry) => {
+])("a snapshot that has no journal record is deleted if %s", (_, members, keptEntry) => {
   const { disk, ends } = journalWithSnapshot(members);
   disk.loseEnd(file, ends[keptEntry], "zeros");
   expect(open(disk).recovered.entries).toHaveLength(keptEntry + 1);

@@ -1,4 +1,6 @@
-/** Opening a journal: identity, missing files, interrupted rotations, and disk errors. */
+/**
+ * Tests opening a journal: identity checks, missing files, interrupted rotations and disk errors.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -19,7 +21,7 @@ import { cluster, contents, me, newDisk, open, scan, three, Workbench } from "./
 
 const active = "node1.log";
 
-/** A journal with several closed segments and an active one. */
+/** Creates a journal with several closed segments and an active one. */
 function severalSegments(): Workbench {
   const bench = new Workbench();
   bench.recordState(1, me);
@@ -64,7 +66,7 @@ function put(disk: SimDisk, name: string, bytes: Uint8Array): void {
 const readAll = (disk: SimDisk, name: string): Uint8Array => disk.read(name, 0, disk.size(name));
 
 describe("opening", () => {
-  test("an empty folder creates a journal with the identity of the node", () => {
+  test("an empty folder creates a journal with the node's identity", () => {
     const disk = newDisk();
     const { recovered } = open(disk);
     expect(disk.list()).toEqual([active]);
@@ -96,7 +98,7 @@ describe("opening", () => {
     expect(again.recovered.identity.incarnation).toBe(0xabc);
   });
 
-  test("several segments recovers all records, and new records can be appended", () => {
+  test("a journal with several segments recovers all records and allows new ones to be appended", () => {
     const bench = severalSegments();
     bench.reopen();
     expect(contents(bench.recovered)).toBe(bench.states.at(-1)!);
@@ -106,7 +108,7 @@ describe("opening", () => {
     expect(contents(open(bench.disk).recovered)).toBe(bench.states.at(-1)!);
   });
 
-  test("a folder with files of other nodes ignores them", () => {
+  test("a journal ignores other nodes' files in the same folder", () => {
     const { disk } = severalSegments();
     for (const node of [11, 2]) {
       const create = { incarnation: node, configuration: three };
@@ -123,7 +125,7 @@ describe("opening", () => {
   });
 });
 
-describe("a journal is rejected without changes", () => {
+describe("a journal is rejected and left unchanged", () => {
   test("if it belongs to another node", () => {
     const { disk } = new Workbench();
     put(disk, "node2.log", readAll(disk, active));
@@ -134,7 +136,7 @@ describe("a journal is rejected without changes", () => {
     });
   });
 
-  test("if it belongs to another cluster than expected; the error names its id for a node that has moved", () => {
+  test("if it belongs to a different cluster, and the error suggests the matching --cluster-id", () => {
     const { disk } = new Workbench();
     const error = openError(disk, { cluster: 0x999 });
     expect(error?.suggestions[0]).toEndWith("--cluster-id 000000001234");
@@ -154,7 +156,7 @@ describe("a journal is rejected without changes", () => {
     expect(recovered.identity.cluster).toBe(cluster);
   });
 
-  test("if a newer version wrote it", () => {
+  test("if it was written by a newer version", () => {
     const { disk } = new Workbench();
     const bytes = readAll(disk, active);
     writeU16(bytes, frameBytes + 8, segmentVersions.withSnapshot + 1);
@@ -174,7 +176,7 @@ describe("a journal is rejected without changes", () => {
     expect(openError(disk)).toMatchObject({ code: "log-damaged", exitCode: 6 });
   });
 
-  test("if any of its segments is missing, also if the last write is incomplete", () => {
+  test("if any of its segments is missing, even if the last write is torn", () => {
     const bench = severalSegments();
     const torn = bench.disk.copy();
     torn.append(active, new Uint8Array(5));
@@ -187,7 +189,7 @@ describe("a journal is rejected without changes", () => {
     }
   });
 
-  test("if a closed segment is truncated, even after a complete record", () => {
+  test("if a closed segment is truncated, even at a record boundary", () => {
     const bench = severalSegments();
     const closed = bench.disk.list()[1]!;
     const bytes = readAll(bench.disk, closed);
@@ -214,7 +216,7 @@ describe("a journal is rejected without changes", () => {
     }
   });
 
-  test("if the active segment is missing and the new file of a rotation does not continue the log", () => {
+  test("if the active segment is missing and a leftover .new file does not continue the log", () => {
     const bench = severalSegments();
     for (const bytes of [encodeUtf8("RUSTBOAT"), readAll(new Workbench().disk, active)]) {
       const disk = bench.disk.copy();
@@ -225,7 +227,7 @@ describe("a journal is rejected without changes", () => {
   });
 });
 
-test("a journal is rejected if only the new file of a later rotation remains", () => {
+test("a journal is rejected if only the .new file from a later rotation remains", () => {
   const bench = severalSegments();
   const second = readAll(bench.disk, bench.disk.list()[1]!);
   const disk = newDisk();
@@ -233,7 +235,7 @@ test("a journal is rejected if only the new file of a later rotation remains", (
   expect(openError(disk)).toMatchObject({ code: "log-damaged", exitCode: 6 });
 });
 
-describe("a new file that remains after a crash", () => {
+describe("a .new file left behind by a crash", () => {
   test("is removed if there is an active segment", () => {
     const bench = severalSegments();
     put(bench.disk, "node1.log.new", encodeUtf8("half a hea"));
@@ -242,7 +244,7 @@ describe("a new file that remains after a crash", () => {
     expect(bench.disk.list()).not.toContain("node1.log.new");
   });
 
-  test("becomes the active segment if the crash was between the renames of a rotation", () => {
+  test("becomes the active segment if the crash happened between the two renames of a rotation", () => {
     const bench = severalSegments();
     const { disk } = bench;
     disk.faults = ({ kind, file }) =>
@@ -263,7 +265,7 @@ describe("a new file that remains after a crash", () => {
   });
 });
 
-describe("a disk error while the journal is opened", () => {
+describe("a disk error while opening the journal", () => {
   test("is reported with its cause, and the next start succeeds", () => {
     const bench = severalSegments();
     bench.recordEntry(encodeUtf8("torn"));

@@ -1,4 +1,4 @@
-/** Logs with missing entries: which entries survive damage, and what fills the gaps. */
+/** Tests logs with missing entries: which entries survive damage, and how the gaps are filled. */
 import { describe, expect, test } from "bun:test";
 import { logIndex, millis, noIndex, noTerm, term } from "../../../src/base/ids.ts";
 import type { Entry, EntryId } from "../../../src/raft/types.ts";
@@ -14,7 +14,7 @@ const entry = (index: number, termNumber: number): Entry => ({
   ...{ kind: "noop", body: null },
 });
 
-/** A log whose entries from index 1 on have these terms. */
+/** Returns a log that has one entry for each of `terms`, starting at index 1. */
 function logOf(terms: readonly number[], commitIndex = 0): PartialLog {
   const log = new PartialLog(id(0, 0), logIndex(commitIndex));
   terms.forEach((termNumber, at) => {
@@ -32,7 +32,7 @@ const shown = (log: PartialLog): string =>
     return log.entryAt(logIndex(log.base.index + at + 1))?.term ?? "-";
   }).join(" ");
 
-describe("after a damaged range", () => {
+describe("after a damaged range, the log", () => {
   const cases: readonly [string, PartialLog, EntryId, DamageBounds, string][] = [
     [
       "keeps all entries if none was replaced",
@@ -103,7 +103,7 @@ describe("a gap", () => {
     expect(listGaps(log)).toEqual([{ from: logIndex(3), to: logIndex(4) }]);
   });
 
-  test("is filled in steps from either end", () => {
+  test("can be filled piece by piece from either end", () => {
     const log = logWithGaps();
     expect(log.fillGap(log.gap!, [entry(4, 2)])).toBe(true);
     expect(log.gap).toMatchObject({ from: 3, to: 3, nextKnown: id(4, 2) });
@@ -121,14 +121,14 @@ describe("a gap", () => {
     ["a term below that of the previous entry", [entry(3, 0)]],
   ];
   for (const [what, entries] of wrong) {
-    test(`is not filled with ${what}`, () => {
+    test(`cannot be filled with ${what}`, () => {
       const log = logWithGaps();
       expect(log.fillGap(log.gap!, entries)).toBe(false);
       expect(shown(log)).toBe("1 1 - - 3");
     });
   }
 
-  test("is filled from its beginning with a single search for its end", () => {
+  test("is filled from the start without searching for its end again at each step", () => {
     const log = logOf([1]);
     log.resumeAfterDamage(id(1000, 1), damage(1, 1, false));
     for (let at = 1001; at <= 2000; at++) log.append(entry(at, 1));
@@ -155,7 +155,7 @@ describe("a gap", () => {
     expect(log.fillGap(log.gap!, [entry(2, 2)])).toBe(true);
   });
 
-  test("always includes the last entry in the known entries", () => {
+  test("is reported with a list of known entries that always includes the log's last entry", () => {
     const log = logOf([1]);
     log.resumeAfterDamage(id(3, 1), damage(1, 1, false));
     for (let at = 4; at < 40; at += 2) {
@@ -169,7 +169,7 @@ describe("a gap", () => {
 });
 
 describe("after a conflict with a committed entry", () => {
-  test("all entries that are not known to be committed are missing", () => {
+  test("all entries that are not known to be committed are marked as missing", () => {
     const log = logOf([1, 1, 1, 1], 2);
     log.truncateConflict(id(3, 2));
     expect(shown(log)).toBe("1 1 -");
@@ -178,20 +178,20 @@ describe("after a conflict with a committed entry", () => {
   });
 });
 
-describe("after a snapshot", () => {
-  test("keeps the entries that follow it", () => {
+describe("when it is rebased on a snapshot, the log", () => {
+  test("keeps the entries after the snapshot", () => {
     const log = logOf([1, 1, 2, 2]);
     log.rebaseOnSnapshot(id(2, 1));
     expect([log.base, shown(log)]).toEqual([id(2, 1), "2 2"]);
   });
 
-  test("is empty if it has a different entry at the end of the snapshot", () => {
+  test("becomes empty if its entry at the snapshot's last index has a different term", () => {
     const log = logOf([1, 1, 1, 1]);
     log.rebaseOnSnapshot(id(2, 2));
     expect([log.base, log.last, shown(log)]).toEqual([id(2, 2), id(2, 2), ""]);
   });
 
-  test("that ends inside a gap, also misses the next known entry, which may not continue the snapshot", () => {
+  test("drops the next known entry if the snapshot ends inside a gap, because that entry might not continue the snapshot", () => {
     const log = logOf([1]);
     log.resumeAfterDamage(id(3, 1), damage(1, 1, false));
     log.append(entry(4, 2));
@@ -204,7 +204,7 @@ describe("after a snapshot", () => {
     expect([log.base, shown(log)]).toEqual([id(6, 2), "- 2"]);
   });
 
-  test("that ends inside a gap, is empty if terms would decrease", () => {
+  test("becomes empty if the snapshot ends inside a gap and the terms would decrease", () => {
     const log = logOf([1]);
     log.resumeAfterDamage(id(3, 1), damage(1, 1, false));
     log.append(entry(4, 2));
@@ -213,13 +213,13 @@ describe("after a snapshot", () => {
     expect([log.base, log.last, shown(log)]).toEqual([id(3, 3), id(3, 3), ""]);
   });
 
-  test("that ends after the log, is empty", () => {
+  test("becomes empty if the snapshot extends past its end", () => {
     const log = logOf([1, 1]);
     log.rebaseOnSnapshot(id(9, 3));
     expect([log.base, log.last]).toEqual([id(9, 3), id(9, 3)]);
   });
 
-  test("that ends before the log, misses the entries between them", () => {
+  test("gets a gap if the snapshot ends before the log's base", () => {
     const log = new PartialLog(id(5, 2), noIndex);
     log.append(entry(6, 2));
     log.rebaseOnSnapshot(id(3, 1));
@@ -232,7 +232,7 @@ test("an empty log has no gap", () => {
   expect(new PartialLog({ index: noIndex, term: noTerm }, noIndex).gap).toBe(null);
 });
 
-describe("a log with base 2, commit index 3 and entries 2 2 - - 3 -, whose gap was already read", () => {
+describe("in a log with base 2, commit index 3, entries 2 2 - - 3 - and a cached gap,", () => {
   function gappedLog(): PartialLog {
     const log = new PartialLog(id(2, 1), logIndex(3));
     for (const index of [3, 4]) log.append(entry(index, 2));
@@ -247,7 +247,10 @@ describe("a log with base 2, commit index 3 and entries 2 2 - - 3 -, whose gap w
       indexes.map((index) => entry(index, 2)),
     );
 
-  /** Claim, change, resulting "base.term: entries", and commit index. */
+  /**
+   * Each case has the test name, the change, the expected "base.term: entries", and the expected
+   * commit index.
+   */
   const cases: readonly [string, (log: PartialLog) => unknown, string, number][] = [
     ["an entry replaces all later ones", (log) => log.append(entry(6, 5)), "2.1: 2 2 - 5", 3],
     [
@@ -333,7 +336,7 @@ describe("a log with base 2, commit index 3 and entries 2 2 - - 3 -, whose gap w
     expect(gap && { from: gap.from, to: gap.to }).toEqual(listGaps(log)[0] ?? null);
   });
 
-  test("knows the terms of its base and of its missing last entry", () => {
+  test("the terms of the base and of the missing last entry are known", () => {
     const log = gappedLog();
     expect([2, 5, 8].map((index) => log.termAt(logIndex(index)))).toEqual([term(1), null, term(4)]);
   });
