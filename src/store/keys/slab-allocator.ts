@@ -12,7 +12,7 @@
  * have their own slab.
  */
 import { assert, must } from "../../base/assert.ts";
-import { copyRange } from "../../base/bytes.ts";
+import { copyRange, freeBytes } from "../../base/bytes.ts";
 
 export type SlabPointer = number;
 /**
@@ -216,6 +216,9 @@ export class SlabAllocator {
   }
 
   #releaseSlab(slab: number): void {
+    // Each overwrite of a large value releases a slab. If it is freed at once, the next write reuses
+    // its memory. Otherwise it stays until a full garbage collection.
+    if (this.#slabInfo[slab]!.slotBytes > sharedSlabRecordBytesMax) freeBytes(this.bytes[slab]!);
     this.bytes[slab] = new Uint8Array(0);
     this.words[slab] = new Int32Array(0);
     this.#freeSlabs.push(slab);

@@ -98,3 +98,20 @@ test("the number of slabs is limited", () => {
   expect([slabIndex(last), byteOffset(last)]).toEqual([2 ** 20 - 2, 0]);
   expect(() => slabs.allocate(9000)).toThrow("below the limit");
 });
+
+test("replacing large records leaves no memory for the garbage collector", () => {
+  const slabs = new SlabAllocator();
+  const buffers: ArrayBufferLike[] = [];
+  const allocate = (): SlabPointer => {
+    const pointer = slabs.allocate(1 << 16);
+    buffers.push(slabs.bytes[slabIndex(pointer)]!.buffer);
+    return pointer;
+  };
+  let current = allocate();
+  for (let count = 0; count < 10; count++) {
+    const next = allocate();
+    slabs.free(current);
+    current = next;
+  }
+  expect(buffers.reduce((sum, { byteLength }) => sum + byteLength, 0)).toBe(1 << 16);
+});
