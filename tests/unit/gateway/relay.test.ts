@@ -1,4 +1,4 @@
-/** The limits of the relay between WebSockets and UDP. */
+/** Tests the limits of the relay between WebSockets and UDP. */
 import { afterEach, expect, test } from "bun:test";
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -17,7 +17,7 @@ const upgradeRequest = [
   ...["Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==", "", ""],
 ].join("\r\n");
 
-test("of 40 MB for a client that does not read, the relay keeps less than 300 KB", async () => {
+test("the relay buffers less than 300 KB when 40 MB are sent to a client that is not reading", async () => {
   const node = await openUdpSocket({ host: "127.0.0.1", port: 0 }, { onDatagram: () => undefined });
   const bytes = new Uint8Array(8000);
   const relay = new Relay({
@@ -54,7 +54,7 @@ test("of 40 MB for a client that does not read, the relay keeps less than 300 KB
   node.close();
 });
 
-test("the relay passes on what comes from the port of a node at another address, and nothing else", async () => {
+test("the relay forwards datagrams from a node's port even if the source host differs, and drops those from other ports", async () => {
   let receive: OnDatagram = () => {};
   const relay = new Relay({
     nodes: [{ id: null, address: { host: "10.0.0.5", port: 7101 } }],
@@ -72,11 +72,14 @@ test("the relay passes on what comes from the port of a node at another address,
   expect(frames).toEqual([encodeFrame("10.0.0.1:7101", Uint8Array.of(1))]);
 });
 
-test("the relay serves 4,096 clients at a time, and another one when one has left", async () => {
+test("the relay serves up to 4,096 clients, and accepts a new client after one disconnects", async () => {
   const nodes = [{ id: null, address: { host: "127.0.0.1", port: 28_500 } }];
   const relay = new Relay({ nodes, datagramBytesMax: 1200, findMembers: async () => [] });
   const webSocket = { send: () => {}, data: { udp: { close: () => {} } } } as never;
-  /** Without an upgrade, a client that is admitted gets 426. */
+  /**
+   * Returns the status for a new client. The upgrade always fails here, so a client that is
+   * admitted gets 426.
+   */
   const status = async () =>
     (await relay.accept(new Request("http://localhost/client"), { upgrade: () => false } as never))
       ?.status;
@@ -87,7 +90,7 @@ test("the relay serves 4,096 clients at a time, and another one when one has lef
   expect(await status()).toBe(426);
 });
 
-test("the relay forgets its oldest address when it has learned 64 others", async () => {
+test("the relay forgets its oldest node address after it has learned 64 others", async () => {
   const member = (port: number) => ({ id: null, address: { host: "127.0.0.1", port } });
   const relay = new Relay({
     ...{ nodes: [member(1)], datagramBytesMax: 1200 },
@@ -101,7 +104,7 @@ test("the relay forgets its oldest address when it has learned 64 others", async
   expect(sent[0].nodes).not.toContain("127.0.0.1:1");
 });
 
-test("a member that stays is not forgotten, however many others come and go", async () => {
+test("the relay keeps a current member's address, no matter how many other members come and go", async () => {
   const time = stubTime();
   const member = (port: number) => ({ id: null, address: { host: "127.0.0.1", port } });
   let newest = 1;
@@ -120,7 +123,7 @@ test("a member that stays is not forgotten, however many others come and go", as
   }
 });
 
-test("a relay that stops waits for a pause in the datagrams", async () => {
+test("a draining relay waits until the datagrams have stopped", async () => {
   const time = stubTime();
   stub(Bun, "sleep", time.sleep);
   const relay = new Relay({ nodes: [], datagramBytesMax: 1200, findMembers: async () => [] });

@@ -1,8 +1,11 @@
-/** Requests wait for each other only under load. */
+/** Checks that requests are held back and batched only under load. */
 import { expect, test } from "bun:test";
 import { RequestBatches } from "../../../src/gateway/etcd/request-batches.ts";
 
-/** Requests that end when the test says so. */
+/**
+ * Starts `count` requests. `sent` gets one function for each request that has been sent, and
+ * calling it completes that request.
+ */
 function startRequests(count: number, batches = new RequestBatches()) {
   const sent: (() => void)[] = [];
   const results = Array.from({ length: count }, (_, at) =>
@@ -11,11 +14,11 @@ function startRequests(count: number, batches = new RequestBatches()) {
   return { sent, results };
 }
 
-test("a few requests are sent at once", () => {
+test("the first eight requests are sent immediately", () => {
   expect(startRequests(8).sent).toHaveLength(8);
 });
 
-test("further requests are sent together after the next response, and all get their own result", async () => {
+test("further requests are sent as one batch after the next response, and each gets its own result", async () => {
   const { sent, results } = startRequests(50);
   expect(sent).toHaveLength(8);
   sent[0]!();
@@ -25,7 +28,7 @@ test("further requests are sent together after the next response, and all get th
   expect(await Promise.all(results)).toEqual(Array.from({ length: 50 }, (_, at) => at));
 });
 
-test("after a large batch, a response does not end the wait; after a small one, requests are sent at once again", async () => {
+test("after a large batch, a response does not flush waiting requests, and after a small batch, requests are sent immediately again", async () => {
   const batches = new RequestBatches();
   const large = startRequests(8 + 64, batches);
   large.sent[0]!();
@@ -38,7 +41,7 @@ test("after a large batch, a response does not end the wait; after a small one, 
   expect(startRequests(1, batches).sent).toHaveLength(1);
 });
 
-test("without a response, they are sent after a short time", async () => {
+test("if no response arrives, waiting requests are sent after a short delay", async () => {
   const { sent, results } = startRequests(9);
   const last = results[8]!;
   while (sent.length < 9) await new Promise(setImmediate);

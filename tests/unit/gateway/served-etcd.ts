@@ -1,10 +1,14 @@
-/** The server for etcd clients on a port of its own, in front of a simulated cluster. */
+/** Runs the etcd gateway on a real port, backed by a simulated cluster. */
 import { EtcdClient } from "../../../scripts/verify/etcd/client.ts";
 import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
 import { EtcdServer } from "../../../src/gateway/etcd/server.ts";
 import { simulatedEtcd } from "./simulated-etcd.ts";
 
-/** `node`: the one that the server belongs to. Simulated time runs as fast as it can, until the end of the test. */
+/**
+ * Starts a simulated cluster and an etcd gateway. `node` is the node that the gateway belongs to,
+ * or null if it serves the whole cluster. Simulated time advances as fast as possible until the
+ * result is disposed.
+ */
 export async function servedEtcd({ nodes = 1, node = null, ...options } = {}) {
   const { cluster, target, servers } = await simulatedEtcd(nodes);
   let isRunning = true;
@@ -38,7 +42,10 @@ export async function servedEtcd({ nodes = 1, node = null, ...options } = {}) {
   };
 }
 
-/** Asks in each turn of the event loop. */
+/**
+ * Calls `find` once per event loop iteration until it returns a truthy value, and returns that
+ * value.
+ */
 export async function until<Value>(find: () => Value | Promise<Value>) {
   for (;;) {
     const found = await find();
@@ -47,7 +54,7 @@ export async function until<Value>(find: () => Value | Promise<Value>) {
   }
 }
 
-/** The objects in the lines of a response without an end. */
+/** Yields the JSON object on each line of a streaming response. */
 export async function* linesOf(response: Response) {
   let text = "";
   for await (const chunk of response.body!) {

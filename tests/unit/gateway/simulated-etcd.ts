@@ -1,4 +1,4 @@
-/** The store of the etcd gateway on a simulated cluster. */
+/** Creates the etcd gateway's store on top of a simulated cluster. */
 import { spyOn } from "bun:test";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { EtcdStore } from "../../../src/gateway/etcd/store.ts";
@@ -20,7 +20,7 @@ export async function simulatedEtcd(nodes = 1, level?: number, seed = 1) {
   const [target] = open.mock.calls[0]!;
   open.mockRestore();
   const client = await Client.open(target);
-  // Simulated time passes while a request waits.
+  // Advance simulated time while a request is waiting for its response.
   const request = client.request.bind(client);
   client.request = (sent) => machineOf(target).wait(request(sent));
   const submitToNode = client.submitToNode.bind(client);
@@ -30,7 +30,7 @@ export async function simulatedEtcd(nodes = 1, level?: number, seed = 1) {
       result.kind === "node-response" &&
       result.response.kind === "backup" &&
       result.response.answer.kind === "pending";
-    // The caller pauses on the simulated clock before it asks again.
+    // The caller sleeps on the simulated clock before it polls again, so the clock has to advance.
     if (isPending) void cluster.advance("1s");
     return result;
   };

@@ -1,4 +1,7 @@
-/** The permits of etcd watches when the leader does not answer, or a right is revoked. */
+/**
+ * Tests the permits that authorize etcd watches, when the leader does not respond or a permission
+ * is revoked.
+ */
 import { afterEach, expect, test } from "bun:test";
 import * as requests from "../../../src/gateway/etcd/auth/user-requests.ts";
 import { permitTiming, WatchGuard } from "../../../src/gateway/etcd/watches/watch-guard.ts";
@@ -7,7 +10,10 @@ import { ManualClock } from "../library/calls/support.ts";
 
 afterEach(restoreStubs);
 
-/** The leader answers with `status`, which the test can change. */
+/**
+ * Creates a `WatchGuard` with a fake leader that responds with `status`. The test can change
+ * `status`.
+ */
 function startGuard(fields = {}) {
   const clock = new ManualClock();
   const status = { isEnabled: true, revision: 1, mayRead: [true], hasLeader: true, ...fields };
@@ -35,7 +41,7 @@ function startGuard(fields = {}) {
   };
 }
 
-test("an outdated permit stays unconfirmed, however many checks fail", async () => {
+test("an outdated permit stays unconfirmed while its checks fail, and is confirmed once the leader is back", async () => {
   const { status, admit, check } = startGuard();
   const permit = await admit();
   using _ = permit.hold(() => {});
@@ -49,7 +55,7 @@ test("an outdated permit stays unconfirmed, however many checks fail", async () 
   expect([permit.isCurrent, confirmed.isSettled]).toEqual([true, true]);
 });
 
-test("each resumed watch is confirmed at once, not only the first", async () => {
+test("every resumed watch is confirmed immediately, not just the first", async () => {
   const { admit } = startGuard({ isEnabled: false });
   await admit();
   for (const _ of ["first watch", "second watch"]) {
@@ -61,7 +67,7 @@ test("each resumed watch is confirmed at once, not only the first", async () => 
   }
 });
 
-test("a revoked right is reported once, and then the checks end", async () => {
+test("a revoked permission is reported once, and then the checks stop", async () => {
   const { clock, status, admit, check } = startGuard();
   const denials = [];
   (await admit()).hold((error) => denials.push(error));
@@ -70,7 +76,7 @@ test("a revoked right is reported once, and then the checks end", async () => {
   expect([denials.length, clock.delays]).toEqual([1, []]);
 });
 
-test("a closed guard leaves no timer", async () => {
+test("closing the guard cancels its timer", async () => {
   const { guard, clock, admit, check } = startGuard();
   (await admit()).hold(() => {});
   guard.close();

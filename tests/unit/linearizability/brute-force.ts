@@ -1,6 +1,6 @@
 /**
- * Linearizability by definition, for histories of a few operations: tries every order. Gets the
- * operations from its caller.
+ * A brute-force linearizability check that follows the definition and tries every order, so it only
+ * suits histories of a few operations. The caller supplies the semantics of the operations.
  */
 import {
   type HistoryOperation,
@@ -40,6 +40,9 @@ function orderExists(
   return false;
 }
 
-/** At equal times, calls come before returns. */
+/**
+ * Returns true if `one` returned before `other` was called. If the two times are equal, the
+ * operations count as concurrent.
+ */
 const isBefore = (one: HistoryOperation, other: HistoryOperation): boolean =>
   one.returned !== null && one.returned < other.called;

@@ -17,12 +17,15 @@ export type Mixture = {
   readonly operations: number;
   readonly processes: number;
   readonly keys: number;
-  /** Number of distinct values; 0: every value is unique. */
+  /** The number of distinct values, or 0 to make every value unique. */
   readonly values: number;
   readonly verbs: readonly Verb[];
-  /** Percentage of operations that never return; half of them take effect. */
+  /** The percentage of operations that never return. Half of those still take effect. */
   readonly lostPercent: number;
-  /** Pause of a process between two operations; an operation takes about 100. */
+  /**
+   * The average idle time between two operations of a process. An operation takes about 100 time
+   * units.
+   */
   readonly rest: number;
   readonly initial: RegisterValue;
 };
@@ -54,10 +57,13 @@ export function linearizableHistory(mixture: Mixture): readonly HistoryOperation
   return records.sort((a, b) => a.called - b.called);
 }
 
-/** A time after all others. */
+/** The effect time of an operation that never takes effect. It sorts after all other times. */
 const neverEffective = Number.MAX_VALUE;
 
-/** The operations with their times. Some of those that never return do not take effect. */
+/**
+ * Generates the operations with their call, effect and return times. Some of the operations that
+ * never return do not take effect.
+ */
 function drafted(mixture: Mixture, random: Random): Draft[] {
   const { processes, operations, keys, verbs, lostPercent, rest } = mixture;
   const clocks = Array.from({ length: processes }, () => random.below(200));
@@ -112,7 +118,10 @@ function forgotten(action: RegisterAction): RegisterAction {
   return { ...action, outcome: "unknown" };
 }
 
-/** Returns the history with another result for one read: the first one after `near` (0 to 1). */
+/**
+ * Returns a copy of the history in which one read returns `value`. The changed read is the first at
+ * or after the relative position `near` (0 to 1).
+ */
 export function withRead(
   history: readonly HistoryOperation[],
   { near, value }: { readonly near: number; readonly value: RegisterValue },

@@ -1,6 +1,6 @@
 /**
- * Recorded histories with known results; those of other projects only if they are available
- * (../shared/oracles).
+ * Runs the checker on recorded histories with known verdicts. Histories from other projects are
+ * used only if they are available in ../shared/oracles.
  */
 import { describe, expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
@@ -15,7 +15,9 @@ function verdictOn(text: string): string {
   return isLinearizable(records, initialValues[kind]) ? "linearizable" : "not-linearizable";
 }
 
-/** Creates a line of a Jepsen log: process, type, operation, value. */
+/**
+ * Builds a Jepsen log. Each argument is one line with a process, a type, an operation and a value.
+ */
 const log = (...lines: readonly string[]): string =>
   lines
     .map(
@@ -114,7 +116,7 @@ test("each key is checked separately, starts as an empty string, and keeps its a
   expect(verdictOn(one(""))).toBe("not-linearizable");
 });
 
-describe("malformed input is reported with its line", () => {
+describe("malformed input is reported with its line number", () => {
   const good = "INFO  jepsen.util - 0\t:invoke\t:read\tnil";
   const get = '{:process 0, :type :invoke, :f :get, :key "k", :value nil}';
   const bad: readonly (readonly [string, string, number])[] = [
@@ -138,9 +140,9 @@ describe("malformed input is reported with its line", () => {
 
 const oracles = `${import.meta.dir}/../../../../shared/oracles`;
 if (lacks("the verdicts of other checkers in ../shared/oracles", existsSync(oracles))) {
-  test.skip("results of other checkers", () => {});
+  test.skip("the checker agrees with other checkers", () => {});
 } else {
-  describe("results of other checkers", () => {
+  describe("the checker agrees with other checkers", () => {
     const jepsen = `${oracles}/jepsen-etcd`;
     const verdicts = new Map(
       readFileSync(`${jepsen}/verdicts.txt`, "utf8")
@@ -149,7 +151,7 @@ if (lacks("the verdicts of other checkers in ../shared/oracles", existsSync(orac
         .map((line) => line.split(" ") as [string, string]),
     );
     const logs = readdirSync(jepsen).filter((file) => file.endsWith(".log"));
-    test(`on ${logs.length} logs of etcd under jepsen`, () => {
+    test(`on ${logs.length} Jepsen logs of etcd`, () => {
       expect(logs.length).toBeGreaterThan(40);
       for (const file of logs) {
         const number = `${Number(/\d+/.exec(file)?.[0])}`;

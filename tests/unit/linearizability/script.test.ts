@@ -1,4 +1,7 @@
-/** `bun run linearizable` prints one line per file and returns an exit code. */
+/**
+ * Tests `bun run verify linearizable`, which prints one line per file and reports the result in its
+ * exit code.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -24,7 +27,7 @@ function run(...words: readonly string[]): { exit: number; out: string; err: str
   return { exit: ran.exitCode, out: ran.stdout.toString(), err: ran.stderr.toString() };
 }
 
-test("prints a result per file; exit code 0 if all are linearizable, 1 otherwise", () => {
+test("the script prints one verdict per file, and exits with 0 if all are linearizable and 1 otherwise", () => {
   expect(run("good", "keys")).toEqual({
     exit: 0,
     out: "good linearizable\nkeys linearizable\n",
@@ -34,13 +37,13 @@ test("prints a result per file; exit code 0 if all are linearizable, 1 otherwise
   expect(run("good", "bad", "keys")).toEqual({ exit: 1, out, err: "" });
 });
 
-test("a malformed file is reported with its line, the others are still checked, and the exit code is 2", () => {
+test("a malformed file is reported with its line number, the other files are still checked, and the exit code is 2", () => {
   const { exit, out, err } = run("broken", "bad", "missing");
   expect({ exit, out }).toEqual({ exit: 2, out: "bad not-linearizable\n" });
   expect(err).toMatch(/^broken:3: .+\nmissing cannot be read: .+\n$/);
 });
 
-test("with --model, a history of another model is refused", () => {
+test("with --model, a history of a different model is rejected", () => {
   expect(run("--model", "register", "good").exit).toBe(0);
   expect(run("--model=kv", "keys").exit).toBe(0);
   expect(run("--model", "kv", "good")).toMatchObject({ exit: 2, out: "" });
@@ -53,7 +56,7 @@ test("--explain prints the operation that violates linearizability", () => {
 });
 
 test.each([[[]], [["--model"]], [["--model", "set", "good"]], [["--what", "good"]]])(
-  "words that make no sense are answered with the usage: %j",
+  "invalid arguments print the usage and exit with 2: %j",
   (words) => {
     const { exit, out, err } = run(...words);
     expect({ exit, out }).toEqual({ exit: 2, out: "" });

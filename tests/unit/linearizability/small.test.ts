@@ -39,7 +39,8 @@ const lasting = (action: RegisterAction): RegisterAction =>
   action.kind === "cas" || action.kind === "delete" ? { ...action, outcome: "unknown" } : action;
 
 /**
- * Up to seven operations with few distinct times, so that many are open at once; some never return.
+ * Generates histories of up to seven operations. There are few distinct times, so many operations
+ * overlap, and some never return.
  */
 const historyOf = (
   action: fc.Arbitrary<RegisterAction>,
@@ -71,7 +72,10 @@ const isExpected = (history: readonly HistoryOperation[]): boolean =>
     step: (state, { action }) => referenceStep(state, action),
   });
 
-/** A second implementation of the operations, without merged states. */
+/**
+ * An independent implementation of the register operations. Unlike the checker's, it does not merge
+ * equivalent states.
+ */
 function referenceStep(
   state: RegisterValue,
   action: RegisterAction,
@@ -112,7 +116,10 @@ const cas = (from: RegisterValue, to: string, outcome: "done" | "unknown"): Regi
   ...{ from, to, outcome },
 });
 
-/** These linearizable histories were once rejected. Random tests found them. */
+/**
+ * Regression cases found by random testing. These histories are linearizable, but a checker can
+ * easily reject them by mistake.
+ */
 const refusedOnce = [
   {
     reason: "deleting what is not there hides a write before it",
@@ -142,7 +149,7 @@ test.each(refusedOnce)("$because", ({ history }) => {
 });
 
 describe.each(kinds)("on small histories of $name", ({ action }) => {
-  test("the result is the same as that of trying every order", () => {
+  test("the checker agrees with trying every order", () => {
     fc.assert(
       fc.property(historyOf(action), (history) => {
         expect(isLinearizable(history)).toBe(isExpected(history));
@@ -151,7 +158,7 @@ describe.each(kinds)("on small histories of $name", ({ action }) => {
     );
   });
 
-  test("each search strategy gives the same result or none, even with the smallest limits", () => {
+  test("each search strategy gives the correct verdict or stays undecided, even with the smallest limits", () => {
     fc.assert(
       fc.property(historyOf(action), (history) => {
         const search = new Search(history, null);
@@ -165,7 +172,7 @@ describe.each(kinds)("on small histories of $name", ({ action }) => {
     );
   });
 
-  test("the counterexample is the first operation without which the history is linearizable", () => {
+  test("the counterexample is the first operation whose return makes the history non-linearizable", () => {
     fc.assert(
       fc.property(historyOf(action), (history) => {
         const verdict = checkHistory(history);
@@ -184,7 +191,10 @@ describe.each(kinds)("on small histories of $name", ({ action }) => {
   });
 });
 
-/** The operation may have taken effect, with its later outcome. */
+/**
+ * Returns a copy of the operation that has not returned yet. It may still have taken effect, with
+ * the outcome that it later reports.
+ */
 const unreturned = (one: HistoryOperation): HistoryOperation => ({
   ...one,
   returned: null,
@@ -194,7 +204,7 @@ test("the traits of each operation agree with `step`", () => {
   const states: readonly RegisterValue[] = [null, "", "a", "b", "ab", "ba", "abb"];
   fc.assert(
     fc.property(fc.array(keyAction, { minLength: 1, maxLength: 6 }), (actions) => {
-      // Reads of all values, so that no states are merged.
+      // Add a read of every value, so that the register does not merge any states.
       const readers = states.map((value) => ({ kind: "read", value }) as const);
       const register = new Register([...actions, ...readers]);
       for (const action of actions) {
@@ -218,8 +228,8 @@ test("the traits of each operation agree with `step`", () => {
 test("a compare-and-set with an unknown outcome is legal in every state", () => {
   const cas = (from: string | null, to: string, outcome: "done" | "unknown") =>
     ({ key: "", action: { kind: "cas", from, to, outcome } }) as const;
-  // The third operation, which never returned, comes first. Then the first one has no effect, and
-  // the second one finds its value.
+  // The third operation, which never returned, is linearized first. The first operation then has no
+  // effect, and the second finds the value that it expects.
   const history: readonly HistoryOperation[] = [
     { process: 0, called: 0, returned: 0, operation: cas(null, "a", "unknown") },
     { process: 1, called: 1, returned: 1, operation: cas("b", "a", "done") },

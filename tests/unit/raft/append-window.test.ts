@@ -1,4 +1,4 @@
-/** Flow control of the appends that a leader has in flight (P10). */
+/** Tests flow control for the appends that a leader has in flight (P10). */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { addMs } from "../../../src/base/ids.ts";
@@ -15,7 +15,7 @@ import {
   Solo,
 } from "../../harness/solo.ts";
 
-/** That of a `Solo`, unless it is given another one. */
+/** The route that a `Solo` uses by default. */
 const route = {
   appendBytesMax: 10_000,
   splitBytesMax: 0,
@@ -28,9 +28,10 @@ const { heartbeatMs } = defaultRaftTiming;
 
 const roundOf = (sent: readonly Message[]) => onlyMessage(sent, "heartbeat")?.round ?? 0;
 
-// The window of appends in flight (P10)
-
-/** The leader of term 1 with three voters and one entry per append; n2 is in mode "replicating". */
+/**
+ * Returns the leader of term 1 in a cluster of three voters. It sends one entry per append, and n2
+ * is in "replicating" mode.
+ */
 function windowed(): Solo {
   const solo = new Solo({ appendBytesMax: 1 });
   solo.winElection();
@@ -64,7 +65,7 @@ test("the bytes in flight are limited, but one append is always sent", () => {
   expect(toTwo(solo.receive(appendAccepted(2, 1, 2)))).toEqual([4]);
 });
 
-test("few large appends are in flight, each with several entries; the rest follows the responses", () => {
+test("only a few large appends are in flight, and waiting entries are sent in batches as responses arrive", () => {
   const solo = new Solo();
   solo.route = { ...route, appendBytesMax: 500, splitBytesMax: 3000 };
   solo.winElection();
@@ -89,7 +90,7 @@ test("a window whose packets are all lost opens again after a timeout (P10)", ()
   );
 });
 
-test("lost appends do not use up the bytes that may be in flight", () => {
+test("lost appends do not permanently use up the limit on bytes in flight", () => {
   const solo = new Solo();
   solo.winElection();
   solo.receive(appendAccepted(2, 1, 1));
@@ -102,7 +103,7 @@ test("lost appends do not use up the bytes that may be in flight", () => {
   expect(toTwo(solo.propose())).toEqual([3]);
 });
 
-test("while probing, one append is in flight at a time", () => {
+test("while probing, only one append is in flight at a time", () => {
   const solo = new Solo({ log: [1, 1, 1], appendBytesMax: 1 });
   solo.winElection();
   expect(toTwo(solo.propose())).toEqual([]);
@@ -110,7 +111,7 @@ test("while probing, one append is in flight at a time", () => {
   expect(toTwo(solo.receive(appendAccepted(2, 2, 2)))).toEqual([3, 4, 5]);
 });
 
-test("an append without response is sent again, with a delay that doubles up to the election timeout", () => {
+test("an unanswered append is resent, with a delay that doubles up to the election timeout", () => {
   const solo = windowed();
   solo.propose();
   const at: number[] = [];
@@ -123,9 +124,12 @@ test("an append without response is sent again, with a delay that doubles up to 
   expect(at).toEqual([120, 360, 840, 1440, 2040]);
 });
 
-// Followers with streams
+// The remaining tests cover followers that are connected by a stream.
 
-/** Proposes an entry if asked to, and returns the appends of the turn. `pendingSince`: see `FollowerRoute`. */
+/**
+ * Runs one turn of the leader `at` ms after `solo.now`, and returns the appends that it sends. If
+ * `proposes` is set, the turn also proposes an entry. See `FollowerRoute` for `pendingSince`.
+ */
 function streamTurn(solo: Solo, at: number, { proposes = false, pendingSince = Infinity } = {}) {
   const now = addMs(solo.now, at);
   if (proposes) step(solo.state, now, { kind: "propose", commands: [encodeUtf8("x")] });
@@ -134,7 +138,10 @@ function streamTurn(solo: Solo, at: number, { proposes = false, pendingSince = I
   return messagesOfKind(drainEffects(solo.state).messages, "append-request");
 }
 
-/** n2 has committed the first entry, and n3 has answered after it. */
+/**
+ * Returns a leader with a spare follower. The first entry was committed by n2's acknowledgement, so
+ * n3, which responded later, is the spare.
+ */
 function withSpareFollower(): Solo {
   const solo = new Solo();
   solo.winElection();
@@ -142,7 +149,7 @@ function withSpareFollower(): Solo {
   return solo;
 }
 
-test("an append that a stream is delivering is not repeated; afterwards, an empty one asks for its response", () => {
+test("an append is not resent while a stream is still delivering it, and afterward an empty append asks for the missing response", () => {
   const solo = withSpareFollower();
   expect(streamTurn(solo, 10, { proposes: true })).toHaveLength(2);
   for (let at = 50; at <= 500; at += 50)
@@ -152,7 +159,7 @@ test("an append that a stream is delivering is not repeated; afterwards, an empt
   expect(streamTurn(solo, 500 + 2 * heartbeatMs)).toMatchObject([empty, empty]);
 });
 
-test("the leader wakes when a spare follower is due", () => {
+test("the leader wakes up when the next append to a spare follower is due", () => {
   const solo = withSpareFollower();
   const { spareIntervalMs } = replicationLimits;
   streamTurn(solo, 10, { proposes: true });

@@ -1,33 +1,36 @@
-/** Where a new leader's cluster time begins: no time is lost, and no lease that is in its log expires early. */
+/**
+ * Tests the cluster time at which a new leader starts. No elapsed time may be lost, and no lease in
+ * its log may expire early.
+ */
 import { expect, test } from "bun:test";
 import { addMs, logIndex, millis } from "../../../src/base/ids.ts";
 import { step } from "../../../src/raft/raft.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { appendRequest, entryId, heartbeat, Solo } from "../../harness/solo.ts";
 
-/** n1 follows the leader of term 1, and its log has one entry of that term. */
+/** Returns n1 as a follower in term 1, with one entry of that term in its log. */
 const follower = () => new Solo({ log: [1] });
 
-/** Cluster time of the first entry of n1's term after it has won an election. */
+/** Makes n1 win an election, and returns the cluster time of the first entry of its term. */
 function timeAfterElection(solo: Solo): number {
   solo.winElection();
   return solo.state.log.entryAt(solo.state.log.lastIndex).time;
 }
 
-test("a new leader continues from the time of the last leader's last heartbeat", () => {
+test("a new leader continues from the cluster time in the previous leader's last heartbeat", () => {
   const solo = follower();
   solo.receive(heartbeat(2, 1, { clusterTime: 5000 }));
   expect(timeAfterElection(solo)).toBe(5000);
 });
 
-test("heartbeats that arrive in another order do not turn the time back", () => {
+test("reordered heartbeats do not move cluster time backward", () => {
   const solo = follower();
   solo.receive(heartbeat(2, 1, { clusterTime: 5000, round: 2 }));
   solo.receive(heartbeat(2, 1, { clusterTime: 4000, round: 1 }));
   expect(timeAfterElection(solo)).toBe(5000);
 });
 
-test("the time of an older leader does not count if a later leader's entries are in the log", () => {
+test("an older leader's time is ignored if the log contains entries from a later leader", () => {
   const solo = follower();
   solo.receive(heartbeat(2, 1, { clusterTime: 5000 }));
   // The entry's time is 0.
@@ -35,7 +38,7 @@ test("the time of an older leader does not count if a later leader's entries are
   expect(timeAfterElection(solo)).toBe(0);
 });
 
-test("the time of a later leader replaces that of an older one, also if it is behind", () => {
+test("a later leader's time replaces an older leader's time, even if it is lower", () => {
   const solo = follower();
   solo.receive(heartbeat(2, 1, { clusterTime: 5000 }));
   solo.receive(appendRequest(3, 2, { previous: entryId(1, 1), entries: [2] }));
@@ -43,14 +46,14 @@ test("the time of a later leader replaces that of an older one, also if it is be
   expect(timeAfterElection(solo)).toBe(4000);
 });
 
-test("a leader whose entries have not arrived does not replace the time of the last one", () => {
+test("a new leader's time does not replace the previous leader's until its entries have arrived", () => {
   const solo = follower();
   solo.receive(heartbeat(2, 1, { clusterTime: 5000 }));
   solo.receive(heartbeat(3, 2, { clusterTime: 4000 }));
   expect(timeAfterElection(solo)).toBe(5000);
 });
 
-test("a leader that steps down and is elected again continues from its own time", () => {
+test("a leader that steps down and is reelected continues from its own time", () => {
   const solo = follower();
   solo.winElection();
   for (let passed = 0; passed < 500; passed += 50) solo.advance(50);
@@ -62,9 +65,9 @@ test("a leader that steps down and is elected again continues from its own time"
 
 const { heartbeatMs } = defaultRaftTiming;
 
-// Cluster time (dissertation 6.3; P30) and the next deadline.
+// The remaining tests cover how time advances on one server (dissertation 6.3, P30).
 
-test("cluster time continues from the last entry, and a long pause counts only in part", () => {
+test("cluster time continues from the last entry, and a long pause adds at most two heartbeat intervals", () => {
   const solo = new Solo({ of: 1 });
   solo.winElection();
   solo.now = addMs(solo.now, 50);
@@ -75,7 +78,7 @@ test("cluster time continues from the last entry, and a long pause counts only i
   expect(times).toEqual([0, 50, 50 + 2 * heartbeatMs]);
 });
 
-test("if the clock goes back, the server's time does not", () => {
+test("the server's time does not go backward when the clock does", () => {
   const solo = new Solo();
   solo.advance(500);
   step(solo.state, millis(100), { kind: "tick" });

@@ -1,4 +1,4 @@
-/** Raft state and messages as s-expressions, as in `status` and traces. */
+/** Tests the s-expressions that describe Raft state and messages in `status` and in traces. */
 import { expect, test } from "bun:test";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
 import { formatSexp } from "../../../src/base/sexpr.ts";
@@ -20,7 +20,7 @@ import { describeMessage } from "../../simulator/describe-message.ts";
 
 const text = (solo: Solo): string => describeState(solo.state).map(formatSexp).join(" ");
 
-test("a follower", () => {
+test("a follower shows its term, vote, leader, log and members", () => {
   const solo = new Solo({ log: [1, 2], term: 3, votedFor: 2 });
   solo.receive(heartbeat(2, 3));
   expect(text(solo)).toBe(
@@ -29,7 +29,7 @@ test("a follower", () => {
   );
 });
 
-test("a candidate has no leader", () => {
+test("a candidate shows that it has no leader", () => {
   const solo = new Solo();
   solo.triggerElectionTimeout();
   expect(text(solo)).toBe(
@@ -97,6 +97,6 @@ const messages: readonly (readonly [Message, string])[] = [
 ];
 
 for (const [message, expected] of messages) {
-  test(`a message: ${message.kind}`, () =>
+  test(`a message of kind ${message.kind} shows its fields`, () =>
     expect(formatSexp(describeMessage(message))).toBe(expected));
 }

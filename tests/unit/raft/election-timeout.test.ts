@@ -1,13 +1,14 @@
-/** Events that must not restart the election timeout. */
+/** Tests the events that must not reset the election timeout. */
 import { expect, test } from "bun:test";
 import { addMs, nodeId } from "../../../src/base/ids.ts";
 import { nextDeadline } from "../../../src/raft/raft.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { entryId, Solo, voteRefused, voteRequest } from "../../harness/solo.ts";
 
-test("a candidate that lost keeps its election timeout", () => {
-  // All losers of a split vote learn of it at the same time. With new timeouts from that time on, they would collide
-  // again, and if the timeouts differ little (150 to 151 ms), no term ever gets a leader.
+test("a candidate that loses an election keeps its election deadline", () => {
+  // All losers of a split vote find out at the same time. If they restarted their timeouts at that
+  // point, they would collide again. With a narrow timeout range (150 to 151 ms), no leader would
+  // ever be elected.
   const solo = new Solo();
   solo.triggerElectionTimeout();
   const due = solo.state.electionDeadline;
@@ -18,7 +19,7 @@ test("a candidate that lost keeps its election timeout", () => {
   expect(solo.state.electionDeadline).toBe(due);
 });
 
-test("a candidate that adopts a higher term without voting keeps its election timeout", () => {
+test("a candidate that adopts a higher term without granting a vote keeps its election deadline", () => {
   const solo = new Solo({ term: 3, log: [1, 2, 3] });
   solo.triggerElectionTimeout();
   const due = solo.state.electionDeadline;
@@ -30,7 +31,7 @@ test("a candidate that adopts a higher term without voting keeps its election ti
 
 const { heartbeatMs } = defaultRaftTiming;
 
-test("the next deadline is the election timeout of a follower, or the next heartbeat of a leader", () => {
+test("the next deadline is the election timeout for a follower, and the next heartbeat for a leader", () => {
   const solo = new Solo();
   expect(nextDeadline(solo.state)).toBe(solo.state.electionDeadline);
   solo.winElection();

@@ -1,5 +1,6 @@
 /**
- * Random runs of the Raft core. `SEEDS=5000 bun test explore` runs more, `SEED=17` only one.
+ * Runs the Raft core through random schedules. `SEEDS=5000 bun test explore` runs more seeds, and
+ * `SEED=17` runs a single seed.
  */
 import { expect, test } from "bun:test";
 import type { ExplorationCounts } from "../../harness/explore.ts";
@@ -11,7 +12,7 @@ const count = Number(process.env["SEEDS"] ?? 200);
 const seeds =
   only === undefined ? Array.from({ length: count }, (_, at) => at + 1) : [Number(only)];
 
-/** Returns the smallest number of steps with which a failing seed still fails. */
+/** Returns a failure message with the smallest number of steps at which the seed still fails. */
 function shortest(seed: number): string {
   for (let length = 0; length <= steps; length++) {
     try {
@@ -40,7 +41,7 @@ test("all invariants hold in random runs, and the clusters converge", () => {
   if (only !== undefined) return;
   const sum = (mark: keyof ExplorationCounts): number =>
     all.reduce((total, marks) => total + marks[mark], 0);
-  // Every kind of event must have happened.
+  // Check that the runs exercised every kind of event.
   expect(sum("elections")).toBeGreaterThan(4 * count);
   expect(sum("committed")).toBeGreaterThan(10 * count);
   expect(sum("truncations")).toBeGreaterThan(count / 10);

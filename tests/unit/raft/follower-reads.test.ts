@@ -1,4 +1,4 @@
-/** Linearizable reads at followers (dissertation 6.4). */
+/** Tests linearizable reads on followers (dissertation 6.4). */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, nodeId, term } from "../../../src/base/ids.ts";
@@ -24,7 +24,7 @@ const readIndexRequest = (from: number, t: number, id: number): Message => ({
   ...{ kind: "read-index-request", from: nodeId(from), to: nodeId(1), term: term(t), id },
 });
 
-/** A follower of n2 in term 1. */
+/** Returns a server that follows n2 in term 1. */
 function follower(): Solo {
   const solo = new Solo();
   solo.receive(heartbeat(2, 1));
@@ -36,7 +36,7 @@ const asked = (sent: readonly Message[]): number =>
   onlyMessage(sent, "read-index-request", 2)?.id ?? 0;
 const readIds = (solo: Solo) => solo.effects.readsReady.map(({ readId }) => readId);
 
-test("a follower requests a read index from the leader, and can answer when it has applied it", () => {
+test("a follower requests a read index from the leader, and the response makes the read ready at that index", () => {
   const solo = follower();
   const id = asked(ask(solo, 1));
   expect(id).toBeGreaterThan(0);
@@ -63,7 +63,7 @@ test("reads that arrive while a request is in flight share the next request (P27
   ]);
 });
 
-test("a request without response is repeated with a new id, for all reads that wait by then", () => {
+test("an unanswered request is retried with a new ID, and covers all reads that are waiting by then", () => {
   const solo = follower();
   const first = asked(ask(solo, 1));
   ask(solo, 2);
@@ -75,7 +75,7 @@ test("a request without response is repeated with a new id, for all reads that w
   expect(readIds(solo)).toEqual([1, 2]);
 });
 
-test("a response that arrives after the next request was sent covers only the reads before its own request", () => {
+test("a late response completes only the reads that started before its own request", () => {
   const solo = follower();
   const first = asked(ask(solo, 1));
   ask(solo, 2);
@@ -86,7 +86,7 @@ test("a response that arrives after the next request was sent covers only the re
   expect(readIds(solo)).toEqual([1, 2]);
 });
 
-test("reads succeed if the leader's response always takes longer than the retry interval", () => {
+test("reads succeed even if the leader's response always takes longer than the retry interval", () => {
   const solo = follower();
   const requests = [asked(ask(solo, 1))];
   for (let readId = 2; readId < 20; readId++) {
@@ -100,7 +100,7 @@ test("reads succeed if the leader's response always takes longer than the retry 
   expect(readIds(solo).length).toBeGreaterThan(15);
 });
 
-test("a restarted server does not reuse request ids", () => {
+test("a restarted server does not reuse request IDs", () => {
   const ids = [1, 2].map((seed) => {
     const solo = new Solo({ seed });
     solo.receive(heartbeat(2, 1));
@@ -135,7 +135,7 @@ test("reads fail if the leader changes, is unknown, or does not respond", () => 
   expect(silent.effects.readsFailed).toEqual([1]);
 });
 
-test("the response of an earlier leader confirms no read", () => {
+test("a response from a previous leader does not confirm any read", () => {
   const solo = follower();
   const first = asked(ask(solo, 1));
   solo.receive(heartbeat(3, 2));
@@ -144,7 +144,7 @@ test("the response of an earlier leader confirms no read", () => {
   expect(readIds(solo)).toEqual([]);
 });
 
-/** The leader of term 1 with five voters, whose no-op is committed. */
+/** Returns the leader of term 1 in a cluster of five voters, with its no-op committed. */
 function leader(): Solo {
   const solo = new Solo({ of: 5 });
   solo.winElection();
@@ -154,7 +154,7 @@ function leader(): Solo {
 }
 const roundOf = (sent: readonly Message[]) => onlyMessage(sent, "heartbeat")?.round ?? 0;
 
-test("a leader returns a read index after a quorum has answered a round that began after the request", () => {
+test("a leader returns a read index only after a quorum has answered a heartbeat round that began after the request", () => {
   const solo = leader();
   const early = roundOf(solo.advance(heartbeatMs));
   const round = roundOf(solo.receive(readIndexRequest(5, 1, 8)));
@@ -168,7 +168,7 @@ test("a leader returns a read index after a quorum has answered a round that beg
   expect(onlyMessage(sent, "read-index-response", 5)).toMatchObject({ id: 8, index: 1, term: 1 });
 });
 
-test("a learner gets a read index, too", () => {
+test("a leader also returns a read index to a learner", () => {
   const voters = [1, 2, 3].map(nodeId);
   const solo = new Solo({ configuration: { voters, outgoing: [], learners: [nodeId(4)] } });
   solo.winElection();
@@ -178,7 +178,7 @@ test("a learner gets a read index, too", () => {
   expect(onlyMessage(sent, "read-index-response", 4)).toMatchObject({ id: 8, index: 1 });
 });
 
-test("local reads and requests of followers share a round; of each follower only the latest request counts", () => {
+test("local reads and followers' requests share a heartbeat round, and only each follower's latest request is answered", () => {
   const solo = leader();
   const round = roundOf(ask(solo, 1));
   ask(solo, 2);
@@ -195,7 +195,7 @@ test("local reads and requests of followers share a round; of each follower only
   expect(readIds(solo)).toEqual([1, 2]);
 });
 
-test("a new leader returns no read index before its no-op is committed (P2)", () => {
+test("a new leader does not return a read index until its no-op is committed (P2)", () => {
   const solo = new Solo({ log: [1] });
   solo.winElection();
   solo.receive(readIndexRequest(2, 2, 8));
@@ -207,7 +207,7 @@ test("a new leader returns no read index before its no-op is committed (P2)", ()
   expect(onlyMessage(sent, "read-index-response", 2)).toMatchObject({ id: 8, index: 2 });
 });
 
-test("a read index request is ignored by a non-leader, in another term, and from a non-member", () => {
+test("a read index request is ignored if the receiver is not the leader, the term is stale, or the sender is not a member", () => {
   expect(
     messagesOfKind(follower().receive(readIndexRequest(3, 1, 8)), "read-index-response"),
   ).toEqual([]);
@@ -217,11 +217,11 @@ test("a read index request is ignored by a non-leader, in another term, and from
   expect([nonMember, late]).toEqual([0, 0]);
 });
 
-test("a follower that becomes leader confirms its pending reads by its own heartbeat round", () => {
+test("a follower that becomes leader confirms its pending reads with its own heartbeat round", () => {
   const solo = follower();
   const begin = (input: RaftInput) => step(solo.state, solo.now, input);
   const [from, to] = [nodeId(2), nodeId(1)];
-  // All of this arrives in one batch.
+  // All of these inputs arrive in the same batch.
   begin({ kind: "read", readId: 1 });
   begin({ kind: "message", message: { kind: "timeout-now", from, to, term: term(1) } });
   const vote = { kind: "vote-response", from, to, term: term(2), answer: "granted" } as const;
@@ -241,7 +241,7 @@ test("a follower that becomes leader confirms its pending reads by its own heart
 test.each([
   ["a request that was not sent yet", 2, 1],
   ["an earlier term", 1, 0],
-])("a response of %s completes no read", (_, t, idOffset) => {
+])("a response that belongs to %s does not complete any read", (_, t, idOffset) => {
   const solo = new Solo();
   solo.receive(heartbeat(2, 2));
   solo.receive(answer(2, t, asked(ask(solo, 1)) + idOffset, 7));
@@ -274,7 +274,7 @@ test("the retry interval doubles, and duplicates of an earlier response do not p
   expect(solo.effects.readsFailed).toEqual([2]);
 });
 
-test("a read fails without a request if the election timeout ends in the same batch", () => {
+test("a read fails without sending a request if the election timeout expires in the same batch", () => {
   const solo = follower();
   step(solo.state, solo.now, { kind: "read", readId: 1 });
   expect(messagesOfKind(solo.triggerElectionTimeout(), "read-index-request")).toEqual([]);

@@ -1,4 +1,4 @@
-/** Each invariant is violated once, by changing the state directly. */
+/** Checks that each Raft invariant is enforced, by modifying the state directly to violate it. */
 import { expect, test } from "bun:test";
 import { logIndex, nodeId, term } from "../../../src/base/ids.ts";
 import { captureBeforeStep, checkState, checkStep } from "../../../src/raft/invariants.ts";
@@ -20,7 +20,7 @@ const firstProgress = (state: RaftState & { role: Leader }): Progress => {
   return progress;
 };
 
-test("a state that Raft reaches is valid", () => {
+test("valid follower and leader states pass the check", () => {
   expect(() => checkState(follower())).not.toThrow();
   expect(() => checkState(leader())).not.toThrow();
 });
@@ -75,10 +75,11 @@ const states: readonly (readonly [string, () => RaftState])[] = [
 ];
 
 for (const [sentence, make] of states) {
-  test(`one state: ${sentence}`, () => expect(() => checkState(make())).toThrow(sentence));
+  test(`checkState enforces that ${sentence}`, () =>
+    expect(() => checkState(make())).toThrow(sentence));
 }
 
-/** The invariant, a valid state, and the change that violates it. */
+/** Each row has an invariant, a valid state, and a change that violates the invariant. */
 const steps: readonly (readonly [string, RaftState, (state: RaftState) => Partial<RaftState>])[] = [
   ["the term never decreases", follower(), () => ({ term: term(2) })],
   [
@@ -126,16 +127,16 @@ const steps: readonly (readonly [string, RaftState, (state: RaftState) => Partia
 ];
 
 for (const [sentence, state, change] of steps) {
-  test(`one step: ${sentence}`, () => {
+  test(`checkStep enforces that ${sentence}`, () => {
     const before = captureBeforeStep(state);
     Object.assign(state, change(state));
     expect(() => checkStep(before, state)).toThrow(sentence);
   });
 }
 
-// The safety checker, which sees the whole cluster
+// The remaining tests cover the safety checker, which sees the whole cluster.
 
-test("the safety checker finds a second leader of an old term", () => {
+test("the safety checker detects a second leader in the same term", () => {
   const cluster = new RaftCluster({ servers: 3 });
   cluster.wait(1200);
   cluster.tick(1);
@@ -150,7 +151,7 @@ test("the safety checker finds a second leader of an old term", () => {
   );
 });
 
-test("the safety checker finds logs with an equal entry but different entries before it", () => {
+test("the safety checker detects logs that share an entry but differ before it", () => {
   const servers = [
     { id: 1, term: 3, log: [1, 3] },
     { id: 2, term: 3, log: [2, 3] },
@@ -160,7 +161,7 @@ test("the safety checker finds logs with an equal entry but different entries be
   );
 });
 
-test("the safety checker finds a committed entry that a power loss would remove", () => {
+test("the safety checker detects a committed entry that would be lost in a power failure", () => {
   const cluster = new RaftCluster({ servers: 3 });
   const { live } = cluster.server(1);
   live.term = term(1);

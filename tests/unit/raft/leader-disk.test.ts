@@ -1,17 +1,21 @@
-/** The leader counts itself only once its own write is durable (dissertation 10.2.1; P12). */
+/**
+ * Checks that the leader counts toward the quorum only once its own write is durable (dissertation
+ * 10.2.1, P12).
+ */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { drainEffects, step } from "../../../src/raft/raft.ts";
 import { appendAccepted, appendRequest, entryId, Solo } from "../../harness/solo.ts";
 
-// The leader's own disk. `Solo` completes writes at once, so these tests make the steps one by one.
+// Proposes an entry without completing the disk write. `Solo` completes writes immediately, so
+// these tests call `step` directly.
 
 function proposeWithoutDisk(solo: Solo): void {
   step(solo.state, solo.now, { kind: "propose", commands: [encodeUtf8("x")] });
   drainEffects(solo.state);
 }
 
-test("a leader counts itself only when its own write is complete", () => {
+test("a leader counts toward the quorum only after its own write is durable", () => {
   const solo = new Solo();
   solo.winElection();
   solo.receive(appendAccepted(2, 1, 1));
@@ -22,7 +26,7 @@ test("a leader counts itself only when its own write is complete", () => {
   expect(Number(solo.state.commitIndex)).toBe(2);
 });
 
-test("two followers are a majority without the leader's disk", () => {
+test("two followers can commit an entry before it is on the leader's disk", () => {
   const solo = new Solo();
   solo.winElection();
   solo.receive(appendAccepted(2, 1, 1));
@@ -51,7 +55,7 @@ test("a completed write does not count if its entries were replaced (P12)", () =
   expect(Number(solo.state.durableIndex)).toBe(3);
 });
 
-test("truncated entries are no longer durable", () => {
+test("truncating the log lowers the durable index", () => {
   const solo = new Solo({ log: [1, 1, 1], term: 2 });
   const request = appendRequest(2, 2, { previous: entryId(1, 1), entries: [2] });
   step(solo.state, solo.now, { kind: "message", message: request });

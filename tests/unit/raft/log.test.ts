@@ -1,4 +1,4 @@
-/** The in-memory log and the configurations in it. */
+/** Tests the in-memory Raft log and the configurations that it contains. */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -21,7 +21,7 @@ const logOf = (...terms: readonly number[]): Log =>
     terms.map((t, at) => initialEntry(at + 1, t)),
   );
 
-/** A log after a snapshot whose last entry is (10, term 3). */
+/** Returns a log that starts after a snapshot whose last entry has index 10 and term 3. */
 const shortened = (...terms: readonly number[]): Log =>
   new Log(
     entryId(10, 3),
@@ -36,7 +36,7 @@ for (const [mine, other, behind] of [
   [[4, 2], [3, 2], false],
   [[9, 2], [1, 3], true],
   [[1, 3], [9, 2], false],
-  // Terms are compared as numbers: 10 is higher than 9.
+  // Terms and indexes are compared as numbers rather than strings, so 10 is higher than 9.
   [[1, 9], [1, 10], true],
   [[9, 1], [10, 1], true],
 ] as const) {
@@ -51,14 +51,17 @@ test("the last entry of an empty log is its base", () => {
   expect(shortened().last).toEqual(entryId(10, 3));
 });
 
-test("termAt returns the term of all entries in the log and of its base", () => {
+test("termAt returns the term of the base and of each entry, and null outside the log", () => {
   const log = shortened(3, 5);
   const terms = [9, 10, 11, 12, 13].map((index) => log.termAt(logIndex(index)));
   expect(terms).toEqual([null, term(3), term(3), term(5), null]);
   expect(logOf(1).termAt(logIndex(0))).toBe(term(0));
 });
 
-/** Log, the (index, term) of the other log, and the last entry that can match (§5.3, end). */
+/**
+ * Each row has the terms in a log, an (index, term) from another log, and the last entry that could
+ * match it (end of §5.3).
+ */
 for (const [terms, asked, hint] of [
   [[], [5, 5], [0, 0]],
   [
@@ -98,10 +101,10 @@ for (const [terms, asked, hint] of [
   });
 }
 
-test("findConflictByTerm returns no compacted entry", () => {
+test("findConflictByTerm never returns a compacted entry", () => {
   expect(shortened(5, 5).findConflictByTerm(logIndex(12), term(4))).toEqual(entryId(10, 3));
   expect(shortened(5, 5).findConflictByTerm(logIndex(10), term(3))).toEqual(entryId(10, 3));
-  // Entries before the base, and older terms, are unknown.
+  // The log cannot answer for an index before its base, or for a term older than the base's term.
   expect(shortened(5, 5).findConflictByTerm(logIndex(9), term(4))).toBe(null);
   expect(shortened(5, 5).findConflictByTerm(logIndex(12), term(2))).toBe(null);
 });
@@ -123,7 +126,7 @@ test("compaction removes old entries and keeps the others", () => {
   expect(log.drainUnrecorded()).toEqual([]);
 });
 
-test("entries that were not passed to the journal cannot be compacted", () => {
+test("entries cannot be compacted before they have been passed to the journal", () => {
   const log = logOf(1, 1);
   log.append(initialEntry(3, 1));
   expect(() => log.compact(logIndex(3))).toThrow("passed to the journal");
@@ -139,7 +142,7 @@ test("a log that was reset to a snapshot accepts the entries after it", () => {
   expect(() => log.resetTo(entryId(4, 2), millis(0))).toThrow("is not discarded");
 });
 
-test("indexes are consecutive, and terms do not decrease", () => {
+test("append rejects a non-consecutive index or a lower term", () => {
   expect(() => logOf(1).append(initialEntry(3, 1))).toThrow("a new entry has the next index");
   expect(() => logOf(1).append(initialEntry(1, 1))).toThrow("a new entry has the next index");
   expect(() => logOf(2).append(initialEntry(2, 1))).toThrow("terms never decrease along the log");
@@ -159,7 +162,9 @@ const sized = (index: number, bytes: number): Entry => ({
   body: new Uint8Array(bytes),
 });
 
-/** Sizes of the commands, the limit without overhead, and the number of entries in the slice. */
+/**
+ * Each row has the command sizes, the byte limit, and the number of entries that fit in the slice.
+ */
 for (const [sizes, limit, count] of [
   [[10, 10, 10], 3 * (entryOverheadBytes + 10), 3],
   [[10, 10, 10], 3 * (entryOverheadBytes + 10) - 1, 2],
@@ -185,7 +190,7 @@ test("a slice begins at the requested index, which must be in the log", () => {
   expect(() => shortened(3).entriesFrom(logIndex(10), 1000)).toThrow("have not been compacted");
 });
 
-test("a compaction keeps the last entries, limited in number and bytes", () => {
+test("compaction keeps a tail of entries that is limited by count and by bytes", () => {
   const log = logOf(1, 1, 1, 1, 1, 1);
   const bytes = estimatedEntryBytes(log.entryAt(logIndex(1)));
   const pointFor = (entries: number, bytesMax: number): number =>
@@ -194,7 +199,7 @@ test("a compaction keeps the last entries, limited in number and bytes", () => {
   expect([0, bytes, 2 * bytes, 3 * bytes - 1].map((max) => pointFor(9, max))).toEqual([5, 4, 3, 3]);
 });
 
-test("each entry is passed to the journal once; after a truncation, the new entries follow", () => {
+test("each entry is passed to the journal once, including entries that replace truncated ones", () => {
   const log = logOf(1, 1);
   const taken = () => log.drainUnrecorded().map(({ index, term: t }) => [Number(index), Number(t)]);
   expect(taken()).toEqual([]);
@@ -210,7 +215,7 @@ test("each entry is passed to the journal once; after a truncation, the new entr
   expect(taken()).toEqual([[2, 2]]);
 });
 
-// Configurations in the log
+// The following tests cover the configurations in the log.
 
 const group = (voters: readonly number[], rest: Partial<Configuration> = {}): Configuration => ({
   voters: voters.map(nodeId),
@@ -226,7 +231,7 @@ const change = (index: number, body: Configuration): Entry => ({
   body,
 });
 
-test("a configuration is in force as soon as it is appended (P17)", () => {
+test("a configuration takes effect as soon as it is appended (P17)", () => {
   const membership = new Membership({ index: logIndex(0), configuration: group([1]) }, []);
   membership.onAppended(change(1, group([1, 2])));
   membership.onAppended(initialEntry(2, 1));
@@ -241,7 +246,7 @@ for (const [from, voters, since] of [
   [2, [1, 2], 1],
   [1, [1], 0],
 ] as const) {
-  test(`after a truncation from ${from}, ${voters} is in force`, () => {
+  test(`after the log is truncated from index ${from}, the voters are ${voters}`, () => {
     const log = [change(1, group([1, 2])), initialEntry(2, 1), change(3, group([1, 2, 3]))];
     const membership = new Membership({ index: logIndex(0), configuration: group([1]) }, log);
     membership.onTruncated(logIndex(from));
@@ -250,7 +255,7 @@ for (const [from, voters, since] of [
   });
 }
 
-test("a compaction keeps the configuration that is in force if a later one is truncated (P17)", () => {
+test("compaction keeps the configuration to fall back to if a later one is truncated (P17)", () => {
   const log = [change(1, group([1, 2])), initialEntry(2, 1), change(3, group([1, 2, 3]))];
   for (const [to, voters] of [
     [0, [1, 2]],
@@ -273,7 +278,7 @@ test("the configuration at an index includes the change at that index", () => {
   expect(voters.map((ids) => ids.length)).toEqual([1, 2, 2, 3, 3]);
 });
 
-test("if a configuration is truncated, the previous one is in force again (P17)", () => {
+test("if a configuration is truncated, the previous one takes effect again (P17)", () => {
   const solo = new Solo({ log: [1], term: 1 });
   const request = appendRequest(2, 1, { previous: entryId(1, 1) });
   const wider = change(2, group([1, 2, 3, 4]));
@@ -291,7 +296,7 @@ for (const [configuration, problem] of [
   [group([1, 1]), "each member list is sorted and has no duplicates"],
   [group([1, 2], { learners: [nodeId(2)] }), "a learner is not a voter"],
 ] as const) {
-  test(`${JSON.stringify(configuration)}: ${problem ?? "sound"}`, () => {
+  test(`validating the configuration ${JSON.stringify(configuration)} gives: ${problem ?? "sound"}`, () => {
     expect(configurationProblem(configuration)).toBe(problem);
   });
 }
@@ -307,7 +312,7 @@ test("the estimated size of a command includes its overhead", () => {
   );
 });
 
-test("a log with packed entries behaves like one without", () => {
+test("a log with packed entries behaves the same as an unpacked log", () => {
   const small = { entriesPerBlock: 3, recentCount: 2 };
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(10), fc.nat(5)), { minLength: 20 }), (moves) => {
@@ -335,7 +340,7 @@ test("a log with packed entries behaves like one without", () => {
             log.compact(logIndex(commit - much));
           }
         } else if (kind === 10 && much === 5) {
-          // A snapshot that ends after the log replaces it.
+          // A snapshot that extends past the end of the log replaces the log.
           commit = last + 3;
           for (const log of [plain, packs])
             log.resetTo(entryId(commit, 1 + Math.floor(commit / 7)), millis(commit * 3));
@@ -348,7 +353,7 @@ test("a log with packed entries behaves like one without", () => {
   );
 });
 
-test("packed entries keep their times, also if months lie between them", () => {
+test("packed entries keep their timestamps even if they are 2^32 ms apart", () => {
   const log = new Log(entryId(0, 0), [], millis(0), { entriesPerBlock: 3, recentCount: 0 });
   const times = [5, 2 ** 32 + 4, 2 ** 32 + 5];
   for (const [at, time] of times.entries())
@@ -363,7 +368,7 @@ test("packed entries keep their times, also if months lie between them", () => {
   expect(log.entriesFrom(logIndex(1), 1e9).map(({ time }): number => time)).toEqual(times);
 });
 
-/** The results of all queries. */
+/** Returns the results of every kind of query, for comparing two logs. */
 const contents = (log: Log) => ({
   ...{ base: log.base, last: log.last, lastTime: log.lastTime, first: log.firstIndex },
   terms: Array.from({ length: 60 }, (_, at) => log.termAt(logIndex(at))),

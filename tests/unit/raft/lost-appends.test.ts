@@ -1,4 +1,4 @@
-/** The leader resends appends and probes that were lost. */
+/** Checks that the leader resends lost appends and probes. */
 import { expect, test } from "bun:test";
 import { RaftCluster } from "../../harness/cluster.ts";
 import { deliverAll } from "../../harness/converge.ts";
@@ -10,7 +10,7 @@ import {
   Solo,
 } from "../../harness/solo.ts";
 
-test("under a constant load of reads, a lost append is still sent again", () => {
+test("a lost append is resent even under a constant load of reads", () => {
   const cluster = new RaftCluster({ servers: 3 });
   cluster.wait(1200);
   cluster.tick(1);
@@ -38,7 +38,8 @@ test("a lost probe is repeated at the same index, not at the beginning of the lo
   expect(first?.previous).toEqual(entryId(50, 1));
   const again: number[] = [];
   for (let beat = 0; beat < 5; beat++) {
-    // The others respond to heartbeats (otherwise the leader steps down), but their responses to the probe are lost.
+    // n2 responds to heartbeats so that the leader does not step down, but all responses to the
+    // probe are lost.
     const sent = leader.advance(60);
     const { round } = onlyMessage(sent, "heartbeat", 2)!;
     leader.receive(heartbeatResponse(2, 2, round));
