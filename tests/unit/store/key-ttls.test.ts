@@ -1,4 +1,7 @@
-/** The TTLs of keys at feature level 3: what they cost, what their lease ids can do, and their snapshot. */
+/**
+ * Tests key TTLs at feature level 3: what they cost, what can be done with their lease IDs, and how
+ * they are stored in snapshots.
+ */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
@@ -58,7 +61,7 @@ function start({ knowsTime = true, leasesMax = 3, level = 3 } = {}) {
 
 const listLeases = { kind: "leases", after: 0, limit: 100 };
 
-test("keys with a TTL and rate limits take no lease, and 40 bytes of the quota", () => {
+test("TTLs and rate limits do not use up leases, and each TTL counts as 40 bytes of the quota", () => {
   const [plain, expiring] = [start(), start()];
   for (let at = 0; at < 20; at++) {
     plain.send(put(`k${at}`));
@@ -73,7 +76,7 @@ test("keys with a TTL and rate limits take no lease, and 40 bytes of the quota",
   expect(plain.send(put("k0", ttl(1000))).kind).toBe("store-full");
 });
 
-test("a TTL ends at its time of day, and the entry of a lock does not count downtime", () => {
+test("a TTL expires by wall-clock time, but downtime does not count against a lock entry's TTL", () => {
   const { send, setTime, expire, keys } = start();
   send(batch([put("a", ttl(1000)), put(lockEntry, ttl(1000))]));
   send(put("b", { kind: "at", expiresAt: epoch + 2000 }));
@@ -85,7 +88,7 @@ test("a TTL ends at its time of day, and the entry of a lock does not count down
   expect(after(1e9)).toEqual([lockEntry]);
 });
 
-test("its lease can be listed, renewed, joined and revoked, and ends with its last key", () => {
+test("a TTL's lease can be listed, renewed, shared and revoked, and ends with its last key", () => {
   const { send, read, state, keys, expire } = start();
   const { lease } = send(put("a", ttl(1000)));
   expect(send({ kind: "lease-grant", ttlMs: 500, lease })).toEqual({ kind: "lease-exists", lease });
@@ -108,7 +111,7 @@ test("its lease can be listed, renewed, joined and revoked, and ends with its la
   expect([keys(), read(listLeases).items]).toEqual([["d"], []]);
 });
 
-test("at the upgrade, the leases of puts keep their ids and remaining times, and become free", () => {
+test("after an upgrade, TTL leases keep their IDs and remaining time, and stop counting toward the lease limit", () => {
   const { store, send, read, state, setTime } = start({ knowsTime: false });
   send(put("a", ttl(5000)));
   send(put(lockEntry, ttl(5000)));
@@ -122,7 +125,7 @@ test("at the upgrade, the leases of puts keep their ids and remaining times, and
   expect(read(getOperation(lockEntry)).expiresAt).toBeUndefined();
 });
 
-test("a snapshot has the TTLs and the expiry of old versions as they were at its start", () => {
+test("a snapshot contains the TTLs and the expiry times of old versions as of when it started", () => {
   const { store, machine, send, read, state } = start();
   const { lease } = send(put("a", ttl(1000)));
   send(batch([{ kind: "delete", key: "a" }, put("b", { kind: "lease", lease })]));
@@ -156,7 +159,7 @@ test("a snapshot has the TTLs and the expiry of old versions as they were at its
   ]);
 });
 
-test("while many keys are overdue, only requests for them wait, and those are deleted first", () => {
+test("while many keys are overdue, only requests for those keys wait, and the requested keys are deleted first", () => {
   const { machine, send, request, setTime, expire, keys } = start();
   const at = { kind: "at", expiresAt: epoch + 1000 };
   send(batch(Array.from({ length: 5000 }, (_, index) => put(`s/${1000 + index}`, at))));
@@ -176,7 +179,7 @@ test("while many keys are overdue, only requests for them wait, and those are de
   expect([expire().keys, keys()]).toEqual([1001, [lockEntry]]);
 });
 
-test("a client of an earlier release gets no `expiresAt`, which it could not decode", () => {
+test("`expiresAt` is not sent to clients of earlier releases, which could not decode it", () => {
   const { store, send, read } = start();
   send(put("a", ttl(1000)));
   const history = { kind: "history", key: "a", before: 0, limit: 1 };
@@ -207,27 +210,30 @@ function reloaded(store) {
 test.each([
   [3, { moment: 0, renewed: 0, duration: 0 }, undefined],
   [4, { moment: 5000, renewed: 0, duration: 0 }, 5000],
-])("at level %d, a clock that is set back 5 s delays %j", (level, delays, shiftedMs) => {
-  const { store, state, send, setTime } = start({ level });
-  const moment = { kind: "at", expiresAt: epoch + 60_000 };
-  send(put("moment", moment));
-  send(put("duration", ttl(60_000)));
-  const { lease } = send(put("renewed", moment));
-  state.time = 1000;
-  send({ kind: "lease-keep-alive", lease });
-  const deadlines = (one) =>
-    Object.keys(delays).map((key) => one.leases.ttls.get(one.keys.leaseOf(key)).deadline);
-  const before = deadlines(store);
-  const earlier = reloaded(store);
-  setTime(epoch - 4000);
-  const command = { kind: "time", unixMs: epoch - 4000, doubtMs: 0 };
-  applyCommand(earlier, { index: logIndex(state.index), time: millis(1000) }, command);
-  for (const one of [store, earlier, reloaded(store)]) {
-    expect(deadlines(one).map((deadline, at) => deadline - before[at])).toEqual(
-      Object.values(delays),
-    );
-    expect(one.leases.ttls.hash).toBe(reloaded(store).leases.ttls.hash);
-    expect(one.leases.ttls.firstDeadline).toBe(epoch + 60_000);
-    expect(one.clock.shiftedMs).toBe(shiftedMs);
-  }
-});
+])(
+  "at level %d, setting the clock back by 5 s delays the deadlines by %j",
+  (level, delays, shiftedMs) => {
+    const { store, state, send, setTime } = start({ level });
+    const moment = { kind: "at", expiresAt: epoch + 60_000 };
+    send(put("moment", moment));
+    send(put("duration", ttl(60_000)));
+    const { lease } = send(put("renewed", moment));
+    state.time = 1000;
+    send({ kind: "lease-keep-alive", lease });
+    const deadlines = (one) =>
+      Object.keys(delays).map((key) => one.leases.ttls.get(one.keys.leaseOf(key)).deadline);
+    const before = deadlines(store);
+    const earlier = reloaded(store);
+    setTime(epoch - 4000);
+    const command = { kind: "time", unixMs: epoch - 4000, doubtMs: 0 };
+    applyCommand(earlier, { index: logIndex(state.index), time: millis(1000) }, command);
+    for (const one of [store, earlier, reloaded(store)]) {
+      expect(deadlines(one).map((deadline, at) => deadline - before[at])).toEqual(
+        Object.values(delays),
+      );
+      expect(one.leases.ttls.hash).toBe(reloaded(store).leases.ttls.hash);
+      expect(one.leases.ttls.firstDeadline).toBe(epoch + 60_000);
+      expect(one.clock.shiftedMs).toBe(shiftedMs);
+    }
+  },
+);

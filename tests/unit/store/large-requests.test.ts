@@ -1,4 +1,7 @@
-/** What feature level 2 has for the sizes of etcd: long keys, unbounded changes, tags of leases, and history for a time. */
+/**
+ * Tests the parts of feature level 2 that match etcd's limits: long keys, unbounded changes, lease
+ * tags, and time-based history retention.
+ */
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
 import { OrderedKeys } from "../../../src/store/keys/ordered-keys.ts";
@@ -38,7 +41,7 @@ function bench(limits = {}) {
   apply({ kind: "register", nonce: 1 });
   const run = (operation, sequence = state.index) =>
     apply({ kind: "request", session: 1, sequence, acknowledged: sequence, operation });
-  /** Replaces the store by its snapshot. */
+  /** Replaces the store with one that is loaded from its snapshot. */
   const restart = () => {
     const [reader, loader] = [storeSections(state.store), restoreStore(featureLevel(2))];
     for (let block = reader.next(); block !== null; block = reader.next())
@@ -49,7 +52,7 @@ function bench(limits = {}) {
   return { state, apply, run, restart, read: (operation) => readStore(state.store, operation) };
 }
 
-test("keys that are longer than a block of the index stay sorted", () => {
+test("keys that are longer than an index block stay sorted", () => {
   const key = fc.tuple(fc.nat(9), fc.constantFrom(1, 3000, 5000, 9000));
   fc.assert(
     fc.property(fc.array(key, { maxLength: 30, size: "max" }), (drawn) => {
@@ -67,7 +70,7 @@ test("keys that are longer than a block of the index stay sorted", () => {
   );
 });
 
-test("a snapshot keeps keys of any length, and the tags of leases that have ended", () => {
+test("a snapshot preserves keys of any length and the tags of revoked leases", () => {
   const { run, read, restart } = bench();
   const keys = [65_535, 65_536, 100_000].map((length) => "k".repeat(length));
   for (const key of keys) run(putOperation(key, bytes(1)));
@@ -83,7 +86,7 @@ test("a snapshot keeps keys of any length, and the tags of leases that have ende
   expect(read(getOperation("m"))).toMatchObject({ lease: 8, leaseTag: 0xff08 });
 });
 
-test("an id of 64 bits is split and joined without loss, and ids that differ in their highest bits are other leases", () => {
+test("a 64-bit lease ID is split and joined without loss, and IDs that differ only in their high bits stay distinct", () => {
   const ids = [
     1n,
     2n ** 48n - 1n,
@@ -122,22 +125,25 @@ test.each([
       },
     }),
   ],
-])("%s that the first releases cannot decode needs level 2", (_, operation) => {
+])("%s that the first releases cannot decode requires level 2", (_, operation) => {
   expect(levelOfOperation(operation)).toBe(2);
 });
 
 test.each([
   ["a deletion", (more) => ({ kind: "delete-range", ...all, ...more })],
   ["a transaction", (more) => txn([{ kind: "delete-range", ...all }], more)],
-])("%s exceeds the limits only if it is unbounded, and then has one revision", (_, operation) => {
-  const { run, state } = bench({ rangeKeysMax: 2, txnRangeKeysMax: 2, changeBytesMax: 100 });
-  for (const key of "abc") run(putOperation(key, bytes(1)));
-  expect(run(operation({}))).toEqual({ kind: "range-too-large" });
-  expect(run(operation({ isUnbounded: true }))).toMatchObject({ revision: 5 });
-  expect(state.store.keys.size).toBe(0);
-});
+])(
+  "%s may exceed the limits only if it is marked as unbounded, and then uses a single revision",
+  (_, operation) => {
+    const { run, state } = bench({ rangeKeysMax: 2, txnRangeKeysMax: 2, changeBytesMax: 100 });
+    for (const key of "abc") run(putOperation(key, bytes(1)));
+    expect(run(operation({}))).toEqual({ kind: "range-too-large" });
+    expect(run(operation({ isUnbounded: true }))).toMatchObject({ revision: 5 });
+    expect(state.store.keys.size).toBe(0);
+  },
+);
 
-test("the lists of an unbounded transaction give way to the size of its reply, and of the cached one", () => {
+test("lists in an unbounded transaction are truncated to fit the size limits of the reply and of the cached reply", () => {
   const { run } = bench();
   run(putOperation("k", bytes(1_000_000)));
   const list = { ...listAllKeys, includeValues: true };
@@ -154,7 +160,7 @@ test("the lists of an unbounded transaction give way to the size of its reply, a
   ]);
 });
 
-test("a backup reads a large revision in parts, of which only the last one ends it", () => {
+test("a backup reads a large revision in parts, and only the last part completes the revision", () => {
   const { run, state } = bench();
   const { revision } = run(txn([..."abc"].map((key) => putOperation(key, bytes(400_000)))));
   const page = (skip) => {
@@ -181,7 +187,7 @@ describe("with keep-history", () => {
     return { ...parts, write, first: () => parts.state.store.keys.compactRevision };
   }
 
-  test("a revision stays for the time, also over a restart, and is compacted a little later", () => {
+  test("a revision is retained for the configured duration, even across a restart, and is compacted soon afterwards", () => {
     const { state, write, first, restart } = retaining();
     const current = [];
     for (let second = 0; second < 80; second++) {
@@ -193,7 +199,7 @@ describe("with keep-history", () => {
     }
   });
 
-  test("the history has a limit, and gives way to the keys within the quota", () => {
+  test("the history has a size limit, and shrinks to leave space for keys within the quota", () => {
     const { state, apply, run, write } = retaining();
     const settledBytes = () => run({ kind: "noop" }) && state.store.keys.historyBytes;
     for (let count = 0; count < 200; count++) write(1000);
@@ -239,14 +245,14 @@ describe("a client of the first releases", () => {
     ["a key", listed("k".repeat(1025))],
     ["a value in a transaction", transacted(transacted(large))],
     ["several values", transacted(half, half)],
-  ])("is refused %s that it cannot decode", (_, reply) => {
+  ])("gets an error instead of %s that it cannot decode", (_, reply) => {
     expect(received(reply)).toEqual({ kind: "refused", reason: "malformed" });
     expect(replySchema.encode(received(reply, false)).length).toBe(
       replySchema.encode(reply).length,
     );
   });
 
-  test("is not told that a transaction was refused if it has written", () => {
+  test("is not told that a transaction was rejected if the transaction has written something", () => {
     const reply = transacted(large, { kind: "written", revision: 2, lease: 0 });
     expect(received(reply)).toEqual({ kind: "already-acknowledged" });
   });

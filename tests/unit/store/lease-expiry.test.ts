@@ -1,4 +1,7 @@
-/** Which server expires leases, and when. A leader that was suspended must not do it (P30). */
+/**
+ * Tests which server expires leases, and when. A leader that was suspended must not expire them
+ * (P30).
+ */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -36,13 +39,16 @@ const heartbeatResponse = ({ replica }: LoneReplica): Message => {
   return { ...common, term: replica.state.term, round, matchIndex: log.lastIndex };
 };
 
-/** All entries become durable here and on n2. */
+/** Makes all entries durable on this replica and on n2, which commits them. */
 function commitAll(replica: LoneReplica): ReplicaOutput {
   replica.finishSyncs();
   return replica.receive(accepted(replica));
 }
 
-/** Time passes in steps shorter than a heartbeat interval while n2 responds. */
+/**
+ * Advances time by `ms` in steps that are shorter than a heartbeat interval. After each step, n2
+ * responds.
+ */
 function pass(replica: LoneReplica, ms: number): void {
   for (let passed = 0; passed < ms; passed += stepMs) {
     replica.wait(Math.min(stepMs, ms - passed));
@@ -50,7 +56,10 @@ function pass(replica: LoneReplica, ms: number): void {
   }
 }
 
-/** A leader of three servers with a session (index 2) and a key with a TTL of 500 ms (index 3), all applied. */
+/**
+ * Returns the leader of a three-server cluster that has applied a session (index 2) and a key with
+ * a TTL of 500 ms (index 3).
+ */
 function leaderWithLease(): LoneReplica {
   const replica = new LoneReplica();
   replica.winElection();
@@ -67,11 +76,11 @@ const commandAt = ({ replica }: LoneReplica, index: number): StoreCommand | null
 };
 
 describe("a leader", () => {
-  test("appends an expiry entry when the TTL of a lease has passed, and not before", () => {
+  test("appends an expiry entry once a lease's TTL has passed, and not before", () => {
     const replica = leaderWithLease();
     pass(replica, 450);
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(3));
-    // Heartbeats are 60 ms apart, so the next turn is not later than the deadline.
+    // Heartbeats are 60 ms apart, so the next turn is due no later than the deadline.
     replica.wait(10);
     expect(Number(replica.last?.wakeAt)).toBeLessThanOrEqual(1200 + 500);
     pass(replica, 40);
@@ -81,7 +90,7 @@ describe("a leader", () => {
     expect(replica.replica.machine.store.keys.has("k")).toBe(false);
   });
 
-  test("requests a turn at the deadline if that is before the next heartbeat", () => {
+  test("schedules a turn at the lease's deadline if that comes before the next heartbeat", () => {
     const replica = leaderWithLease();
     pass(replica, 490);
     const { role } = replica.replica.state;
@@ -91,7 +100,7 @@ describe("a leader", () => {
     );
   });
 
-  test("has only one expiry entry in flight", () => {
+  test("has at most one expiry entry in flight", () => {
     const replica = leaderWithLease();
     pass(replica, 800);
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(4));
@@ -100,7 +109,7 @@ describe("a leader", () => {
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(4));
   });
 
-  test("keeps a lease whose keep-alive precedes the expiry in the log, even if it was not committed when the expiry was proposed", () => {
+  test("keeps a lease whose keep-alive precedes the expiry in the log, even if the keep-alive was uncommitted when the expiry was proposed", () => {
     const replica = leaderWithLease();
     pass(replica, 490);
     replica.request(request(2, { kind: "lease-keep-alive", lease: 3 }));
@@ -111,30 +120,30 @@ describe("a leader", () => {
     expect(replica.replica.machine.store.keys.has("k")).toBe(true);
   });
 
-  test("that was suspended has no quorum afterwards and expires nothing", () => {
+  test("that was suspended loses its quorum and does not expire any leases", () => {
     const replica = leaderWithLease();
     replica.wait(60_000);
     expect(replica.replica.state.role.kind).toBe("follower");
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(3));
   });
 
-  test("whose clock jumps does not shorten leases by the jump", () => {
+  test("whose clock jumps forward does not shorten leases by the size of the jump", () => {
     const replica = leaderWithLease();
-    // The response of n2 arrives in the same batch, so the replica remains leader.
+    // The response from n2 arrives in the same batch, so the replica remains the leader.
     replica.wait(500);
     replica.receive(heartbeatResponse(replica));
     expect(replica.replica.state.role.kind).toBe("leader");
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(3));
-    // A jump counts as two heartbeat intervals at most, so the rest of the 500 ms remains.
+    // A jump counts as at most two heartbeat intervals, so the rest of the 500 ms TTL remains.
     pass(replica, 350);
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(3));
     pass(replica, 50);
     expect(replica.replica.state.log.lastIndex).toBe(logIndex(4));
   });
 
-  test("whose disk stalls expires nothing", () => {
+  test("whose disk stalls does not expire any leases", () => {
     const replica = leaderWithLease();
-    // The fsync of this entry never completes. n2 stores the entry, and time passes.
+    // This entry's fsync never completes, although n2 stores the entry and time keeps passing.
     replica.request(request(2, { kind: "noop" }));
     replica.receive(accepted(replica));
     expect(replica.syncsInFlight).toBe(1);
@@ -145,17 +154,19 @@ describe("a leader", () => {
     expect(replica.replica.state.role.kind).toBe("follower");
     const { log } = replica.replica.state;
     const last = commandAt(replica, log.lastIndex);
-    // Any expiry that was proposed before the leader stepped down follows the keep-alive in the log.
+    // Any expiry that was proposed before the leader stepped down follows the keep-alive in the
+    // log.
     expect(last?.kind === "expire" || last?.kind === "request").toBe(true);
     expect(replica.replica.machine.store.leases.byId.size).toBe(1);
   });
 
-  test("that is new expires nothing before it has applied the entries of earlier terms", () => {
+  test("that is newly elected does not expire leases until it has applied the entries from earlier terms", () => {
     const replica = leaderWithLease();
     pass(replica, 400);
     replica.request(request(2, { kind: "lease-keep-alive", lease: 3 }));
     replica.finishSyncs();
-    // The replica loses its leadership before the keep-alive is committed, and wins the next election.
+    // The replica loses its leadership before the keep-alive is committed, and wins the next
+    // election.
     replica.wait(700);
     replica.winElection();
     pass(replica, 200);
@@ -167,7 +178,7 @@ describe("a leader", () => {
     expect(replica.replica.machine.store.leases.byId.size).toBe(1);
   });
 
-  test("appends empty expiry entries while leases exist and no client writes", () => {
+  test("appends empty expiry entries while leases exist and no client is writing", () => {
     const replica = new LoneReplica();
     replica.winElection();
     replica.request(writeRequest(1, { kind: "register", nonce: 1 }));
@@ -211,7 +222,7 @@ test("a follower never expires leases", () => {
   expect(replica.replica.machine.store.keys.has("k")).toBe(true);
 });
 
-test("a list of leases contains the current cluster time of the leader", () => {
+test("a list of leases includes the leader's current cluster time", () => {
   const replica = leaderWithLease();
   pass(replica, 300);
   const operation = { kind: "leases", after: 0, limit: 10 } as const;

@@ -1,4 +1,4 @@
-/** Leases: expiry, renewal, revocation and attached keys. */
+/** Tests lease expiry, renewal and revocation, and the keys that are attached to leases. */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, noDeadline, revision } from "../../../src/base/ids.ts";
@@ -14,7 +14,7 @@ import {
 import { applyCommand, createStore, type Store } from "../../../src/store/store.ts";
 import { fc } from "../../harness/properties.ts";
 
-/** A store with one session, which applies commands at given times. */
+/** A store with one session. Each method applies a command at the given cluster time. */
 class Bench {
   readonly store: Store = createStore();
   #index = 1;
@@ -66,7 +66,7 @@ class Bench {
 }
 
 describe("a lease", () => {
-  test("ends with its keys if the expiry is applied at its deadline, not a millisecond earlier", () => {
+  test("expires with its keys if the expiry is applied at its deadline, but not a millisecond earlier", () => {
     const bench = new Bench();
     const lease = bench.grant(100, 500);
     bench.put(110, "a", lease);
@@ -78,7 +78,7 @@ describe("a lease", () => {
     expect(bench.keys).toEqual(["c"]);
   });
 
-  test("that was renewed before its expiry in the log remains", () => {
+  test("survives if its renewal comes before its expiry in the log", () => {
     const bench = new Bench();
     const lease = bench.grant(100, 500);
     bench.put(110, "a", lease);
@@ -90,7 +90,7 @@ describe("a lease", () => {
     expect(bench.keys).toEqual(["a"]);
   });
 
-  test("is renewed together with others, also if some of them are unknown", () => {
+  test("can be renewed in a batch with other leases, even if some of them are unknown", () => {
     const bench = new Bench();
     const [a, b, c] = [bench.grant(100, 500), bench.grant(100, 500), bench.grant(100, 500)];
     expect(bench.at(400, { kind: "leases-keep-alive", leases: [c, 99, a] })).toEqual({
@@ -100,7 +100,7 @@ describe("a lease", () => {
     expect(bench.expire(900, a, c)).toMatchObject({ leases: [a, c] });
   });
 
-  test("that has ended is unknown, and a duplicated expiry has no effect", () => {
+  test("is unknown after it has expired, and a duplicate expiry has no effect", () => {
     const bench = new Bench();
     const lease = bench.grant(100, 500);
     bench.put(110, "a", lease);
@@ -115,7 +115,7 @@ describe("a lease", () => {
     expect(bench.keys).toEqual(["a"]);
   });
 
-  test("that is revoked ends at once, with its keys", () => {
+  test("is deleted immediately with its keys when it is revoked", () => {
     const bench = new Bench();
     const lease = bench.grant(0, 500);
     bench.put(0, "a", lease);
@@ -128,7 +128,7 @@ describe("a lease", () => {
 });
 
 describe("a key", () => {
-  test("has the lease of its last put, or none", () => {
+  test("has the lease of its last put, or no lease if that put had none", () => {
     const bench = new Bench();
     const [first, second] = [bench.grant(0, 500), bench.grant(0, 5000)];
     bench.put(0, "a", first);
@@ -141,7 +141,7 @@ describe("a key", () => {
     expect(bench.keys).toEqual(["b"]);
   });
 
-  test("that is detached from a lease makes room for others there", () => {
+  test("stops counting toward a lease's limits when it is detached from the lease", () => {
     const bench = new Bench();
     const lease = bench.grant(0, 500);
     const key = "k".repeat(firstLevelLimits.keyBytesMax);
@@ -153,7 +153,7 @@ describe("a key", () => {
     expect(bench.store.leases.byId.get(lease)).toMatchObject({ keyBytes: 0 });
   });
 
-  test("that is changed by cas or incr keeps its lease", () => {
+  test("keeps its lease when it is changed by a compare-and-swap", () => {
     const bench = new Bench();
     const lease = bench.grant(0, 500);
     bench.put(0, "a", lease);
@@ -163,7 +163,7 @@ describe("a key", () => {
     expect(bench.keys).toEqual([]);
   });
 
-  test("that is deleted and written again has no lease", () => {
+  test("has no lease after it is deleted and written again", () => {
     const bench = new Bench();
     const lease = bench.grant(0, 500);
     bench.put(0, "a", lease);
@@ -173,7 +173,7 @@ describe("a key", () => {
     expect(bench.keys).toEqual(["a"]);
   });
 
-  test("with a TTL has its own lease, whose id is the index of the write", () => {
+  test("with a TTL has its own lease, whose ID is returned by the write", () => {
     const bench = new Bench();
     const reply = bench.putFor(100, "a", 500);
     if (reply.kind !== "written") throw new Error(reply.kind);
@@ -185,7 +185,7 @@ describe("a key", () => {
     expect([bench.keys, bench.leases]).toEqual([[], []]);
   });
 
-  test("that is written again or deleted ends its own lease", () => {
+  test("with a TTL ends its own lease when it is overwritten or deleted", () => {
     const bench = new Bench();
     bench.putFor(0, "a", 500);
     bench.putFor(1, "a", 500);
@@ -197,7 +197,7 @@ describe("a key", () => {
     expect(bench.leases).toEqual([]);
   });
 
-  test("can be attached to the lease of another key, which then lasts as long as one of them exists", () => {
+  test("can share another key's lease, which then lasts as long as either key exists", () => {
     const bench = new Bench();
     const reply = bench.putFor(0, "a", 500);
     if (reply.kind !== "written") throw new Error(reply.kind);
@@ -209,7 +209,7 @@ describe("a key", () => {
   });
 });
 
-test("a key that is put again with its own lease keeps it", () => {
+test("a key keeps its own lease if it is written again with that lease", () => {
   const bench = new Bench();
   const reply = bench.putFor(0, "a", 500);
   if (reply.kind !== "written") throw new Error(reply.kind);
@@ -219,7 +219,7 @@ test("a key that is put again with its own lease keeps it", () => {
   expect([bench.keys, bench.leases]).toEqual([[], []]);
 });
 
-test("a put whose condition fails creates no lease", () => {
+test("a put whose condition fails does not create a lease", () => {
   const bench = new Bench();
   bench.put(0, "a", null);
   const expiry = { kind: "ttl", ttlMs: 500 } as const;
@@ -235,7 +235,7 @@ test("a put whose condition fails creates no lease", () => {
   expect(bench.leases).toEqual([]);
 });
 
-test("a retry of a grant returns the same lease", () => {
+test("a retried grant returns the same lease", () => {
   const store = createStore();
   const operation = { kind: "lease-grant", ttlMs: 500, lease: 0 } as const;
   const name = { session: 1, sequence: 1, acknowledged: 1 };
@@ -269,7 +269,7 @@ test("the number of leases and the number of keys per lease are limited", () => 
   expect(bench.keys).toEqual(["a", "b"]);
 });
 
-test("one expiry names a limited number of leases, and the rest follows later", () => {
+test("a single expiry lists only a limited number of leases", () => {
   const leases = createStore().leases;
   const many = firstLevelLimits.expiryLeasesMax + 10;
   for (let id = 1; id <= many; id++) {
@@ -283,7 +283,7 @@ test.each([
   { keysPerLease: 0.6 * firstLevelLimits.expiryKeysMax, keyBytes: 10 },
   { keysPerLease: 300, keyBytes: firstLevelLimits.keyBytesMax },
 ])(
-  "one expiry deletes a limited number and size of keys, even if they were attached after it was proposed",
+  "a single expiry is limited in the number and size of keys it deletes, even if they were attached after it was proposed",
   ({ keysPerLease, keyBytes }) => {
     const bench = new Bench();
     const leases = [1, 2, 3].map(() => bench.grant(0, 500));
@@ -299,7 +299,7 @@ test.each([
   },
 );
 
-test("the heap returns the earliest deadline after any changes", () => {
+test("the expiry heap returns the earliest deadline after any sequence of changes", () => {
   const change = fc.tuple(fc.integer({ min: 1, max: 20 }), fc.option(fc.nat(100), { nil: null }));
   fc.assert(
     fc.property(fc.array(change, { maxLength: 80, size: "max" }), (changes) => {
@@ -324,7 +324,7 @@ test("the heap returns the earliest deadline after any changes", () => {
   );
 });
 
-test("in a transaction, incr keeps the lease of a key and put removes it, as outside of one", () => {
+test("in a transaction, incr keeps a key's lease and put removes it, just as outside a transaction", () => {
   const bench = new Bench();
   const lease = bench.grant(0, 1000);
   const one = encodeUtf8("1");
@@ -343,7 +343,7 @@ test("in a transaction, incr keeps the lease of a key and put removes it, as out
   expect(bench.keys).toEqual(["put"]);
 });
 
-test("an automatic id is not given out twice, also if clients have chosen the next ids", () => {
+test("an automatic lease ID is never issued twice, even if clients have already chosen the next IDs", () => {
   const bench = new Bench();
   for (const lease of [5, 6, 7]) bench.at(0, { kind: "lease-grant", ttlMs: 1000, lease });
   const ids: number[] = [];

@@ -1,4 +1,7 @@
-/** What a released feature level means must never change: a log is replayed with it. */
+/**
+ * Tests that the meaning of a released feature level never changes, because existing logs are
+ * replayed at that level.
+ */
 import { describe, expect, test } from "bun:test";
 import { featureLevel, logIndex, millis } from "../../../src/base/ids.ts";
 import { firstLevel, latestLevel } from "../../../src/machine/feature-level.ts";
@@ -21,7 +24,7 @@ const limitsOfBothLevels = {
   ...{ expiryLeasesMax: 256, expiryKeysMax: 10_000 },
 };
 
-test("the limits of level 1 are those of f6f3598a", () => {
+test("level 1 has the same limits as in commit f6f3598a", () => {
   expect(limitsAt(firstLevel)).toMatchObject({
     ...limitsOfBothLevels,
     ...{ keyBytesMax: 1024, valueBytesMax: 1_048_576, requestBytesMax: 1_048_576 },
@@ -31,7 +34,7 @@ test("the limits of level 1 are those of f6f3598a", () => {
   });
 });
 
-test("the limits of level 2 are those of 10694993", () => {
+test("level 2 has the same limits as in commit 10694993", () => {
   expect(limitsAt(featureLevel(2))).toMatchObject({
     ...limitsOfBothLevels,
     ...{ keyBytesMax: 1_572_864, valueBytesMax: 1_572_864, requestBytesMax: 3_145_728 },
@@ -41,12 +44,12 @@ test("the limits of level 2 are those of 10694993", () => {
   });
 });
 
-test("each supported level has limits", () => {
+test("every supported level has limits", () => {
   expect(levelTable.limits).toHaveLength(latestLevel);
 });
 
-describe("an invented level", () => {
-  // It introduces "noop", "abort", and values above 1.2 MB.
+describe("a hypothetical new level", () => {
+  // The new level introduces "noop", "abort" and values larger than 1.2 MB.
   const [below, invented] = [latestLevel, featureLevel(latestLevel + 1)];
   const earlier = levelTable.limits.map((limits) => ({
     ...limits,
@@ -85,25 +88,25 @@ describe("an invented level", () => {
     "a new step beside a key that is too long for level 1": txn([longKey, { kind: "abort" }]),
     "a new step in an unbounded transaction": txn([{ kind: "abort" }], { isUnbounded: true }),
   }))
-    test(`refuses ${name} one level below, also with an author`, () => {
+    test(`is required for ${name}, with or without an author`, () => {
       const bytes = encode(operation);
       expect(storeDefinition({ levels }).create().validate(bytes)?.level).toBe(invented);
       for (const command of [bytes, withAuthor(author, bytes)])
         expect([isApplied(below, command), isApplied(invented, command)]).toEqual([false, true]);
     });
 
-  test("leaves the large and the authored commands of level 2 there", () => {
+  test("does not raise the level that large and authored level 2 commands require", () => {
     const small = encode({ kind: "delete", key: "k" });
     for (const command of [encode(longKey), withAuthor(author, small)])
       expect([1, 2].map((level) => isApplied(level, command))).toEqual([false, true]);
   });
 });
 
-test("clients and encodings have the limits of the latest level", () => {
+test("clients and encodings use the limits of the latest level", () => {
   expect(limitsAt(latestLevel)).toEqual(storeLimits);
 });
 
-test("a transaction needs the highest level in its branches, also in a nested one", () => {
+test("a transaction requires the highest level of any step in its branches, including nested ones", () => {
   const put = putOperation("k", new Uint8Array());
   const txn = (success, failure) =>
     ({ kind: "txn", compare: { kind: "and", operands: [] }, success, failure }) as const;
@@ -111,7 +114,7 @@ test("a transaction needs the highest level in its branches, also in a nested on
   expect<number>(levelOfOperation(txn([put], [txn([], [{ ...put, kind: "update" }])]))).toBe(2);
 });
 
-test("a TTL needs level 2 in an increment and in a transaction, but not in a put", () => {
+test("a TTL requires level 2 in an increment or a transaction, but not in a put", () => {
   const put = putOperation("k", new Uint8Array(), { expiry: { kind: "ttl", ttlMs: 500 } });
   const incr = { kind: "incr", key: "k", by: 1 } as const;
   const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success: [] } as const;
@@ -119,7 +122,7 @@ test("a TTL needs level 2 in an increment and in a transaction, but not in a put
   expect<number[]>(operations.map(levelOfOperation)).toEqual([1, 1, 2, 2]);
 });
 
-test("a store has the limits of its level as soon as the level is raised", () => {
+test("a store uses the new limits as soon as its level is raised", () => {
   const limitsAt = (level: number) => ({ ...storeLimits, historyChangesMax: 100 * level });
   const machine = storeDefinition({ limitsAt }).create();
   machine.setLevel(latestLevel);

@@ -1,4 +1,4 @@
-/** Packed filters select the same keys as the filters themselves. */
+/** Tests that packed filters select the same keys as the filters that they were built from. */
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -18,7 +18,7 @@ function expectLikeSchema(body: Uint8Array): void {
   expect<unknown>(asObjects).toEqual(watchFiltersSchema.decode(body));
 }
 
-test("the decoder accepts and refuses what the schema does", () => {
+test("the filter decoder accepts and rejects the same input as the schema", () => {
   const body = encode([
     { prefix: "", isExact: false },
     { prefix: "a\xff", isExact: true },
@@ -32,7 +32,7 @@ test("the decoder accepts and refuses what the schema does", () => {
     expectLikeSchema(encode([{ prefix: "k".repeat(length), isExact: true }]));
 });
 
-test("random keys and prefixes, also equal and nested ones", () => {
+test("packed filters select the right keys for random filters, including duplicate and nested prefixes", () => {
   const random = seededRandom(46);
   const text = () =>
     Array.from({ length: random.below(5) }, () => "\0a\xff"[random.below(3)]).join("");

@@ -1,4 +1,6 @@
-/** A store with one queue, whose jobs are numbers. Each command advances the time by 1 ms. */
+/**
+ * A test store with a single queue whose jobs are numbers. Each command advances the time by 1 ms.
+ */
 import { expect } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { putOperation } from "../../../src/store/operations/command.ts";
@@ -21,7 +23,7 @@ export class Queue extends SessionStore {
     return reply.replies;
   }
 
-  /** Returns the keys of the jobs. */
+  /** Adds the jobs to the queue and returns their keys. */
   add(jobs: Job[]): string[] {
     const steps = jobs.map(({ id, group, priority = 0, delayMs = 0 }) => {
       const isPlain = group === undefined && priority === 0;

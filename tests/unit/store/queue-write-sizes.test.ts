@@ -1,4 +1,7 @@
-/** What the store writes for a queue by itself stays within the limits of a key, a value and a page. */
+/**
+ * Tests that the writes that the store generates for a queue stay within the size limits for keys,
+ * values and pages.
+ */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { putOperation, storeLimits } from "../../../src/store/operations/command.ts";
@@ -12,7 +15,7 @@ const sweep = (action: string, state: string, after = "") => {
   return { kind: "sweep", prefix: keys.all, action, state, after };
 };
 
-test("the signal for many cancelled jobs with long ids fits into a value", () => {
+test("the signal for many canceled jobs with long IDs fits in a single value", () => {
   const queue = new Queue();
   for (let at = 0; at < 900; at++)
     queue.write(putJob(keys.running + stamp(at), { id: `${at}`.padEnd(1000, '"') }));
@@ -27,7 +30,7 @@ test("the signal for many cancelled jobs with long ids fits into a value", () =>
   expect(jobs).toBe(900);
 });
 
-test("a retry that would need too long a key is refused", () => {
+test("a retry is rejected if the job's new key would be too long", () => {
   const queue = new Queue();
   queue.write(putJob(`${keys.failed}a`, { group: "%".repeat(storeLimits.keyBytesMax / 2) }));
   expect(queue.write(sweep("retry", "failed")).kind).toBe("range-too-large");
@@ -35,7 +38,7 @@ test("a retry that would need too long a key is refused", () => {
   expect(queue.keysBelow(keys.all)).toEqual([`${keys.failed}a`]);
 });
 
-test("a take that would need too long a key is refused", () => {
+test("a take is rejected if the job's new key would be too long", () => {
   const queue = new Queue();
   const keyOf = (group: string) => `${keys.grouped}ready/${group}~80000000-${stamp(0)}`;
   queue.write(putJob(keyOf("g".repeat(storeLimits.keyBytesMax - keyOf("").length)), {}));
@@ -43,7 +46,7 @@ test("a take that would need too long a key is refused", () => {
   expect(queue.write(step).kind).toBe("range-too-large");
 });
 
-test("a retry leaves a record that the store cannot edit without losing its data", () => {
+test("a retry skips a job record that the store cannot edit without losing its data", () => {
   const queue = new Queue();
   const value = encodeUtf8('{"id": "a", "failures": 1, "expiries": 0, "data": 7}');
   queue.write(putOperation(`${keys.failed}a`, value));
@@ -51,7 +54,7 @@ test("a retry leaves a record that the store cannot edit without losing its data
   expect(queue.keysBelow(keys.all)).toEqual([`${keys.failed}a`]);
 });
 
-test("one step rewrites only a page of completed jobs, however large their results are", () => {
+test("one step rewrites at most one page of completed jobs, however large their results are", () => {
   const queue = new Queue();
   const fields = { result: "r".repeat(200_000), data: "d".repeat(300) };
   for (const at of times(20, String)) queue.write(putJob(keys.id + at, fields));

@@ -1,4 +1,4 @@
-/** The size of the store, and the writes that its quota refuses. */
+/** Tests how the store's size is computed, and which writes are rejected by its quota. */
 
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -32,7 +32,7 @@ const batch = (...success: TxnOperation[]): Operation => ({
 });
 const grant = (lease: number) => ({ kind: "lease-grant", ttlMs: 5000, lease }) as const;
 
-/** Three keys and two leases. */
+/** The size of the store that `filledStore` returns, which has three keys and two leases. */
 const filledBytes = 160 + 2 + 10 + (160 + 2 + 1) + (160 + 8 + 10) + 2 * 512;
 
 function filledStore(quotaBytes: number): SessionStore {
@@ -54,17 +54,20 @@ test.each<[string, number, Operation]>([
   ["an increment to a further digit", 1, { kind: "incr", key: "n", by: 1 }],
   ["an increment with a TTL", 163 + 512, { kind: "incr", key: "m", by: 1, ttlMs: 5000 }],
   ["a transaction", 512 + 1, batch({ kind: "delete", key: "a" }, put("b", 11, ttl))],
-])("%s needs %d bytes, and has no effect without them", (_, bytes, operation) => {
-  const quotaBytes = filledBytes + bytes - 1;
-  const bench = filledStore(quotaBytes);
-  const state = () => [bench.machine.describe(), usedBytes(bench.store)];
-  const before = state();
-  expect(bench.write(operation)).toEqual({ kind: "store-full", resource: "memory", quotaBytes });
-  expect(state()).toEqual(before);
-  bench.apply(quotaOf(quotaBytes + 1));
-  expect(bench.write(operation).kind).not.toBe("store-full");
-  expect(usedBytes(bench.store)).toBe(quotaBytes + 1);
-});
+])(
+  "%s needs %d bytes of quota, and has no effect if they are not available",
+  (_, bytes, operation) => {
+    const quotaBytes = filledBytes + bytes - 1;
+    const bench = filledStore(quotaBytes);
+    const state = () => [bench.machine.describe(), usedBytes(bench.store)];
+    const before = state();
+    expect(bench.write(operation)).toEqual({ kind: "store-full", resource: "memory", quotaBytes });
+    expect(state()).toEqual(before);
+    bench.apply(quotaOf(quotaBytes + 1));
+    expect(bench.write(operation).kind).not.toBe("store-full");
+    expect(usedBytes(bench.store)).toBe(quotaBytes + 1);
+  },
+);
 
 test.each<[string, Operation, string]>([
   ["a value of the same size", put("a", 10), "written"],
@@ -73,11 +76,11 @@ test.each<[string, Operation, string]>([
   ["a renewal", { kind: "lease-keep-alive", lease: 77 }, "lease-renewed"],
   ["a revocation", { kind: "lease-revoke", lease: 77 }, "lease-revoked"],
   ["a move", batch({ kind: "delete", key: "a" }, put("b", 10)), "transacted"],
-])("%s is accepted far above the quota", (_, operation, kind) => {
+])("%s is accepted even if the store is far above its quota", (_, operation, kind) => {
   expect<string>(filledStore(0).write(operation).kind).toBe(kind);
 });
 
-test("a snapshot above the quota opens with its size, its quota and its refusals; a delete makes room", () => {
+test("a store that is above its quota still rejects writes after a restart from a snapshot, until a delete frees space", () => {
   const bench = filledStore(filledBytes);
   for (const write of [put("a", 3), { kind: "delete", key: "n" } as const, put("n", 1)])
     bench.write(write);
@@ -91,7 +94,7 @@ test("a snapshot above the quota opens with its size, its quota and its refusals
   expect(bench.write(put("b", 0)).kind).toBe("written");
 });
 
-test("the quota limits the history and the cached replies, also after a snapshot", () => {
+test("the quota limits the history and the cached replies, even after a restart from a snapshot", () => {
   const bench = new SessionStore();
   bench.apply(quotaOf(10_000, 10_000, 3000));
   bench.restart();
@@ -110,7 +113,7 @@ test("a client cannot set the quota", () => {
 });
 
 test.each(["memory", "disk", "named-key", "rate-limits"] as const)(
-  "a refusal because of the %s is a limit that the first release knows",
+  "a store-full reply for the %s quota is decoded by the first release as a lease limit",
   (resource) => {
     const reply = { kind: "store-full", resource, quotaBytes: 2 ** 40 } as const;
     const outcome = { kind: "replied", reply, index: logIndex(7), term: term(2) } as const;
@@ -127,7 +130,7 @@ test.each(["memory", "disk", "named-key", "rate-limits"] as const)(
   },
 );
 
-test("an increment keeps a lease that is above its limits, as one of format 1 can be", () => {
+test("an increment keeps a lease that exceeds its limits, as leases from format 1 can", () => {
   const bench = new SessionStore();
   bench.write(grant(77));
   bench.write(putOperation("n", encodeUtf8("9"), { expiry: { kind: "lease", lease: 77 } }));
@@ -147,7 +150,7 @@ test.each<[Operation, boolean]>([
   [batch(getOperation("a")), false],
   [put("a", 1), false],
   [grant(7), false],
-])("whether a leader that slows writes lets %j pass: %p", (operation, isUpkeep) => {
+])("whether %j is exempt when the leader throttles writes: %p", (operation, isUpkeep) => {
   const id = { session: 1, sequence: 1, acknowledged: 1 };
   const command = encodeCommand({ kind: "request", ...id, operation });
   expect(new SessionStore().machine.validate(command)?.isUpkeep === true).toBe(isUpkeep);

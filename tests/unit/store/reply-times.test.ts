@@ -1,4 +1,6 @@
-/** A client of an earlier release gets each reply without the times of keys, wherever they are. */
+/**
+ * Tests that key timestamps are removed from every part of a reply for clients of earlier releases.
+ */
 import { expect, test } from "bun:test";
 import { replyHasTimes, replyWithoutTimes } from "../../../src/store/operations/times.ts";
 
@@ -12,9 +14,12 @@ const replies = {
   }),
 };
 
-test.each(Object.entries(replies))("%s", (_, reply) => {
-  for (const times of [{}, { expiresAt: 0 }, { changedAt: 0 }, { expiresAt: 1, changedAt: 2 }]) {
-    expect(replyHasTimes(reply(times))).toBe(Object.keys(times).length > 0);
-    expect(replyWithoutTimes(reply(times))).toStrictEqual(reply({}));
-  }
-});
+test.each(Object.entries(replies))(
+  "key timestamps can be detected in and removed from a reply of kind %s",
+  (_, reply) => {
+    for (const times of [{}, { expiresAt: 0 }, { changedAt: 0 }, { expiresAt: 1, changedAt: 2 }]) {
+      expect(replyHasTimes(reply(times))).toBe(Object.keys(times).length > 0);
+      expect(replyWithoutTimes(reply(times))).toStrictEqual(reply({}));
+    }
+  },
+);

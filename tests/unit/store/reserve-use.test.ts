@@ -1,4 +1,7 @@
-/** Which writes may use the reserve of a full store. Each row differs from one that may in a single respect. */
+/**
+ * Tests which writes may use the reserve of a full store. Each disallowed row differs from an
+ * allowed row in only one respect.
+ */
 import { expect, test } from "bun:test";
 import { reserveUseOf } from "../../../src/store/keys/reserve.ts";
 import { itemBytes } from "../../../src/store/operations/limits.ts";
@@ -51,11 +54,11 @@ test.each([
     "job-result",
   ],
   ["writes with a cancellation", [remove(job("waiting")), put("k")], null],
-])("%s", (_, writes, use) => {
+])("decides whether the reserve may be used for %s", (_, writes, use) => {
   expect(reserveUseOf(writes, 1, store)).toBe(use);
 });
 
-test("each job that changes its state may grow by 32 KiB", () => {
+test("each job that changes state may grow by up to 32 KiB", () => {
   const writes = [remove(job("waiting")), remove(job("failed")), put(job("failed", "new"))];
   const uses = [64 * KiB, 64 * KiB + 1].map((bytes) => reserveUseOf(writes, bytes, store));
   expect(uses).toEqual(["job", null]);

@@ -1,4 +1,4 @@
-/** RowQueue behaves like an array of rows whose first ones are dropped. */
+/** Tests that RowQueue behaves like an array of rows from which the oldest rows are dropped. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { RowQueue } from "../../../src/store/keys/row-queue.ts";

@@ -1,11 +1,11 @@
-/** Reads a scan of a key table in tests. */
+/** A test helper for reading a key table scan. */
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import type { KeyTable, VersionScan } from "../../../src/store/keys/key-table.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { withLeaseTag } from "../../../src/store/operations/lease-tags.ts";
 import { withExpiry } from "../../../src/store/operations/times.ts";
 
-/** Returns copies of the next versions. */
+/** Returns copies of the next versions in the scan. */
 export function readVersions(table: KeyTable, scan: VersionScan, bytesMin = 1 << 30): KeyVersion[] {
   const versions: KeyVersion[] = [];
   table.readScan(scan, bytesMin, ({ bytes, keyFrom, keyLength, valueLength, ...metadata }) => {

@@ -1,4 +1,7 @@
-/** A store, by default of the latest feature level, with one client session. Each command is the next log entry, and goes through its encoding. */
+/**
+ * A test store with one client session, at the latest feature level by default. Each command is
+ * encoded and then applied as the next log entry.
+ */
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, millis } from "../../../src/base/ids.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
@@ -40,7 +43,7 @@ export class SessionStore {
     return this.apply({ kind: "request", session: 1, sequence, acknowledged: sequence, operation });
   }
 
-  /** Replaces the store by the one that its snapshot contains. */
+  /** Replaces the store with one that is loaded from its snapshot. */
   restart(): void {
     const { level } = this.store;
     const [reader, loader] = [this.machine.snapshot(1000), storeDefinition().restore(level)];

@@ -1,4 +1,7 @@
-/** Sessions: requests take effect exactly once, and sessions expire deterministically (dissertation 6.3). */
+/**
+ * Tests that sessions make requests take effect exactly once, and that they expire
+ * deterministically (dissertation 6.3).
+ */
 import { beforeEach, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, revision as toRevision } from "../../../src/base/ids.ts";
@@ -45,11 +48,11 @@ function request(session: number, parts: Parts): Reply {
   });
 }
 
-test("the session id is the index of the registering entry", () => {
+test("a session's ID is the index of the log entry that registered it", () => {
   expect([register(), register()]).toEqual([1, 2]);
 });
 
-test("a duplicated write takes effect once, and gets the same reply", () => {
+test("a duplicate write takes effect once and gets the same reply", () => {
   const session = register();
   const first = request(session, { sequence: 1, operation: create });
   expect(first).toEqual({ kind: "written", revision: toRevision(2), lease: 0 });
@@ -57,7 +60,7 @@ test("a duplicated write takes effect once, and gets the same reply", () => {
   expect(store.keys.get("k")?.revision).toBe(toRevision(2));
 });
 
-test("a negative reply is cached, too: a retry of a failed condition does not succeed later", () => {
+test("a failed condition is cached too, so a retry cannot succeed later", () => {
   const session = register();
   request(session, { sequence: 1 });
   const refused = request(session, { sequence: 2, operation: create });
@@ -66,14 +69,14 @@ test("a negative reply is cached, too: a retry of a failed condition does not su
   expect(request(session, { sequence: 2, operation: create })).toEqual(refused);
 });
 
-test("writes of one session may arrive in any order within the window", () => {
+test("a session's writes may arrive in any order within the window", () => {
   const session = register();
   for (const sequence of [4, 2, 3, 1]) {
     expect(request(session, { sequence }).kind).toBe("written");
   }
 });
 
-test("a sequence beyond the window is not applied, and can be once the window has moved", () => {
+test("a write beyond the window is not applied until the window has advanced", () => {
   const session = register();
   expect(request(session, { sequence: 5 })).toEqual({ kind: "window-exceeded" });
   expect(store.keys.size).toBe(0);
@@ -99,13 +102,13 @@ test("the first unacknowledged reply remains cached", () => {
   expect(store.keys.get("k")?.revision).toBe(toRevision(4));
 });
 
-test("the acknowledged sequence never decreases", () => {
+test("the acknowledged sequence number never decreases", () => {
   const session = register();
   request(session, { sequence: 3, acknowledged: 3 });
   expect(request(session, { sequence: 2, acknowledged: 1 }).kind).toBe("already-acknowledged");
 });
 
-test("an acknowledgement far ahead takes little time", () => {
+test("an acknowledgement that skips far ahead is handled quickly", () => {
   const session = register();
   request(session, { sequence: 2 });
   const far = 2 ** 48 - 2;
@@ -113,7 +116,7 @@ test("an acknowledgement far ahead takes little time", () => {
   expect(store.sessions.byId.get(session)?.replies.size).toBe(1);
 });
 
-test("a read in the log is executed again by a retry, and its reply is not cached", () => {
+test("a logged read is not cached, so a retry executes it again", () => {
   const session = register();
   const get: Operation = getOperation("k");
   expect(request(session, { sequence: 1, operation: get })).toEqual({ kind: "absent" });
@@ -122,12 +125,12 @@ test("a read in the log is executed again by a retry, and its reply is not cache
   expect(store.sessions.byId.get(session)?.replies.size).toBe(1);
 });
 
-test("a request of an unknown session is not applied", () => {
+test("a request from an unknown session is not applied", () => {
   expect(request(99, { sequence: 1 })).toEqual({ kind: "session-unknown" });
   expect(store.keys.size).toBe(0);
 });
 
-test("a session that was idle too long in cluster time has expired", () => {
+test("a session expires if it is idle for too long in cluster time", () => {
   const session = register(1_000);
   expect(request(session, { sequence: 1, time: 1_099 }).kind).toBe("written");
   expect(request(session, { sequence: 2, time: 1_198 }).kind).toBe("written");
@@ -135,7 +138,7 @@ test("a session that was idle too long in cluster time has expired", () => {
   expect(request(session, { sequence: 3, time: 1_298 }).kind).toBe("session-unknown");
 });
 
-test("if there are too many sessions, the least recently used one is removed", () => {
+test("if there are too many sessions, the least recently used one is evicted", () => {
   const [first, second] = [register(), register()];
   request(first, { sequence: 1 });
   const third = register();
@@ -169,7 +172,10 @@ const transaction = (...success: readonly TxnOperation[]): Operation => ({
 });
 const largePut: Operation = { ...put, value: new Uint8Array(1000) };
 
-/** A store with a value of 1000 bytes in "k", and limits that hold two replies with such a value. */
+/**
+ * Creates a store with a 1,000-byte value under "k". Its limits let a session cache two replies
+ * that contain that value.
+ */
 function storeLargeValue(): void {
   store = createStore({
     ...storeLimits,
@@ -179,7 +185,7 @@ function storeLargeValue(): void {
   request(register(), { sequence: 1, operation: largePut });
 }
 
-test("a transaction that only reads is executed again by a retry, and its reply is not cached", () => {
+test("a read-only transaction is not cached, so a retry executes it again", () => {
   const session = register();
   const read = transaction(getKey, getKey);
   expect(request(session, { sequence: 1, operation: read })).toMatchObject({
@@ -201,7 +207,7 @@ test("a transaction that writes in one of its branches takes effect once", () =>
   expect(store.keys.get("other")?.revision).toBe(toRevision(2));
 });
 
-test("a retry of a transaction that read and wrote gets the values of the first execution", () => {
+test("a retried transaction that reads and writes returns the values from its first execution", () => {
   const session = register();
   request(session, { sequence: 1 });
   const swap = transaction(getKey, { ...putOther, key: "k", value: encodeUtf8("new") });
@@ -210,7 +216,7 @@ test("a retry of a transaction that read and wrote gets the values of the first 
   expect(request(session, { sequence: 2, operation: swap })).toEqual(first);
 });
 
-test("a session caches a limited size of replies, and a retry of the others is not applied again", () => {
+test("a session's reply cache has a size limit, and a request whose reply did not fit is still not applied twice", () => {
   storeLargeValue();
   const session = register();
   const operation = transaction(getKey, putOther);
@@ -220,12 +226,12 @@ test("a session caches a limited size of replies, and a retry of the others is n
   const retries = [1, 2, 3].map((sequence) => request(session, { sequence, operation }));
   expect(retries).toEqual([replies[0]!, replies[1]!, { kind: "already-acknowledged" }]);
   expect(store.keys.get("other")?.revision).toBe(revision!);
-  // Small replies are cached nevertheless.
+  // Small replies are still cached.
   const written = request(session, { sequence: 4 });
   expect(request(session, { sequence: 4 })).toEqual(written);
 });
 
-test("all sessions cache a limited size of replies, and those of the least recently used sessions are deleted", () => {
+test("the total size of cached replies is limited, and the least recently used sessions lose their replies first", () => {
   storeLargeValue();
   const operation = transaction(getKey, putOther);
   const sessions = [1, 2, 3, 4, 5].map(() => register());
@@ -234,11 +240,11 @@ test("all sessions cache a limited size of replies, and those of the least recen
   const retries = sessions.map((session) => request(session, { sequence: 1, operation }));
   const deleted = { kind: "already-acknowledged" } as const;
   expect(retries).toEqual([deleted, deleted, deleted, first[3]!, first[4]!]);
-  // Only replies were deleted: the sessions continue.
+  // Only the replies were deleted, so the sessions still work.
   for (const session of sessions) expect(request(session, { sequence: 2 }).kind).toBe("written");
 });
 
-test("the size of cached replies is 0 when all are acknowledged or their sessions have ended", () => {
+test("the size of the cached replies returns to 0 once they are acknowledged or their sessions end", () => {
   store = createStore(tight);
   const [first] = [register(0), register(0)];
   for (const session of [1, 2]) {
@@ -256,7 +262,7 @@ test("the size of cached replies is 0 when all are acknowledged or their session
   expect(store.sessions.replyBytes).toBe(0);
 });
 
-test("a session that had many writes in flight frees their memory when other clients register", () => {
+test("the memory of a session that had many writes in flight is freed as other clients register", () => {
   store = createStore();
   const session = register();
   for (let sequence = 1; sequence <= 1000; sequence++) request(session, { sequence });
