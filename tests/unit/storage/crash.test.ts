@@ -41,7 +41,7 @@ describe("after a power cut", () => {
     });
   }
 
-  test("while a journal is being created, the next start creates it from scratch", () => {
+  test("while a journal is being created, the next start succeeds with an empty journal", () => {
     for (let cutAt = 1; cutAt <= 9; cutAt++) {
       for (let image = 0; image < imagesPerCut; image++) {
         const disk = newDisk();

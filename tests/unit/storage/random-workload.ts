@@ -1,4 +1,4 @@
-/** Runs a random workload on a disk with faults, and checks what can be recovered afterwards. */
+/** Runs a random journal workload on a faulty disk, and checks what can be recovered afterward. */
 import { OperatorError } from "../../../src/base/error.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { Entry } from "../../../src/raft/types.ts";
@@ -16,8 +16,8 @@ import {
 const stepCount = 240;
 
 /**
- * Runs a workload until a fault stops it. Returns null if the journal was not created. With an
- * even seed, the active file is extended with zeros.
+ * Runs a workload until it completes or a fault stops it. Returns null if the fault occurred before
+ * the journal was created. If the seed is even, the active segment is preallocated with zeros.
  */
 export function runWorkload(seed: number, faults: DiskFaultPlan): Workbench | null {
   const disk = newDisk();
@@ -42,7 +42,10 @@ export const powerCutAt =
   ({ count }) =>
     count === cutAt ? { kind: "power-cut" } : null;
 
-/** Opens the journal and returns a description of the first problem, or null. */
+/**
+ * Opens the journal and compares it with the model in `bench`. Returns a description of the first
+ * problem, or null if there is none.
+ */
 export function findProblem(bench: Workbench, disk: SimDisk): string | null {
   const { recovered } = open(disk);
   const found = contents(recovered);

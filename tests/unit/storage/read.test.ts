@@ -1,4 +1,6 @@
-/** Reading records for `inspect`, also from files that are being written. */
+/**
+ * Tests reading journal records for `inspect`, including from files that are still being written.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -53,8 +55,8 @@ function smallLog(): Workbench {
   return bench;
 }
 
-describe("a file", () => {
-  test("is read record by record with offsets", () => {
+describe("a segment file", () => {
+  test("is read record by record, with each record's offset", () => {
     const { records, end } = readFrom(smallLog().disk);
     expect(shown(records).slice(1)).toEqual([
       "(batch-header (offset 96) (term 0) (voted-for null) (durable-offset 96) (commit-index 0) (open-count 1) (last (index 0) (term 0)) (overwritten-count 0))",
@@ -67,7 +69,7 @@ describe("a file", () => {
     expect(end).toMatchObject({ position: { offset: 312 }, problem: null });
   });
 
-  test("that grows can be read from the last position", () => {
+  test("that has grown can be read from where the previous read ended", () => {
     const bench = smallLog();
     const { end } = readFrom(bench.disk);
     bench.recordEntry(encodeUtf8("more"));
@@ -78,7 +80,7 @@ describe("a file", () => {
     ]);
   });
 
-  test("that ends with an incomplete write can be continued when the write is complete", () => {
+  test("that ends with an incomplete write can be read further once the write completes", () => {
     const bench = smallLog();
     bench.recordEntry(encodeUtf8("more"));
     bench.flush();
@@ -94,7 +96,7 @@ describe("a file", () => {
     expect(rest.end.problem).toBe(null);
   });
 
-  test("with an invalid record that was durable is damaged, and the evidence is reported", () => {
+  test("with a corrupt record that was durable is reported as damaged, along with the proof", () => {
     const bench = smallLog();
     bench.writeTrailer();
     bench.disk.flipBit(active, 248 * 8);
@@ -115,7 +117,7 @@ describe("a file", () => {
 });
 
 describe("verification", () => {
-  test("works for each segment alone", () => {
+  test("works on each segment individually", () => {
     const bench = new Workbench();
     bench.recordState(1, me);
     for (let count = 0; count < 20; count++) {
@@ -135,13 +137,14 @@ describe("verification", () => {
     });
   });
 
-  test("ignores a batch header inside a command", () => {
+  test("ignores a batch header that is embedded in a command's body", () => {
     const bench = smallLog();
     const headerChecksum = new DataView(bench.disk.read(active, 0, 4).buffer).getUint32(0, true);
     const start = bench.disk.size(active);
     for (let shift = 0; shift < 8; shift++) {
       const body = new Uint8Array(72);
-      // If it were accepted, it would prove that the record corrupted below was durable.
+      // If this fake header were accepted, it would prove that the record that is corrupted below
+      // was durable.
       const position = { offset: 100_000, durableOffset: start + 8, headerChecksum };
       const { hardState, base: last } = bench.recovered;
       const fields = { commitIndex: noIndex, openCount: 1, hardState, last, overwrittenCount: 0 };
@@ -167,7 +170,7 @@ test("all records of a random workload are recovered", () => {
   );
 });
 
-describe("file names", () => {
+describe("segment file names", () => {
   test("sort in log order, with the active segment last", () => {
     const names = [
       closedSegmentName(me, 7),
@@ -179,7 +182,7 @@ describe("file names", () => {
     expect(listed.map(segmentRole)).toEqual(["closed", "closed", "closed", "active"]);
   });
 
-  test("of other nodes and other kinds are ignored", () => {
+  test("that belong to other nodes or other kinds of file are ignored", () => {
     const others = [
       closedSegmentName(nodeId(11), 7),
       "node1.7.log",

@@ -1,4 +1,7 @@
-/** A long journal is applied while it is opened, and only its newest entries are returned. */
+/**
+ * Tests that a long journal is replayed while it is being opened, so that only its newest entries
+ * are kept in memory and returned.
+ */
 import { expect, test } from "bun:test";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/types.ts";
@@ -8,7 +11,10 @@ import { cluster, me, newDisk, open, three } from "./workbench.ts";
 
 const four = { ...three, learners: [nodeId(4)] };
 
-/** Entry 3 adds a member. Returns the indexes that were applied, and the journal. */
+/**
+ * Writes 30 entries, of which entry 3 adds a member, and reopens the journal with replay enabled.
+ * Returns the recovered journal, whose `replayed.content` lists the applied indexes.
+ */
 function replay({ committed, unknown }: { committed: number; unknown: number | null }) {
   const disk = newDisk();
   const { journal } = open(disk);
@@ -37,14 +43,18 @@ test.each([
   ["all committed entries", { committed: 28, unknown: null }, 28, 25],
   ["only entries up to the commit index", { committed: 10, unknown: null }, 10, 9],
   ["no entry from an unknown one on", { committed: 30, unknown: 8 }, 7, 7],
-])("applies %s, each once, and returns the newest", (_, options, applied, dropped) => {
-  const { replayed, base, entries, configuration } = replay(options);
-  expect(replayed?.content).toEqual(Array.from({ length: applied }, (_, at) => at + 1));
-  // The server counts the returned entries itself. The configuration has 96 bytes.
-  expect(replayed?.bytes).toBe((dropped - 1) * 1032 + 96);
-  expect([base.index, entries.length, configuration]).toEqual([
-    logIndex(dropped),
-    30 - dropped,
-    four,
-  ]);
-});
+])(
+  "opening a journal applies %s, each only once, and returns only the newest entries",
+  (_, options, applied, dropped) => {
+    const { replayed, base, entries, configuration } = replay(options);
+    expect(replayed?.content).toEqual(Array.from({ length: applied }, (_, at) => at + 1));
+    // `bytes` excludes the returned entries, because the server counts those itself. The
+    // configuration entry counts as 96 bytes.
+    expect(replayed?.bytes).toBe((dropped - 1) * 1032 + 96);
+    expect([base.index, entries.length, configuration]).toEqual([
+      logIndex(dropped),
+      30 - dropped,
+      four,
+    ]);
+  },
+);

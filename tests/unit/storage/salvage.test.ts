@@ -1,6 +1,7 @@
 /**
- * Salvage and repair: a damaged journal is read, filled with entries of an intact copy, and written again. Then it has the same
- * contents as before the damage. If the end of the journal is unknown, the repair is refused.
+ * Tests salvage and repair. A damaged journal is read, its gaps are filled from an intact copy, and
+ * it is written back. The result must have the same contents as before the damage. If the end of
+ * the journal cannot be determined, the repair must fail.
  */
 
 import { describe, expect, test } from "bun:test";
@@ -83,7 +84,7 @@ function repaired(disk: SimDisk, intact: { disk: SimDisk; recovered: RecoveredJo
   return { salvage, damagedFiles, ...open(disk) };
 }
 
-/** Five entries in separate batches, and a trailer. */
+/** Creates a journal with five entries in separate batches, followed by a trailer. */
 function fiveEntries(): Workbench {
   const bench = new Workbench();
   bench.recordState(1, me);
@@ -111,7 +112,7 @@ const entryAt = (disk: SimDisk, text: string): number => {
 };
 
 describe("a salvaged journal", () => {
-  test("misses only the damaged entries, and knows the next entry", () => {
+  test("is missing only the damaged entry, and knows the entry after the gap", () => {
     const { disk } = fiveEntries();
     disk.flipBit(active, entryAt(disk, "entry 3") * 8);
     const { log, damages } = salvaged(disk);
@@ -120,7 +121,7 @@ describe("a salvaged journal", () => {
     expect(damages).toMatchObject([{ file: active, bytes: 40 }]);
   });
 
-  test("takes peers and members of a damaged range from the header of the next segment", () => {
+  test("recovers the peers and members in a damaged range from the next segment's header", () => {
     const bench = fiveEntries();
     const from = bench.disk.size(active) + batchHeaderRecordBytes;
     bench.recordPeer(nodeId(2), 0x22);
@@ -134,7 +135,7 @@ describe("a salvaged journal", () => {
     expect([peers.get(nodeId(2)), configuration.learners]).toEqual([0x22, [nodeId(4)]]);
   });
 
-  test("knows the last entry from the trailer", () => {
+  test("recovers the index and term of a damaged last entry from the trailer", () => {
     const { disk } = fiveEntries();
     disk.flipBit(active, entryAt(disk, "entry 5") * 8);
     expect(salvaged(disk).log.gap).toMatchObject({
@@ -144,7 +145,7 @@ describe("a salvaged journal", () => {
     });
   });
 
-  test("contains a vote from the damaged range", () => {
+  test("recovers a vote whose record was damaged", () => {
     const bench = fiveEntries();
     bench.recordState(7, nodeId(3));
     bench.syncAll();
@@ -173,7 +174,7 @@ describe("a salvaged journal", () => {
     });
   });
 
-  test("keeps them if the overwritten count has not changed", () => {
+  test("keeps uncommitted entries if the overwritten count has not changed", () => {
     const bench = fiveEntries();
     // The term changes, so only the overwritten count proves that no entry was replaced.
     bench.recordState(2, null);
@@ -190,7 +191,7 @@ describe("a salvaged journal", () => {
     });
   });
 
-  test("discards them if a missing segment may have replaced them", () => {
+  test("discards uncommitted entries if a missing segment may have replaced them", () => {
     for (const how of ["gone", "cut off"] as const) {
       const bench = fiveEntries();
       const { disk } = bench;
@@ -210,7 +211,7 @@ describe("a salvaged journal", () => {
     }
   });
 
-  test("contains the readable entries inside a damaged batch if no entry was replaced", () => {
+  test("keeps the readable entries of a damaged batch if no entry was replaced", () => {
     const bench = new Workbench();
     bench.recordState(1, me);
     for (let count = 1; count <= 5; count++) bench.recordEntry(encodeUtf8(`entry ${count}`));
@@ -225,7 +226,7 @@ describe("a salvaged journal", () => {
     ]);
   });
 
-  test("has the number of the last segment, also if the header of that segment is damaged", () => {
+  test("knows the number of the last segment even if that segment's header is damaged", () => {
     const bench = fiveEntries();
     rotate(bench);
     bench.writeTrailer();
@@ -234,7 +235,7 @@ describe("a salvaged journal", () => {
     expect(salvaged(bench.disk).segment).toBe(segment);
   });
 
-  test("does not exist if the end of the journal or the only header is damaged", () => {
+  test("cannot be produced if the end of the journal is lost or its only header is damaged", () => {
     const { disk } = fiveEntries();
     disk.flipBit(active, 20 * 8);
     expect(salvageJournal(disk, { node: me, cluster }, restoreStore)).toEqual({
@@ -273,7 +274,7 @@ test("a repaired journal has the original contents, and the damaged file is kept
   expect(bench.disk.list()).toEqual([active, "node1.log.damaged-1"]);
 });
 
-test("a second repair keeps the damaged files of the first", () => {
+test("a second repair keeps the damaged files from the first repair", () => {
   const { disk } = fiveEntries();
   const copy = disk.copy();
   const intact = { disk: copy, ...open(copy.copy()) };
@@ -283,7 +284,7 @@ test("a second repair keeps the damaged files of the first", () => {
   }
 });
 
-test("a repaired journal is shorter than the damaged one, but not taken for an older copy of it", () => {
+test("a repaired journal that is shorter than the damaged one is not mistaken for an older copy", () => {
   const { disk, journal } = fiveEntries();
   const { end } = journal;
   recordLocation(disk, me, end);
@@ -295,7 +296,7 @@ test("a repaired journal is shorter than the damaged one, but not taken for an o
   expect(() => checkNotCopied(disk, me)).not.toThrow();
 });
 
-test("a fetched snapshot replaces an older one of the damaged node", () => {
+test("a fetched snapshot replaces the damaged node's older snapshot", () => {
   const bench = new Workbench();
   bench.recordState(1, me);
   const takeSnapshot = (index: number): void => {
@@ -324,7 +325,7 @@ test("a fetched snapshot replaces an older one of the damaged node", () => {
   expect(contents(recovered)).toBe(contents(before));
 });
 
-test("random damage is repaired to the original contents or refused", () => {
+test("a randomly damaged journal is either repaired to its original contents or rejected", () => {
   let unrecoverable = 0;
   let fetched = 0;
   let count = 0;
@@ -352,12 +353,13 @@ test("random damage is repaired to the original contents or refused", () => {
       continue;
     }
     if (opening.kind === "opened") continue;
-    // The beginning is lost and no server has a snapshot: the node refuses to start.
+    // If the start of the log is lost and no server has a snapshot, the node refuses to start.
     if (needsSnapshot(opening.salvage) && before.snapshot === null) continue;
     count += 1;
     const result = repaired(disk, { disk: intact, recovered: before });
     if (result.salvage.snapshot === null && result.recovered.snapshot !== null) fetched += 1;
-    // If the log is complete from its beginning, the damaged snapshot is not replaced.
+    // Ignore the snapshot, because a damaged snapshot is not replaced if the log is complete from
+    // its start.
     const after = { ...result.recovered, snapshot: before.snapshot };
     expect(contents(after), `seed ${seed}`).toBe(contents(before));
   }
@@ -366,7 +368,7 @@ test("random damage is repaired to the original contents or refused", () => {
   expect(unrecoverable).toBeLessThan(75);
 });
 
-test("damage to one byte of any segment can be repaired, and is reported as one range that contains the byte", () => {
+test("a damaged byte in any segment can be salvaged, and is reported as a single range that contains it", () => {
   let reported = 0;
   for (let seed = 0; seed < 60; seed++) {
     const random = seededRandom(seed);
@@ -375,13 +377,13 @@ test("damage to one byte of any segment can be repaired, and is reported as one 
     bench.syncAll();
     bench.writeTrailer();
     const files = bench.disk.list().filter((name) => name.endsWith(".log"));
-    // The header of an only segment cannot be repaired.
+    // Skip journals with a single segment, because damage to their only header cannot be repaired.
     for (const file of files.length === 1 ? [] : files) {
       const disk = bench.disk.copy();
       const at = random.below(disk.size(file));
       disk.flipBit(file, 8 * at);
       const { damages } = salvaged(disk);
-      // The last write cannot be distinguished from an interrupted one.
+      // Damage to the last write is indistinguishable from a torn write.
       if (damages.length === 0 && file === active) continue;
       reported += 1;
       const containsByte = (range: (typeof damages)[number]): boolean =>
@@ -394,7 +396,10 @@ test("damage to one byte of any segment can be repaired, and is reported as one 
   expect(reported).toBeGreaterThan(120);
 });
 
-/** The only snapshot is damaged, and the entries before it were removed. */
+/**
+ * Creates a journal whose only snapshot is damaged and whose older segments have been removed,
+ * along with an intact copy.
+ */
 function damagedSnapshot(): { readonly damaged: SimDisk; readonly intact: SimDisk } {
   const bench = new Workbench();
   bench.recordState(1, me);
@@ -424,7 +429,7 @@ test.each([
   ["an entry", damagedEntry],
   ["a snapshot", damagedSnapshot],
 ])(
-  "after a power cut while %s is replaced, there is either the damaged or the repaired journal",
+  "a power cut while %s is being repaired leaves either the damaged journal or the repaired one",
   (_, create) => {
     const { damaged, intact } = create();
     for (const name of damaged.list()) damaged.sync(name);
@@ -442,7 +447,7 @@ test.each([
         try {
           repaired(disk, { disk: intact, recovered: was.recovered });
         } catch {
-          // Power cut.
+          // The simulated power cut interrupts the repair.
         }
         disk.faults = () => null;
         disk.crash(seededRandom(seed));
@@ -460,14 +465,17 @@ test.each([
   },
 );
 
-test("after a process exit during the replacement and a power cut during the next start, nothing is lost", () => {
+test("nothing is lost if the process exits during a repair and the power is cut during the next start", () => {
   const bench = fiveEntries();
   const intact = bench.disk.copy();
   bench.disk.flipBit(active, entryAt(bench.disk, "entry 2") * 8);
   bench.disk.sync(active);
   bench.disk.syncFolder();
   const was = open(intact.copy());
-  /** Returns whether the power was cut before operation `cutAt`. */
+  /**
+   * Calls `run` with a power cut scheduled at disk operation `cutAt`. Returns whether the power cut
+   * happened.
+   */
   const runUntilPowerCut = (disk: SimDisk, cutAt: number, run: () => void): boolean => {
     const first = disk.operationCount;
     disk.faults = ({ count }) => (count === first + cutAt ? { kind: "power-cut" } : null);
@@ -504,7 +512,7 @@ test("after a process exit during the replacement and a power cut during the nex
   }
 });
 
-test("a vote after a batch header with a damaged frame is not treated as a torn write", () => {
+test("a vote that follows a batch header with a damaged frame is not discarded as a torn write", () => {
   for (let byte = 0; byte < 8; byte++) {
     const bench = new Workbench();
     bench.recordState(1, me);
@@ -512,7 +520,8 @@ test("a vote after a batch header with a damaged frame is not treated as a torn 
     bench.reopen();
     bench.recordState(2, nodeId(3));
     bench.syncAll();
-    // The file ends with the batch header of the last start, the next batch header, and the vote.
+    // The file ends with the batch header from the last start, then another batch header, and then
+    // the vote.
     const at = bench.disk.size(active) - stateRecordBytes - 2 * batchHeaderRecordBytes + byte;
     const before = must(bench.disk.read(active, at, 1)[0], "the byte exists");
     bench.disk.overwrite(active, at, new Uint8Array([before ^ 4]));

@@ -1,4 +1,7 @@
-/** What the scanner and the salvage report for files that are built record by record, also ones that no node writes. */
+/**
+ * Tests what scanning and salvage report for segments that are built record by record, including
+ * segments that no node would write.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
@@ -38,7 +41,10 @@ const hardState = { term: term(2), votedFor: me };
 const snapshot = { last: id(3), bytes: 100, checksum: 1 };
 const withLearner = (node: number): Configuration => ({ ...three, learners: [nodeId(node)] });
 
-/** By default, a segment begins after entry 5, with commit index 3. */
+/**
+ * Builds a segment file record by record. By default, the segment starts after entry 5 and has
+ * commit index 3.
+ */
 class Segment {
   bytes: Uint8Array;
   readonly #header: Omit<SegmentHeader, "kind" | "version">;
@@ -85,7 +91,7 @@ class Segment {
     );
   }
 
-  /** A record with a valid checksum and a payload of zeros. */
+  /** Appends a record with a valid checksum and an all-zero payload. */
   zeros(kind: number, payloadBytes = 0): this {
     const record = new Uint8Array(recordBytes(payloadBytes));
     writeFrame(record, 0, { kind, payloadBytes });
@@ -136,12 +142,15 @@ describe("a segment header", () => {
     ["commit index", "header-mismatch", { commitIndex: logIndex(4) }],
     ["snapshot checksum", "header-mismatch", { snapshot: { ...snapshot, checksum: 2 } }],
     ["snapshot index", "header-mismatch", { snapshot: { ...snapshot, last: id(2) } }],
-  ])("with another %s than the intact file before it is not repaired: %s", (_, reason, fields) => {
-    const first = new Segment();
-    expect(scan(first, first.next(fields)).problem).toMatchObject({ reason });
-  });
+  ])(
+    "whose %s contradicts the intact previous segment is reported as %s, not repaired",
+    (_, reason, fields) => {
+      const first = new Segment();
+      expect(scan(first, first.next(fields)).problem).toMatchObject({ reason });
+    },
+  );
 
-  test("may name a snapshot whose record was damaged", () => {
+  test("may refer to a snapshot whose record was damaged", () => {
     const first = new Segment({ snapshot: null })
       .zeros(recordKinds.snapshot)
       .damage()
@@ -149,26 +158,26 @@ describe("a segment header", () => {
     expect(scan(first, first.next())).toMatchObject({ problem: null, state: { snapshot } });
   });
 
-  test("that skips a number shows damage of unknown length", () => {
+  test("that skips a segment number indicates damage of unknown length", () => {
     const first = new Segment();
     expect(scan(first, first.next({ segment: 4 })).damages).toEqual([
       { file: "node1.log", offset: 0, bytes: 0 },
     ]);
   });
 
-  test("continues the log after the damaged end of a closed file", () => {
+  test("lets the log resume after the damaged end of a closed segment", () => {
     const first = new Segment().entry(6).damage();
     const { damages, log } = scan(first, first.next({ previous: id(6) }));
     expect(damages).toMatchObject([{ file: closedSegmentName(me, 1), bytes: 48 }]);
     expect(log?.gap).toMatchObject({ from: 6, to: 6 });
   });
 
-  test("restarts the count of replaced entries", () => {
+  test("resets the count of overwritten entries", () => {
     const first = new Segment().entry(5);
     expect(scan(first, first.next().batchHeader(5)).problem).toBeNull();
   });
 
-  test("gives the open count and the durable offset until a batch header follows", () => {
+  test("provides the open count and durable offset until the first batch header", () => {
     const segment = new Segment({ openCount: 4 });
     expect(scan(segment)).toMatchObject({
       openCount: 4,
@@ -183,7 +192,7 @@ describe("a segment header", () => {
   });
 });
 
-describe("the batch header after damage", () => {
+describe("the first batch header after damage", () => {
   const damaged = () => new Segment().entry(6).damage();
 
   test.each<[string, Partial<BatchHeader>]>([
@@ -191,11 +200,11 @@ describe("the batch header after damage", () => {
     ["commit-decreases", { commitIndex: logIndex(2) }],
     ["commit-of-unknown-entry", { commitIndex: logIndex(7) }],
     ["gap-too-long", { last: { index: logIndex(2 ** 24 + 7), term: term(2) } }],
-  ])("must be consistent: %s", (inconsistency, fields) => {
+  ])("is checked for the inconsistency %s", (inconsistency, fields) => {
     expect(scan(damaged().batchHeader(6, fields)).problem).toMatchObject({ inconsistency });
   });
 
-  test("gives the open count, the commit index and the count of replaced entries", () => {
+  test("provides the open count, the commit index and the count of overwritten entries", () => {
     const fields = { openCount: 7, commitIndex: logIndex(6), overwrittenCount: 2 };
     expect(scan(damaged().batchHeader(6, fields))).toMatchObject({
       openCount: 7,
@@ -204,7 +213,7 @@ describe("the batch header after damage", () => {
     });
   });
 
-  test("ends the damaged range, also if another batch header follows", () => {
+  test("ends the damaged range, even if another batch header follows", () => {
     expect(scan(damaged().batchHeader(6).batchHeader(6)).damages).toMatchObject([{ bytes: 48 }]);
   });
 });
@@ -216,12 +225,12 @@ test("no entry is missing if only the frame of a batch header is damaged", () =>
   }
 });
 
-test("the configuration at the base is unknown if the entry at the base is replaced", () => {
+test("the base configuration is unknown if the entry at the log's base is overwritten", () => {
   expect(scan(new Segment().entry(6)).baseConfiguration).toEqual(three);
   expect(scan(new Segment().entry(5)).baseConfiguration).toBeNull();
 });
 
-test("a received snapshot restarts the log with its configuration, unless it is older", () => {
+test("a received snapshot resets the log and its configuration, unless it is older than the active snapshot", () => {
   const configuration = withLearner(4);
   const received = (index: number) =>
     scan(
@@ -245,7 +254,7 @@ test("damage before a snapshot record is not reported as a missing segment", () 
   );
 });
 
-test("the unfinished file of a first start is not a journal", () => {
+test("an unfinished .new file from a node's first start does not count as a journal", () => {
   const disk = newDisk();
   disk.create("node1.log.new", new Segment({ segment: 1 }).bytes);
   expect(findSegmentFiles(disk, me).files).toEqual([]);
@@ -259,7 +268,7 @@ describe("a last record with a valid checksum is not a torn write", () => {
     });
   });
 
-  test("if its kind is unknown, also if it is larger than a chunk of 4 MiB", () => {
+  test("if its kind is unknown, even if it is larger than a 4 MiB read chunk", () => {
     expect(scan(new Segment().zeros(7, 2 ** 22)).problem).toMatchObject({
       kind: "incompatible",
       reason: "unknown-kind",
@@ -267,7 +276,7 @@ describe("a last record with a valid checksum is not a torn write", () => {
   });
 });
 
-test("a record of kind 0 was never written, even if its checksum matches", () => {
+test("a record of kind 0 is treated as never written, even if its checksum matches", () => {
   expect(scan(new Segment().zeros(0)).problem).toMatchObject({
     kind: "torn-write",
     reason: "no-record",
@@ -277,14 +286,14 @@ test("a record of kind 0 was never written, even if its checksum matches", () =>
 test.each([
   ["kind", frameBytes - 1],
   ["magic", frameBytes],
-])("a first record with another %s is not a header", (_, at) => {
+])("a first record with the wrong %s is rejected as a malformed header", (_, at) => {
   const segment = new Segment();
   segment.bytes[at] = recordKinds.entry;
   writeChecksums(segment.bytes, 0);
   expect(scan(segment).problem).toMatchObject({ reason: "malformed" });
 });
 
-test("a growing file is read with one call, up to the size that it had at first", () => {
+test("a growing file is read in one call, and only up to its initial size", () => {
   const { bytes } = new Segment().entry(6).entry(7);
   let reads = 0;
   const read = (offset: number, length: number) => {
@@ -296,7 +305,7 @@ test("a growing file is read with one call, up to the size that it had at first"
   expect(reads).toBe(1);
 });
 
-describe("a salvage", () => {
+describe("salvage", () => {
   function diskWithSnapshot(index: number, snapshotCluster = cluster) {
     const disk = diskWith(new Segment().entry(6).batchHeader(6, { commitIndex: logIndex(6) }));
     const header = {
@@ -312,7 +321,7 @@ describe("a salvage", () => {
     return disk;
   }
 
-  test("refuses the journal of another node or cluster; cluster 0 accepts any cluster", () => {
+  test("rejects a journal from another node or cluster, but accepts any cluster if the expected ID is 0", () => {
     for (const other of [{ node: nodeId(2) }, { cluster: 9 }]) {
       const disk = diskWith(new Segment({ identity: { ...identity, ...other } }));
       expect(() => salvaged(disk)).toThrow("other-identity");
@@ -322,11 +331,11 @@ describe("a salvage", () => {
     ).toBe("salvaged");
   });
 
-  test("refuses an empty folder", () => {
+  test("rejects an empty folder", () => {
     expect(() => salvaged(newDisk())).toThrow("identity-lost");
   });
 
-  test("does not start if the disk is full", () => {
+  test("is not attempted if the disk is full", () => {
     const disk = diskWith(new Segment({ segment: 1, snapshot: null }));
     disk.faults = () => ({ kind: "refused", code: "disk-full" });
     const create = { incarnation: 1, configuration: three };
@@ -335,28 +344,28 @@ describe("a salvage", () => {
     );
   });
 
-  test("does not use a snapshot of another cluster", () => {
+  test("does not use a snapshot from another cluster", () => {
     expect(salvaged(diskWithSnapshot(5, 9)).snapshot).toBeNull();
   });
 
-  test("takes the members from a snapshot that ends after the log", () => {
+  test("takes the members from a snapshot that extends past the end of the log", () => {
     expect(salvaged(diskWithSnapshot(9)).state.configuration).toEqual(withLearner(4));
   });
 
-  test("knows former members from segment headers and from before the damage", () => {
+  test("collects former members from segment headers and from entries before the damage", () => {
     const segment = new Segment({ configuration: withLearner(4) }).entry(6, withLearner(5));
     segment.entry(7).damage().batchHeader(7).entry(8);
     expect(salvaged(diskWith(segment)).otherMembers).toEqual([2, 3, 4, 5].map(nodeId));
   });
 
-  test("knows the recorded incarnations of peers", () => {
+  test("recovers the recorded incarnations of peers", () => {
     const segment = new Segment().record((batch) =>
       batch.addPeer({ node: nodeId(2), incarnation: 8 }),
     );
     expect(salvaged(diskWith(segment)).state.peers.get(nodeId(2))).toBe(8);
   });
 
-  test("passes its commit index to the repaired journal", () => {
+  test("passes the commit index on to the repaired journal", () => {
     const plan = planRepairedJournal(salvaged(diskWithSnapshot(5)), {
       peers: new Map(),
       fetched: null,
@@ -365,7 +374,7 @@ describe("a salvage", () => {
   });
 });
 
-test("a first segment that replaces entries before its start needs a snapshot of them", () => {
+test("a first segment that starts after a gap in the log, with no snapshot to cover it, is reported as a missing segment", () => {
   const problemWith = (fields: Partial<SegmentHeader>) => {
     const segment = new Segment({ segment: 1, snapshot: null, ...fields }).entry(4);
     const { files } = findSegmentFiles(diskWith(segment), me);

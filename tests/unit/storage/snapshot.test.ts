@@ -1,4 +1,7 @@
-/** Snapshot files: activation, removal of old files, and rejection of invalid ones. */
+/**
+ * Tests snapshot files: activating them, removing the files that they replace, and rejecting
+ * invalid ones.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
@@ -14,7 +17,10 @@ import { contents, open, three, Workbench } from "./workbench.ts";
 const kilobyte = new Uint8Array(1000);
 const snapName = (index: number): string => `node1.${`${index}`.padStart(15, "0")}.snap`;
 
-/** A log of `count` committed and durable entries in several segments. */
+/**
+ * Creates a journal with `count` committed, durable entries of 1,000 bytes each, so that a few
+ * entries fill a segment.
+ */
 function filled(count: number): Workbench {
   const bench = new Workbench();
   bench.recordState(1, null);
@@ -45,7 +51,7 @@ function errorCodeOf(disk: SimDisk): string {
   return "opened";
 }
 
-describe("a snapshot of the own log", () => {
+describe("a node's own snapshot", () => {
   test("replaces the segments that it covers, and the log continues after it", () => {
     const bench = filled(12);
     const before = names(bench.disk, ".log").length;
@@ -66,7 +72,7 @@ describe("a snapshot of the own log", () => {
     expect(commitIndex).toBeGreaterThanOrEqual(12);
   });
 
-  test("is recorded in later segment headers, because its own record can be removed", () => {
+  test("is recorded in later segment headers, because the segment with its record may be removed", () => {
     const bench = filled(6);
     takeSnapshot(bench);
     for (let at = 0; at < 12; at++) {
@@ -85,7 +91,7 @@ describe("a snapshot of the own log", () => {
     expect(contents(bench.recovered)).toBe(bench.states.at(-1)!);
   });
 
-  test("works across many restarts", () => {
+  test("can be taken repeatedly across many restarts", () => {
     const bench = filled(3);
     for (let round = 0; round < 8; round++) {
       for (let at = 0; at < 5; at++) bench.recordEntry(kilobyte);
@@ -99,7 +105,7 @@ describe("a snapshot of the own log", () => {
   });
 });
 
-test("after a restart, only segments that the snapshot covers completely are removed", () => {
+test("after a restart, a segment is removed only if the snapshot covers all of it", () => {
   const bench = filled(12);
   bench.reopen();
   const segments = names(bench.disk, ".log").length;
@@ -115,7 +121,7 @@ test("after a restart, only segments that the snapshot covers completely are rem
 });
 
 describe("a received snapshot", () => {
-  test("that ends after the log replaces it", () => {
+  test("that extends past the end of the log replaces the log", () => {
     const bench = filled(3);
     bench.recordSnapshot("discarded");
     bench.recordEntry(kilobyte);
@@ -134,7 +140,7 @@ describe("a received snapshot", () => {
     expect(entries).toEqual([]);
   });
 
-  test("does not raise the commit index of the batch header before it", () => {
+  test("does not raise the commit index in the batch header that precedes it", () => {
     const bench = filled(3);
     bench.commitIndex = logIndex(0);
     bench.recordSnapshot("discarded");
@@ -151,11 +157,11 @@ describe("a received snapshot", () => {
   });
 });
 
-describe("a first segment that begins after replaced entries", () => {
-  test("is read from the snapshot on", () => {
+describe("a first segment that overwrites entries from a removed segment", () => {
+  test("is read starting from the snapshot", () => {
     const bench = filled(4);
     bench.commitIndex = logIndex(0);
-    // The next segment begins after entry 4, and its first entry replaces entry 2.
+    // The next segment starts after entry 4, and its first entry overwrites entry 2.
     bench.recordState(2, null);
     for (let at = 2; at <= 4; at++) {
       bench.recordEntry(kilobyte, logIndex(at));
@@ -168,15 +174,16 @@ describe("a first segment that begins after replaced entries", () => {
     // Only this segment is left, so the entry before entry 2 is unknown.
     expect(names(bench.disk, ".log")).toEqual(["node1.log"]);
     expect(contents(bench.recovered)).toBe(bench.states.at(-1)!);
-    // The header of the segment refers to the replaced entry 4.
+    // The base must come from the snapshot, because the segment header refers to the overwritten
+    // entry 4.
     const { base, entries } = bench.recovered;
     expect(base).toMatchObject(bench.snapshot!.last);
     expect(entries.map(({ index }) => Number(index))).toEqual([5]);
   });
 });
 
-describe("opening", () => {
-  test("removes a snapshot without a record, and incomplete snapshot files", () => {
+describe("opening a journal", () => {
+  test("removes unrecorded snapshots and incomplete snapshot files", () => {
     const bench = filled(4);
     takeSnapshot(bench);
     const bytes = bench.disk.read(snapName(4), 0, 1 << 20);
@@ -236,7 +243,7 @@ describe("a snapshot file", () => {
     return bench.disk.read(snapName(2), 0, 1 << 20);
   };
 
-  test("is decoded from chunks of any size", () => {
+  test("can be decoded from chunks of any size", () => {
     const bytes = bytesOf();
     for (const size of [1, 2, 7, 8, 9, 64, 333, bytes.length]) {
       const decoder = new SnapshotDecoder();
@@ -244,14 +251,15 @@ describe("a snapshot file", () => {
       for (let at = 0; at < bytes.length; at += size) {
         const chunk = bytes.slice(at, at + size);
         parts += decoder.push(chunk).length;
-        // The decoder keeps no part of a chunk, because its buffer is reused.
+        // Overwrite the chunk, because callers reuse the buffer and the decoder must not keep a
+        // reference to it.
         chunk.fill(0xee);
       }
       expect([size, parts, decoder.isComplete]).toEqual([size, 4, true]);
     }
   });
 
-  test("contains all values, also if they are much larger than its buffers", () => {
+  test("preserves every value, even those that are much larger than its buffers", () => {
     const store = createStore();
     const sizes = [1, 200_000, 10, 900_000, 3];
     for (const [at, size] of sizes.entries())
@@ -271,7 +279,7 @@ describe("a snapshot file", () => {
       expect(loaded.content.keys.get(`k${at}`)?.value).toEqual(new Uint8Array(size).fill(at));
   });
 
-  test("is accepted only with the expected id", () => {
+  test("is accepted only if it has the expected ID", () => {
     const bench = filled(2);
     takeSnapshot(bench);
     bench.reopen();

@@ -1,4 +1,4 @@
-/** Records and batch headers in files that are larger than the chunks in which they are read. */
+/** Tests finding records and batch headers in files that are larger than one read chunk. */
 
 import { describe, expect, test } from "bun:test";
 import { logIndex, millis, term } from "../../../src/base/ids.ts";
@@ -19,10 +19,14 @@ import { cluster, me, newDisk, open, Workbench } from "./workbench.ts";
 
 const headerChecksum = 77;
 const bad = { offset: 96, headerChecksum };
-/** The search begins at the invalid byte and reads chunks of 4 MiB. */
+/**
+ * The end of the first read chunk. The search starts at the invalid byte and reads 4 MiB at a time.
+ */
 const chunkEnd = bad.offset + 2 ** 22;
 
-/** A file of zeros with one batch header, which covers everything before it. */
+/**
+ * Returns a file of zeros with a single batch header, which marks everything before it as durable.
+ */
 function fileWithHeaderAt(offset: number, size: number): ByteSource {
   const bytes = new Uint8Array(size);
   writeBatchHeader(bytes, offset, {
@@ -46,14 +50,14 @@ describe("a batch header near the end of a chunk is found", () => {
   }
 });
 
-test("a batch header that covers the file only up to the invalid byte proves no damage", () => {
+test("a batch header whose durable offset only reaches the invalid byte does not prove damage", () => {
   const source = fileWithHeaderAt(bad.offset, bad.offset + batchHeaderRecordBytes);
   expect(findNextBatchHeader(source, bad)?.offset).toBe(bad.offset);
   expect(findDurabilityHeader(source, bad)).toBeNull();
 });
 
 test.each([5, 6])(
-  "all %d entries are recovered if the fifth one crosses the end of a chunk",
+  "all %d entries are recovered if the fifth one spans a chunk boundary",
   (count) => {
     const disk = newDisk();
     const { journal } = open(disk);
@@ -72,7 +76,7 @@ test.each([5, 6])(
   },
 );
 
-test("the vote in the last batch is salvaged, wherever damage ends in the trailer before it", () => {
+test("the vote in the last batch is salvaged no matter how much of the preceding trailer is damaged", () => {
   const bench = new Workbench();
   bench.recordState(1, null);
   bench.syncAll();

@@ -1,6 +1,7 @@
 /**
- * A journal on a simulated disk, and a model of it: the state after every record. A journal must always recover one of
- * these states, and at least the last durable one.
+ * A journal on a simulated disk, together with a model that records its expected state after every
+ * record. Recovery must always produce one of these states, and never one that is older than the
+ * last durable state.
  */
 
 import { assert, must } from "../../../src/base/assert.ts";
@@ -43,12 +44,12 @@ export const three: Configuration = {
   learners: [],
 };
 
-/** Small, so that a short workload rotates segments. */
+/** The segment size, which is small so that even a short workload rotates segments. */
 export const segmentBytesMax = 4096;
 
 export const newDisk = (): SimDisk => new SimDisk({ folder: "data", onSyncStarted: () => {} });
 
-/** Reads the journal like a starting node, without changing it. */
+/** Scans the journal as a node does at startup, without modifying it. */
 export const scan = (disk: SimDisk): ScanResult =>
   scanJournal(findSegmentFiles(disk, me).files, { from: "first-segment", keep: "entries" });
 
@@ -66,16 +67,24 @@ export const open = (
     restore: restoreStore,
   });
 
-/** Contents of a recovered journal for comparisons, without the entries that its snapshot covers. */
+/**
+ * Serializes a recovered journal for comparison, leaving out the entries that its snapshot covers.
+ */
 export const contents = ({ snapshot, ...recovered }: RecoveredJournal): string =>
   picture({ ...recovered, snapshot: snapshot?.metadata ?? null });
 
-/** `configuration` is the one before the first entry. */
+/**
+ * The parts of a journal that are compared. `configuration` is the configuration before the first
+ * entry.
+ */
 type Pictured = Pick<RecoveredJournal, "hardState" | "entries" | "peers" | "configuration"> & {
   readonly snapshot: SnapshotMetadata | null;
 };
 
-/** Contains the configuration at the start of the log, so that the members at every index are compared. */
+/**
+ * Serializes a journal state. The result includes the configuration at the start of the log, so
+ * that comparing two results also compares the membership at every index.
+ */
 const picture = ({ hardState, entries, peers, configuration, snapshot }: Pictured): string => {
   const start = snapshot?.last.index ?? noIndex;
   return JSON.stringify([
@@ -87,7 +96,10 @@ const picture = ({ hardState, entries, peers, configuration, snapshot }: Picture
   ]);
 };
 
-/** Returns the configuration that is effective at `index`, which is not before the first entry. */
+/**
+ * Returns the configuration that is in effect at `index`, which must not be before the start of the
+ * log.
+ */
 const configurationAt = (
   index: LogIndex,
   log: Pick<Pictured, "entries" | "configuration">,
@@ -104,24 +116,24 @@ export class Workbench {
   readonly disk: SimDisk;
   journal: Journal;
   recovered: RecoveredJournal;
-  /** States after each record, including those before a restart. */
+  /** The expected state after each record, including records from before a restart. */
   readonly states: string[];
   durableCount = 0;
   commitIndex: LogIndex = noIndex;
-  /** The log without the entries that a received snapshot covers. */
+  /** The expected log entries, excluding those that a received snapshot has replaced. */
   entries: Entry[] = [];
   /** The configuration before the first entry. */
   configuration: Configuration = three;
   snapshot: SnapshotMetadata | null = null;
-  /** Number of removed closed segments. */
+  /** The number of closed segments that have been removed. */
   removed = 0;
-  /** The replaced snapshot file, to be removed when the record of the new one is durable. */
+  /** The previous snapshot file, which is removed once the new snapshot's record is durable. */
   #outdated: { readonly at: number; readonly name: string | null } | null = null;
-  /** The sync in progress. */
+  /** The ID of the sync that is in progress, or null. */
   #operationId: number | null = null;
   #hardState: HardState;
   #peers = new Map<NodeId, number>();
-  /** Number of records before the last restart. */
+  /** The number of records that were written before the last restart. */
   #earlier = 0;
 
   readonly #extensionBytes: number;
@@ -142,7 +154,7 @@ export class Workbench {
     this.#recorded();
   }
 
-  /** Records an entry at `index`, by default after the last one. */
+  /** Records an entry at `index`, which defaults to the end of the log. */
   recordEntry(
     body: Uint8Array | Configuration | null,
     index: LogIndex = logIndex(this.lastIndex + 1),
@@ -170,8 +182,9 @@ export class Workbench {
   }
 
   /**
-   * Records a snapshot: "kept" up to the commit index, or "discarded" with a received snapshot after the log, whose
-   * members are `received`.
+   * Writes and records a snapshot. With "kept", it is the node's own snapshot up to the commit
+   * index. With "discarded", it is a received snapshot that extends past the end of the log and has
+   * the configuration `received`.
    */
   recordSnapshot(log: "kept" | "discarded", received: Configuration = three): void {
     const index = log === "kept" ? this.commitIndex : logIndex(this.lastIndex + 3);
@@ -218,7 +231,10 @@ export class Workbench {
     this.disk.syncFolder();
   }
 
-  /** Removes the files that the snapshot covers one by one, when its record is durable. */
+  /**
+   * Removes the files that the snapshot makes obsolete, one at a time. Does nothing until the
+   * snapshot's record is durable.
+   */
   removeObsoleteFiles(): void {
     const outdated = this.#outdated;
     if (outdated === null || this.durableCount < outdated.at) return;
@@ -290,7 +306,10 @@ export class Workbench {
   }
 }
 
-/** Performs a random step of a workload: records, syncs, rotations, replaced entries, snapshots and restarts. */
+/**
+ * Performs one random workload step, such as writing a record, syncing, overwriting entries, taking
+ * a snapshot or restarting.
+ */
 export function performRandomStep(bench: Workbench, random: Random): void {
   const { term: current } = JSON.parse(must(bench.states.at(-1), "a state"))[0] as HardState;
   if (current === 0) return bench.recordState(1, me);
@@ -301,7 +320,8 @@ export function performRandomStep(bench: Workbench, random: Random): void {
     case 1:
       return bench.recordPeer(nodeId(between(random, { min: 2, max: 4 })), random.below(2 ** 40));
     case 2:
-      // Two different entries never have the same index and term.
+      // Start a new term first, because two different entries must never have the same index and
+      // term.
       bench.recordState(current + 1, null);
       return bench.recordEntry(
         randomMembers(random),
@@ -338,7 +358,10 @@ export function performRandomStep(bench: Workbench, random: Random): void {
   }
 }
 
-/** A configuration with a random learner, so that two configurations of a workload usually differ. */
+/**
+ * Returns a configuration with a random learner, so that the configurations in a workload usually
+ * differ.
+ */
 const randomMembers = (random: Random): Configuration => ({
   ...three,
   learners: [nodeId(between(random, { min: 4, max: 1000 }))],

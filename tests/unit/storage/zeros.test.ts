@@ -1,4 +1,7 @@
-/** The active file is extended with zeros. They are no torn write, and they hide no damage. */
+/**
+ * Tests the preallocation of the active segment with zeros. The zeros must not be mistaken for a
+ * torn write, and must not hide real damage.
+ */
 import { describe, expect, test } from "bun:test";
 import { OperatorError } from "../../../src/base/error.ts";
 import { millis, noIndex } from "../../../src/base/ids.ts";
@@ -41,7 +44,10 @@ function errorCodeOf(act: () => unknown): string {
 }
 
 describe("the writer", () => {
-  /** A journal with an extension of 8 KiB. `flush` returns the effects of one batch. */
+  /**
+   * Creates a journal that preallocates 8 KiB at a time. `flush` writes one batch and returns its
+   * disk effects.
+   */
   function writer(segmentBytesMax: number) {
     const create = { incarnation: 1, configuration: three };
     const options = { disk: newDisk(), node: me, cluster, create, restore: restoreStore };
@@ -60,20 +66,20 @@ describe("the writer", () => {
     return { journal, flush, first };
   }
 
-  test("extends the file to a whole page, and again when the zeros are used up", () => {
+  test("preallocates up to a page boundary, and again when the zeros are used up", () => {
     const { first, flush } = writer(1 << 20);
     expect(first).toBe("append, extend 12288, sync");
     expect(flush(10_240)).toBe("append, sync");
     expect(flush(1024)).toBe("append, extend 20480, sync");
   });
 
-  test("does not extend the file after a batch above 16 KiB", () => {
+  test("does not preallocate after a batch larger than 16 KiB", () => {
     const { flush } = writer(1 << 20);
     expect(flush(16_392)).toBe("append, sync");
     expect(flush(16_384)).toBe("append, extend 45056, sync");
   });
 
-  test("extends a segment only up to its limit, and cuts the zeros off before it rotates", () => {
+  test("preallocates only up to the segment size, and trims the zeros before rotating", () => {
     const { first, flush } = writer(5000);
     expect(first).toBe("append, extend 8192, sync");
     expect(flush(4096)).toBe("append, sync");
@@ -86,14 +92,14 @@ describe("the writer", () => {
     expect(flush(1024)).toBe("rotate, append, extend 4096, sync");
   });
 
-  test("cuts the zeros off once, and extends the file again for a later batch", () => {
+  test("trims the zeros only once, and preallocates again for a later batch", () => {
     const { journal, flush } = writer(1 << 20);
     expect(journal.cutZeros()).toEqual([{ kind: "truncate", file, size: 1024 }]);
     expect(journal.cutZeros()).toEqual([]);
     expect(flush(1024)).toBe("append, extend 12288, sync");
   });
 
-  test("writes the same files as without zeros", () => {
+  test("ends up with the same files as without preallocation", () => {
     const [extended, plain] = [4096, 0].map((extensionBytes) => {
       const bench = start(extensionBytes);
       for (let batch = 0; batch < 30; batch++) write(bench, 500);
@@ -106,23 +112,26 @@ describe("the writer", () => {
   });
 });
 
-test.each([0, 1000])("an orderly stop after %i idle ms ends the file with its trailer", (ms) => {
-  const simulated = new SimCluster({ seed: 1, servers: 1 });
-  simulated.start();
-  simulated.runUntil(() => simulated.leaders().length === 1, 5000);
-  simulated.clock.advance(ms);
-  const server = simulated.server(1);
-  expect(server.disk.size(file)).toBe(8192);
-  server.shutDown();
-  simulated.runUntil(() => !server.isRunning, 5000);
-  const size = server.disk.size(file);
-  expect(scan(server.disk)).toMatchObject({
-    end: { position: { offset: size } },
-    durableOffset: size - batchHeaderRecordBytes,
-  });
-});
+test.each([0, 1000])(
+  "a graceful shutdown after %i ms of idle time trims the zeros after the trailer",
+  (ms) => {
+    const simulated = new SimCluster({ seed: 1, servers: 1 });
+    simulated.start();
+    simulated.runUntil(() => simulated.leaders().length === 1, 5000);
+    simulated.clock.advance(ms);
+    const server = simulated.server(1);
+    expect(server.disk.size(file)).toBe(8192);
+    server.shutDown();
+    simulated.runUntil(() => !server.isRunning, 5000);
+    const size = server.disk.size(file);
+    expect(scan(server.disk)).toMatchObject({
+      end: { position: { offset: size } },
+      durableOffset: size - batchHeaderRecordBytes,
+    });
+  },
+);
 
-describe("on a full disk", () => {
+describe("when a disk write fails,", () => {
   function failExtension(code: string): Workbench {
     const bench = new Workbench(newDisk(), 4096);
     bench.disk.faults = ({ kind }) =>
@@ -131,17 +140,17 @@ describe("on a full disk", () => {
     return bench;
   }
 
-  test("batches are written without zeros", () => {
+  test("batches are still written if there is no space to preallocate", () => {
     const bench = failExtension("disk-full");
     for (let batch = 0; batch < 3; batch++) expect(write(bench)).toBe(bench.disk.size(file));
     expect(open(afterPowerCut(bench.disk, 0)).recovered.entries).toHaveLength(3);
   });
 
-  test("but another error of the extension stops the node", () => {
+  test("any other error during preallocation stops the node", () => {
     expect(() => write(failExtension("io"))).toThrow("extend node1.log: io");
   });
 
-  test("the rest of a partly written batch follows its first part", () => {
+  test("a partially written batch is completed in place once there is space again", () => {
     const { disk, journal } = start();
     const queue = new DiskQueue({ disk, canWait: () => true, report: () => {} });
     disk.faults = () => ({ kind: "partial-write", code: "disk-full", bytes: 7 });
@@ -154,7 +163,7 @@ describe("on a full disk", () => {
 });
 
 describe("after a crash", () => {
-  test("the zeros are removed without a report or a backup", () => {
+  test("the zeros are removed without reporting a truncation or making a backup", () => {
     const { disk, journal } = start();
     expect(disk.size(file)).toBe(4096);
     expect(scan(disk).problem).toBeNull();
@@ -163,7 +172,7 @@ describe("after a crash", () => {
     expect(disk.size(file)).toBe(journal.end.bytes + batchHeaderRecordBytes);
   });
 
-  test("a batch is a torn write unless all of its sectors were written, or none", () => {
+  test("a batch counts as a torn write only if some but not all of its sectors were written", () => {
     const bench = start();
     const from = bench.journal.end.bytes;
     bench.recordEntry(new Uint8Array(1800 - from - batchHeaderRecordBytes - 32).fill(7));
@@ -180,7 +189,7 @@ describe("after a crash", () => {
     }
   });
 
-  test("the backup of a torn write does not contain the zeros after it", () => {
+  test("the backup of a torn write excludes the zeros after it", () => {
     const { disk, journal } = start();
     const offset = journal.end.bytes;
     disk.overwrite(file, offset + 600, Uint8Array.of(1));
@@ -188,8 +197,11 @@ describe("after a crash", () => {
   });
 });
 
-describe("durable records that have become zeros", () => {
-  /** Zeroes the second batch up to `to`, or else all the rest of the file. */
+describe("durable records that were overwritten with zeros", () => {
+  /**
+   * Overwrites the second batch with zeros. The zeros continue to the end of the file unless `to`
+   * is set.
+   */
   function zero(options: { isStopped?: boolean; keptBytes?: number; to?: "batch-end" }) {
     const bench = start();
     const { disk, journal } = bench;
@@ -201,7 +213,7 @@ describe("durable records that have become zeros", () => {
     return bench;
   }
 
-  test("are damage if a later batch header is left, and can be repaired", () => {
+  test("count as damage if a later batch header survives, and can be salvaged", () => {
     const { disk } = zero({ to: "batch-end" });
     expect(errorCodeOf(() => open(disk))).toBe("log-damaged");
     const result = salvageJournal(disk, { node: me, cluster }, restoreStore);
@@ -213,20 +225,23 @@ describe("durable records that have become zeros", () => {
     [{ isStopped: true }, "torn-write", "log-damaged"],
     [{ keptBytes: 8 }, "torn-write", "log-damaged"],
     [{}, undefined, "journal-rolled-back"],
-  ])("up to the end are detected by the location file: %j", (options, problem, code) => {
-    const { disk, journal } = zero(options);
-    expect(scan(disk).problem?.kind).toBe(problem);
-    recordLocation(disk, me, journal.end);
-    expect(errorCodeOf(() => checkNotCopied(disk, me))).toBe(code);
-  });
+  ])(
+    "up to the end of the file are detected through the location file (%j)",
+    (options, problem, code) => {
+      const { disk, journal } = zero(options);
+      expect(scan(disk).problem?.kind).toBe(problem);
+      recordLocation(disk, me, journal.end);
+      expect(errorCodeOf(() => checkNotCopied(disk, me))).toBe(code);
+    },
+  );
 
-  test("are not reported by the location file if the zeros begin at its end", () => {
+  test("are not reported if the zeros start exactly where the location file says that the journal ends", () => {
     const { disk, journal } = start();
     recordLocation(disk, me, journal.end);
     expect(errorCodeOf(() => checkNotCopied(disk, me))).toBe("none");
   });
 
-  test("are damage in a closed file and in a header, whatever the size of the file", () => {
+  test("count as damage in a closed segment or a header, even if the file size looks preallocated", () => {
     const bytes = start().disk.read(file, 0, 4096);
     const problemOf = (role: string) => {
       const source = { size: 4096, read: (at, length) => bytes.slice(at, at + length) };
@@ -238,21 +253,24 @@ describe("durable records that have become zeros", () => {
   });
 });
 
-test.each([1, 2, 3])("a reader sees no damage if the node writes after read %i", (readCount) => {
-  const bench = start();
-  let reads = 0;
-  const read = (offset: number, length: number): Uint8Array => {
-    const bytes = bench.disk.read(file, offset, length);
-    if (++reads === readCount) for (let batch = 0; batch < 3; batch++) write(bench);
-    return bytes;
-  };
-  const records = readSegment({ name: file, role: "active", source: { size: 4096, read } });
-  let next = records.next();
-  while (!next.done) next = records.next();
-  expect(next.value.problem).toBeNull();
-});
+test.each([1, 2, 3])(
+  "a concurrent reader sees no damage if the node writes after read number %i",
+  (readCount) => {
+    const bench = start();
+    let reads = 0;
+    const read = (offset: number, length: number): Uint8Array => {
+      const bytes = bench.disk.read(file, offset, length);
+      if (++reads === readCount) for (let batch = 0; batch < 3; batch++) write(bench);
+      return bytes;
+    };
+    const records = readSegment({ name: file, role: "active", source: { size: 4096, read } });
+    let next = records.next();
+    while (!next.done) next = records.next();
+    expect(next.value.problem).toBeNull();
+  },
+);
 
-test("the start of the zeros is found in every part of a large file", () => {
+test("the start of the trailing zeros is found anywhere in a large file", () => {
   const size = 9 << 20;
   for (const last of [8, (1 << 20) - 1, 1 << 20, size - 1]) {
     const bytes = new Uint8Array(size);
