@@ -374,7 +374,7 @@ describe("salvage", () => {
   });
 });
 
-test("a first segment that starts after a gap in the log, with no snapshot to cover it, is reported as a missing segment", () => {
+test("a segment is reported as missing if the first segment overwrites earlier entries that no snapshot covers", () => {
   const problemWith = (fields: Partial<SegmentHeader>) => {
     const segment = new Segment({ segment: 1, snapshot: null, ...fields }).entry(4);
     const { files } = findSegmentFiles(diskWith(segment), me);
