@@ -201,7 +201,7 @@ const table: readonly (readonly [string, Operation, InvalidOperationReason | nul
 ];
 
 for (const [description, operation, problem] of table) {
-  test(`validating ${description} yields ${problem ?? "valid"}`, () => {
+  test(`validation result for ${description}: ${problem ?? "valid"}`, () => {
     expect(validateOperation(operation)).toBe(problem);
     const command = {
       kind: "request",

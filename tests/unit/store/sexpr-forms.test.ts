@@ -1,4 +1,7 @@
-/** The forms that the prompt shows as its usage mean what they say; and the text of the commands and replies that are only printed. */
+/**
+ * Tests that the usage examples that the prompt shows are parsed as written. Also tests the
+ * formatting of commands and replies that are only ever printed.
+ */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { formatSexp, list, parseSexp, symbol, tagged } from "../../../src/base/sexpr.ts";
@@ -13,20 +16,23 @@ import {
 const parse = (text: string) => parseOperation(parseSexp(text));
 const names = parse("(unknown)").usage.replace("valid names are ", "").split(" ");
 
-test.each(names)("the usage of %s is printed as it is written, also after its encoding", (name) => {
-  const { usage } = parse(`(${name} wrong wrong)`);
-  expect(usage).toContain(`(${name}`);
-  for (const text of usage.split("  ").filter((one) => !one.includes("…"))) {
-    const { operation } = parse(text);
-    const sent = operationSchema.decode(operationSchema.encode(operation));
-    expect(sent).toEqual(operation);
-    expect(formatSexp(operationToSexp(sent))).toBe(
-      text.replace('(absent "key")', '(not (exists "key"))').replace(/^\(txn (.*"\)\))\)$/, "$1"),
-    );
-  }
-});
+test.each(names)(
+  "the usage examples of %s are unchanged after parsing, encoding and printing",
+  (name) => {
+    const { usage } = parse(`(${name} wrong wrong)`);
+    expect(usage).toContain(`(${name}`);
+    for (const text of usage.split("  ").filter((one) => !one.includes("…"))) {
+      const { operation } = parse(text);
+      const sent = operationSchema.decode(operationSchema.encode(operation));
+      expect(sent).toEqual(operation);
+      expect(formatSexp(operationToSexp(sent))).toBe(
+        text.replace('(absent "key")', '(not (exists "key"))').replace(/^\(txn (.*"\)\))\)$/, "$1"),
+      );
+    }
+  },
+);
 
-test.each(names)("each part of %s that is wrong is named", (name) => {
+test.each(names)("the error for an invalid argument of %s identifies that argument", (name) => {
   for (const text of parse(`(${name} wrong wrong)`).usage.split("  ")) {
     for (const { 0: part, index } of text.includes("…") ? [] : text.matchAll(/"[^"]*"|-?\d+/g)) {
       const wrong = `${text.slice(0, index)}wrong${text.slice(index + part.length)}`;
@@ -59,7 +65,7 @@ test.each([
   ["(lease-keys 7)", { lease: 7, after: "" }],
   ["(leases-keep-alive)", { leases: [] }],
   ["(leases)", { after: 0, limit: 1000 }],
-])("%s has its fields and defaults", (text, fields) => {
+])("%s is parsed with the expected fields and defaults", (text, fields) => {
   expect(parse(text).operation).toMatchObject({ kind: /[\w-]+/.exec(text)[0], ...fields });
 });
 
@@ -88,13 +94,15 @@ test.each([
     '(do (update "k" (if-absent)))',
     'has a condition in (update "k" (if-absent)): in a transaction, use (if …)',
   ],
-])("%s is refused", (text, problem) => expect(parse(text).problem).toBe(problem));
+])("%s is rejected with an explanation", (text, problem) =>
+  expect(parse(text).problem).toBe(problem),
+);
 
 test.each([
   '(if (= (lease "k") 1 (tag 2)) (do))',
   '(if (> (count (range "p")) 1) (do))',
   "(list (reverse))",
-])("%s is printed as it is written", (text) =>
+])("%s is printed exactly as it was written", (text) =>
   expect(formatSexp(operationToSexp(parse(text).operation))).toBe(text),
 );
 
@@ -136,7 +144,9 @@ test.each([
   [{ kind: "leases-renewed", unknown: [1, 2] }, "(leases-renewed (unknown 1 2))"],
   [{ kind: "lease-keys-listed", keys: ["a"], hasMore: true }, '(lease-keys-listed "a" more)'],
   [{ kind: "lease-keys-listed", keys: [], hasMore: false }, "(lease-keys-listed end)"],
-])("reply %# is printed", (reply, text) => expect(formatSexp(replyToSexp(reply))).toBe(text));
+])("reply %# is printed as the expected s-expression", (reply, text) =>
+  expect(formatSexp(replyToSexp(reply))).toBe(text),
+);
 
 const author = (fields: object) => ({
   kind: "register",
@@ -155,7 +165,7 @@ test.each([
     { kind: "quota", quota: { memoryBytes: 3, diskBytes: 2, historyBytes: 1 } },
     "(quota (memory 3) (disk 2) (history 1))",
   ],
-])("command %# is printed", (command, text) =>
+])("command %# is printed as the expected s-expression", (command, text) =>
   expect(formatSexp(commandToSexp(command))).toBe(text),
 );
 
@@ -188,11 +198,11 @@ test.each([
     users({ kind: "revoke-permission", role: "team", ...keys }),
     '(revoke-permission "team" "a" "b")',
   ],
-])("operation %# on rights is printed", (operation, text) =>
+])("access control operation %# is printed as the expected s-expression", (operation, text) =>
   expect(formatSexp(operationToSexp(operation))).toBe(text),
 );
 
-test("a nested transaction is not read again for each level", () => {
+test("a nested transaction is not parsed again at each level of nesting", () => {
   const readsAt = (depth: number): number => {
     let reads = 0;
     const value = Object.defineProperty({ kind: "string" }, "text", { get: () => `${++reads}` });

@@ -1,4 +1,7 @@
-/** Operations and replies as s-expressions: formatting, parsing, syntax errors. */
+/**
+ * Tests how operations and replies are formatted and parsed as s-expressions, including syntax
+ * errors.
+ */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, revision as toRevision } from "../../../src/base/ids.ts";
@@ -17,7 +20,7 @@ import {
 import { fc } from "../../harness/properties.ts";
 import { anyOperation } from "./arbitrary.ts";
 
-test("every formatted operation can be parsed", () => {
+test("every formatted operation parses back to the same operation", () => {
   fc.assert(
     fc.property(anyOperation, (operation) => {
       const parsed = parseOperation(parseSexp(formatSexp(operationToSexp(operation))));
@@ -203,7 +206,7 @@ for (const [reply, text] of replies) {
   test(`a reply is printed as ${text}`, () => expect(formatSexp(replyToSexp(reply))).toBe(text));
 }
 
-test("a command is printed with its session and its acknowledged sequence", () => {
+test("a command is printed with its session and its acknowledged sequence number", () => {
   const operation = getOperation("\xff");
   const command: StoreCommand = {
     kind: "request",

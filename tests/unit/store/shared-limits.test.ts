@@ -1,4 +1,7 @@
-/** What keeps one program from stopping the others: the reserve, the quotas of named keys, and the share of rate limits. */
+/**
+ * Tests the mechanisms that keep one application from blocking the others: the reserve, the quotas
+ * of named keys, and the cap on the space that rate limits may use.
+ */
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
@@ -30,7 +33,7 @@ const running = (at: number, queue = "mail") => `queue/${queue}/:running/${at}`;
 const fail = (at: number, queue = "mail") =>
   batch(del(running(at, queue)), put(`queue/${queue}/:failed/${at}`, 8 * kib));
 
-/** It has jobs, a lease, and no byte left. */
+/** Returns a store that has running jobs and a lease, and no space left in its quota. */
 function fullStore(): SessionStore {
   const bench = new SessionStore();
   for (let at = 0; at < 100; at++) bench.write(put(running(at), 50));
@@ -40,7 +43,7 @@ function fullStore(): SessionStore {
   return bench;
 }
 
-/** Returns the number of accepted writes. */
+/** Repeats `write` until the store is full, and returns the number of writes that were accepted. */
 function repeatUntilRefused(write: (at: number) => { kind: string }): number {
   for (let at = 0; at < 5000; at++) if (write(at).kind === "store-full") return at;
   throw new Error("no write is refused");
@@ -54,15 +57,18 @@ test.each<[string, Operation]>([
   ["a lock of etcd", batch(onLease("jobs/694d", 0))],
   ["the failure of a job, with its error", fail(1)],
   ["the completion of a job, with a write", batch(del(running(1)), put("result", 500))],
-])("a full store accepts %s from level 3 on, also far above a lowered quota", (_, operation) => {
-  expect(fullStore().write(operation).kind).not.toBe("store-full");
-  const lowered = fullStore();
-  setQuota(lowered, 1000 * kib, 0);
-  expect(lowered.write(operation).kind).not.toBe("store-full");
-  const earlier = fullStore();
-  earlier.store.level = featureLevel(2);
-  expect(earlier.write(operation).kind).toBe("store-full");
-});
+])(
+  "from level 3, a full store accepts %s, even if the quota was lowered far below its size",
+  (_, operation) => {
+    expect(fullStore().write(operation).kind).not.toBe("store-full");
+    const lowered = fullStore();
+    setQuota(lowered, 1000 * kib, 0);
+    expect(lowered.write(operation).kind).not.toBe("store-full");
+    const earlier = fullStore();
+    earlier.store.level = featureLevel(2);
+    expect(earlier.write(operation).kind).toBe("store-full");
+  },
+);
 
 test.each<[string, Operation]>([
   ["a plain key below lock/", put("lock/a", 1)],
@@ -70,11 +76,11 @@ test.each<[string, Operation]>([
   ["a new job", batch(put("queue/mail/:waiting/1", 1))],
   ["data beside a lock", batch(lock(1), put("k", 1))],
   ["data beside a job that does not exist", batch(del(running(999)), put("k", 1))],
-])("the reserve is not for %s", (_, operation) => {
+])("the reserve cannot be used for %s", (_, operation) => {
   expect(fullStore().write(operation).kind).toBe("store-full");
 });
 
-test("each use of the reserve leaves room for the later ones, and a snapshot does not renew it", () => {
+test("each kind of write leaves part of the reserve for more important kinds, and a restart does not refill it", () => {
   const bench = fullStore();
   const start = usedBytes(bench.store);
   setQuota(bench, 1000 * kib, 0);
@@ -95,7 +101,7 @@ test("each use of the reserve leaves room for the later ones, and a snapshot doe
   expect(bench.write(lock(9000)).kind).toBe("written");
 });
 
-test("the reserve is above what the store has grown to since its last use", () => {
+test("the reserve is measured from the size that the store has grown to since the reserve was last used", () => {
   const bench = fullStore();
   bench.write(lock(1));
   setQuota(bench, 3000 * kib);
@@ -104,7 +110,7 @@ test("the reserve is above what the store has grown to since its last use", () =
   expect(bench.write(lock(2)).kind).toBe("written");
 });
 
-test("locks have leases when others have taken all", () => {
+test("locks can still get leases after other clients have reached the lease limit", () => {
   const bench = new SessionStore();
   const { leases } = bench.store;
   leases.limits = { ...leases.limits, leasesMax: 20 };
@@ -114,7 +120,7 @@ test("locks have leases when others have taken all", () => {
   ]);
 });
 
-test("new rate limits take a fifth of the quota, known ones a quarter, and other keys the rest", () => {
+test("new rate limits may use a fifth of the quota and existing ones a quarter, leaving the rest for other keys", () => {
   const bench = new SessionStore();
   setQuota(bench, 100_000);
   const admit = (at: number) =>
@@ -132,7 +138,7 @@ test("new rate limits take a fifth of the quota, known ones a quarter, and other
 
 let keyCount = 0;
 
-/** Returns a function that writes with the key. */
+/** Creates a named key with a quota, and returns a function that writes using that key. */
 function createKey(bench: SessionStore, name: string, write: string[], quotaBytes: number) {
   const id = (++keyCount).toString(16).padStart(32, "0");
   const key = { id, secret: 1, createdAt: 0, expiresAt: null };
@@ -164,7 +170,7 @@ test.each<[string, number, Operation]>([
   ],
   ["a job", 160 + 2 * 22, put("queue/web/m/:waiting/1", 0)],
 ])(
-  "%s needs %d bytes of the quota of its key, which counts earlier keys",
+  "%s needs %d bytes of the named key's quota, which includes data that existed before the key",
   (_, bytes, operation) => {
     for (const missing of [0, 1]) {
       const bench = new SessionStore();
@@ -180,7 +186,7 @@ test.each<[string, number, Operation]>([
   },
 );
 
-test("a key above its quota can delete, fail its jobs, and take a bounded number of locks", () => {
+test("a named key that is over its quota can still delete keys, fail its jobs, and acquire a limited number of locks", () => {
   const bench = new SessionStore();
   for (const key of ["web/a", "web/b", running(1, "web/m")]) bench.write(put(key, 500 * kib));
   bench.write(put(running(2, "web/m"), 50));
@@ -198,7 +204,7 @@ const setKeyQuota = (name: string, quotaBytes?: number): Operation => ({
   change: { kind: "set-key-quota", name, quotaBytes },
 });
 
-test("the quota of a key is raised, lowered, removed and set again within one session", () => {
+test("a named key's quota can be raised, lowered, removed and set again during one session", () => {
   const bench = new SessionStore();
   const write = createKey(bench, "web", ["web/"], 300);
   let count = 0;
@@ -207,7 +213,7 @@ test("the quota of a key is raised, lowered, removed and set again within one se
     bench.restart();
     return [1, 2].map(() => write(put(`web/${count++}`, 100)).kind === "written");
   };
-  // A key takes 270 bytes.
+  // Each put uses 270 bytes of the quota.
   expect([300, 810, 500, undefined, 1620].map(putsWith)).toEqual([
     ...[
       [true, false],
@@ -221,7 +227,7 @@ test("the quota of a key is raised, lowered, removed and set again within one se
   expect(levelOfOperation(setKeyQuota("web"))).toBe(3);
 });
 
-test("the sizes of overlapping prefixes stay right while keys and quotas come and go", () => {
+test("the sizes of overlapping prefixes stay correct as keys and quotas are added and removed", () => {
   const name = fc.stringMatching(/^[ab]{1,3}$/);
   const step = fc.oneof(
     fc.tuple(fc.constant("put"), name, fc.nat(300)),

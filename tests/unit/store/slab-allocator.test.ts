@@ -1,4 +1,7 @@
-/** The slab allocator: slots do not overlap, are reused, and empty slabs are released. */
+/**
+ * Tests that the slab allocator's slots do not overlap, that freed slots are reused, and that empty
+ * slabs are released.
+ */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import {
@@ -16,7 +19,7 @@ const size = fc.oneof(
   fc.integer({ min: 1, max: 200_000 }),
 );
 
-test("a slot is large enough, and at most a fifth of it is unused", () => {
+test("a slot is large enough for its record, and at most a fifth of it is wasted", () => {
   for (let bytes = 1; bytes <= 1 << 20; bytes += bytes < 4096 ? 1 : 997) {
     const room = sizeClass(bytes);
     expect(room).toBeGreaterThanOrEqual(bytes);
@@ -25,7 +28,7 @@ test("a slot is large enough, and at most a fifth of it is unused", () => {
   }
 });
 
-test("records keep their contents while others are added and removed", () => {
+test("records keep their contents while other records are added and removed", () => {
   fc.assert(
     fc.property(fc.array(size, { maxLength: 60 }), fc.integer(), (sizes, seed) => {
       const slabs = new SlabAllocator();
@@ -62,14 +65,14 @@ test("appended records keep their contents, and a history of constant size reuse
     const length = 1 + random.below(512);
     history.push({ pointer: slabs.append(length), length, mark: at % 251 });
     view(history.at(-1)!).fill(at % 251);
-    // Sometimes the history is compacted completely.
+    // Occasionally the whole history is compacted.
     while (history.length > (at % 3000 === 1500 ? 0 : 1000)) {
       const oldest = history.shift()!;
       expect(view(oldest)).toEqual(new Uint8Array(oldest.length).fill(oldest.mark));
       slabs.free(oldest.pointer);
     }
   }
-  // 1,000 records have about four slabs in total.
+  // 1,000 records fill about four slabs.
   expect(slabs.allocatedBytes).toBeLessThanOrEqual(6 << 16);
 });
 

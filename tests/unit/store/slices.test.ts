@@ -2,7 +2,7 @@ import { expect, test } from "bun:test";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import { fc } from "../../harness/properties.ts";
 
-test("changes happen in order, at once if they are few and first, and otherwise in full slices", () => {
+test("changes are applied in order: immediately if they are few and nothing is queued, and otherwise in full slices", () => {
   fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 5 }),

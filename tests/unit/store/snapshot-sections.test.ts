@@ -1,4 +1,4 @@
-/** Serialization of the store into snapshot blocks, also while the store changes. */
+/** Tests how the store is serialized into snapshot blocks, including while it is being modified. */
 
 import { describe, expect, test } from "bun:test";
 import { concat, encodeUtf8, toHex } from "../../../src/base/bytes.ts";
@@ -41,7 +41,7 @@ const anyCommand: fc.Arbitrary<StoreCommand> = fc.oneof(
   },
 );
 const anyLog = fc.array(anyCommand, { maxLength: 60, size: "max" });
-/** Some are so low that sessions, replies and versions are removed all the time. */
+/** Some of these limits are so low that sessions, replies and versions are evicted constantly. */
 const anyLimits: fc.Arbitrary<StoreLimits> = fc.record({
   sessionsMax: fc.constantFrom(3, 5, storeLimits.sessionsMax),
   sessionWindow: fc.constant(storeLimits.sessionWindow),
@@ -65,7 +65,7 @@ function createApplier(store: Store): (command: StoreCommand) => void {
   return apply;
 }
 
-/** Returns the blocks that are written. */
+/** Returns all remaining non-empty blocks, which are the blocks that would be written to disk. */
 function allBlocks(reader: StoreSerializer): SectionBlock[] {
   const blocks: SectionBlock[] = [];
   for (let block = reader.next(); block !== null; block = reader.next()) addBlock(blocks, block);
@@ -73,7 +73,7 @@ function allBlocks(reader: StoreSerializer): SectionBlock[] {
 }
 
 function addBlock(blocks: SectionBlock[], block: SectionBlock | null): void {
-  // The serializer reuses the buffer of a block, so it is copied.
+  // The block is copied because the serializer reuses its buffer.
   if (block !== null && block.bytes.length > 0)
     blocks.push({ ...block, bytes: block.bytes.slice() });
 }
@@ -85,7 +85,10 @@ function deserialize(blocks: readonly SectionBlock[]): Store {
   return builder.store;
 }
 
-/** The complete replicated state as text. Order matters where it is part of the state. */
+/**
+ * Returns the complete replicated state as a string. Order is preserved wherever it is part of the
+ * state.
+ */
 function describeStore(store: Store): string {
   const scan = store.keys.beginScan();
   const versions = readVersions(store.keys, scan).map((version) => ({
@@ -143,7 +146,7 @@ test("equal stores produce equal blocks, even if the store changes during serial
   );
 });
 
-test("a deserialized store replies to later commands like the original", () => {
+test("a deserialized store gives the same replies to later commands as the original", () => {
   fc.assert(
     fc.property(anyLog, anyLog, (before, after) => {
       const store = createStore();
@@ -198,7 +201,7 @@ test("a snapshot is correct while thousands of keys are added, changed and delet
 });
 
 test("a block can begin with many small keys and end with a large one", () => {
-  // A call visits a limited number of keys that have not changed lately.
+  // Each call visits only a limited number of keys that have not changed recently.
   const store = createStore({ historyChangesMax: 1 });
   const apply = createApplier(store);
   for (let sequence = 1; sequence <= 4000; sequence++) {
@@ -210,7 +213,7 @@ test("a block can begin with many small keys and end with a large one", () => {
   expect(describeStore(deserialize(blocks))).toBe(describeStore(store));
 });
 
-test("each call visits a bounded number of keys, also if all of them have changed recently", () => {
+test("each call to the serializer visits a limited number of keys, even if all of them have changed recently", () => {
   const store = createStore();
   const apply = createApplier(store);
   for (let sequence = 1; sequence <= 3000; sequence++) {
@@ -225,7 +228,7 @@ test("each call visits a bounded number of keys, also if all of them have change
   expect(pauses).toBe(11);
 });
 
-test("a snapshot is valid after clients have used the last sequence numbers and replies were deleted", () => {
+test("a snapshot is valid after clients have reached the highest sequence numbers and their replies were deleted", () => {
   const store = createStore({ ...storeLimits, replyBytesMax: 100 });
   const apply = createApplier(store);
   for (const [session, sequence] of [
@@ -242,14 +245,14 @@ test("a snapshot is valid after clients have used the last sequence numbers and 
   );
 });
 
-describe("a snapshot contains a lease as it was, although meanwhile", () => {
+describe("a snapshot contains a lease as it was when serialization started, even if afterwards", () => {
   const value = encodeUtf8("x");
   const always = { kind: "always" } as const;
   type Operation = Extract<StoreCommand, { kind: "request" }>["operation"];
   const attach = (key: string, lease: number): Operation => ({
     ...{ kind: "put", key, value, condition: always, expiry: { kind: "lease", lease } },
   });
-  // Lease 4 has the key "a", lease 5 has none.
+  // Lease 4 has the key "a", and lease 5 has no keys.
   const changes: readonly (readonly [string, Operation])[] = [
     ["a new key is attached to it", attach("new", 4)],
     ["a key is attached to it that had no lease", attach("free", 4)],
@@ -281,7 +284,7 @@ describe("a snapshot contains a lease as it was, although meanwhile", () => {
   }
 });
 
-/** The blocks of a store with two keys, each with its own lease. */
+/** Returns the snapshot blocks of a store with two keys, each with its own lease. */
 function leasedStore(): SectionBlock[] {
   const store = createStore();
   const apply = createApplier(store);
@@ -298,7 +301,10 @@ function leasedStore(): SectionBlock[] {
   return allBlocks(new StoreSerializer(store));
 }
 
-/** Returns the result of the last block. */
+/**
+ * Loads the blocks and returns the result of adding the last one, or "unfinished" if it was added
+ * but the store is incomplete.
+ */
 function addBlocks(blocks: readonly SectionBlock[]): string {
   const builder = new StoreDeserializer(createStore());
   const results = blocks.map((block) => builder.add(block));
@@ -325,7 +331,7 @@ test("malformed blocks are rejected", () => {
   expect(addBlocks([{ ...head, bytes: head.bytes.slice().fill(0xff, 12, 18) }])).toBe("malformed");
   expect(addBlocks([{ kind: 99, bytes: keys.bytes }])).toBe("unknown-section");
   expect(addBlocks([head, keys])).toBe("added");
-  // Without its lease, a key would never be deleted.
+  // A key whose lease is missing would never be deleted.
   const oneLease = { ...leases, bytes: leases.bytes.subarray(0, 19) };
   expect(addBlocks([head, oneLease, keys])).toBe("unfinished");
 });

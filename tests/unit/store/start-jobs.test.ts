@@ -1,4 +1,7 @@
-/** A take passes over the jobs that have crashed their workers, whether or not the queue has an index. */
+/**
+ * Tests that a take skips jobs that have crashed their workers, whether or not the queue has an
+ * index.
+ */
 import { expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { keys, Queue } from "./queue-store.ts";
@@ -6,7 +9,7 @@ import { keys, Queue } from "./queue-store.ts";
 test.each([
   ["without", []],
   ["with", [{ id: 0, group: "a", delayMs: 1e9 }]],
-])("a take starts at most `suspectsMax` suspects in a queue %s groups", (_, groupedJobs) => {
+])("a take starts at most `suspectsMax` suspect jobs in a queue %s groups", (_, groupedJobs) => {
   const queue = new Queue();
   queue.add(groupedJobs);
   for (const [id, expiries] of [2, 1, 3, 0, 2, 0].entries()) {

@@ -21,7 +21,7 @@ import { storeDifference } from "../../simulator/checkers/store-checker.ts";
 import { StoreModel } from "../../simulator/checkers/store-model.ts";
 import { anyOperation } from "./arbitrary.ts";
 
-/** Low limits, so that a short run reaches all of them. */
+/** Limits that are low enough for a short run to reach all of them. */
 const tight = { ...firstLevelLimits, sessionsMax: 3, sessionWindow: 3, sessionIdleMs: 50 };
 
 const anyCommand: fc.Arbitrary<StoreCommand> = fc.oneof(
@@ -39,7 +39,7 @@ const anyCommand: fc.Arbitrary<StoreCommand> = fc.oneof(
     weight: 6,
     arbitrary: fc.record({
       kind: fc.constant("request" as const),
-      // Small session ids, so that sessions exist, have expired, or never existed.
+      // Small session IDs give a mix of sessions that exist, have expired or never existed.
       session: fc.integer({ min: 1, max: 12 }),
       sequence: fc.integer({ min: 1, max: 8 }),
       acknowledged: fc.integer({ min: 1, max: 6 }),
@@ -47,13 +47,14 @@ const anyCommand: fc.Arbitrary<StoreCommand> = fc.oneof(
     }),
   },
 );
-// Fixed length: by default, fast-check generates logs of about five entries, which reach no limit.
+// The size is set explicitly, because by default fast-check generates logs of about five entries,
+// which are too short to reach any limit.
 const anyLog = fc.array(fc.tuple(anyCommand, fc.oneof(fc.nat(3), fc.nat(60))), {
   maxLength: 60,
   size: "max",
 });
 
-test("the store gives the same replies as the model of the simulator, and has the same contents", () => {
+test("the store has the same replies and contents as the simulator's reference model", () => {
   fc.assert(
     fc.property(anyLog, anyOperation, (log, read) => {
       const store = createStore(tight);
@@ -74,7 +75,7 @@ test("the store gives the same replies as the model of the simulator, and has th
   );
 });
 
-test("transactions that move keys between leases give the same replies and leases as the model", () => {
+test("transactions that move keys between leases produce the same replies and leases as in the model", () => {
   const key = fc.constantFrom("a", "b", "c");
   const step: fc.Arbitrary<TxnOperation> = fc.oneof(
     key.map((key) => ({ kind: "delete", key }) as const),
@@ -96,7 +97,7 @@ test("transactions that move keys between leases give the same replies and lease
     fc.property(fc.array(transaction, { minLength: 1, maxLength: 4 }), (transactions) => {
       const store = createStore();
       const model = new StoreModel();
-      // The leases 2 and 3 end with their last key.
+      // Leases 2 and 3 belong to TTLs, so each ends when its last key is removed.
       const operations = [withOwnLease("a"), withOwnLease("b"), ...transactions, leases];
       const requests = operations.map((operation, at): StoreCommand => {
         return { ...{ kind: "request", session: 1, sequence: at + 1, acknowledged: 1 }, operation };
@@ -130,7 +131,7 @@ test("the model returns the state at any earlier index", () => {
   expect(read(3)).toMatchObject({ revision: revision(3), value: encodeUtf8("two") });
 });
 
-test("a read in the log and a direct read give the same reply", () => {
+test("a read through the log returns the same reply as a direct read", () => {
   fc.assert(
     fc.property(fc.array(anyOperation, { maxLength: 40, size: "max" }), (operations) => {
       const client = clientOf(createStore());
@@ -165,7 +166,7 @@ test("the pages of a list together contain all keys, for any page size", () => {
   );
 });
 
-test("a page ends before the byte limit, but has at least one key", () => {
+test("a page stays within the byte limit, but always has at least one key", () => {
   const client = clientOf(createStore());
   const large = new Uint8Array(firstLevelLimits.valueBytesMax);
   client(put("a", "small"));
@@ -199,7 +200,7 @@ test.each<[string, (number: number) => string]>([
   const order = new OrderedKeys();
   const present = new Set<string>();
   for (let step = 0; step < 30_000; step++) {
-    // First it grows, so that blocks are split; then it shrinks until it is empty.
+    // The set first grows, which splits blocks, and then shrinks until it is empty.
     const key = keyOf(random.below(9_000));
     const grows = random.below(10) < (step < 18_000 ? 8 : 1);
     if (grows && !present.has(key)) {
@@ -244,7 +245,7 @@ test("a range is deleted completely, or not at all if it has too many keys or by
   expect(deleted(largeKeys + 1, keyBytesMax)).toEqual({ reply: tooLarge, left: largeKeys + 3 });
 });
 
-test("a list visits no keys outside its range, except the next one", () => {
+test("a list visits only one key beyond its range", () => {
   const client = clientOf(createStore());
   for (let at = 0; at < 10_000; at++) client(put(`key${(at * 7919) % 10_000}`, ""));
   const { keys } = client.store;
@@ -270,7 +271,7 @@ function keysInOrder(store: Store): string[] {
 
 type Client = ((operation: Operation) => Reply) & { readonly store: Store };
 
-/** Applies operations through the log, one after the other, within one session. */
+/** Returns a function that applies operations as consecutive log entries in a single session. */
 function clientOf(store: Store): Client {
   let index = 1;
   const time = millis(0);

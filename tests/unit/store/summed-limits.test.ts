@@ -1,4 +1,7 @@
-/** Limits that no single item reaches, only the sum of several. Each is tested at the limit and one beyond it. */
+/**
+ * Tests limits that are reached only by the sum of several items. Each is tested exactly at the
+ * limit and just above it.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { logIndex, millis } from "../../../src/base/ids.ts";
@@ -27,7 +30,7 @@ const putOn = (lease: number, key: string) =>
   putOperation(key, new Uint8Array(0), { expiry: { kind: "lease", lease } });
 const times = <Item>(count: number, item: Item): Item[] => Array(count).fill(item);
 
-/** A store with one session. */
+/** Returns a store with the given limits and one session. */
 function storeWith(limits: Partial<StoreLimits>) {
   const store = createStore(limits);
   let index = 0;
@@ -43,13 +46,13 @@ function storeWith(limits: Partial<StoreLimits>) {
   return { store, apply, run, grant };
 }
 
-describe.each([1, 2])("at level %d, a transaction is too large by the sum of", (level) => {
+describe.each([1, 2])("at level %d, the limits on a transaction apply to the sum of", (level) => {
   const limits = limitsAt(level);
   const { requestBytesMax, txnOperationsMax, compareNodesMax } = limits;
   const exists: Compare = { kind: "exists", keys: "k" };
-  /** A condition of this many comparisons and operators. */
+  /** Returns a condition that consists of `count` comparisons and operators in total. */
   const nodes = (count: number): Compare => ({ kind: "and", operands: times(count - 1, exists) });
-  /** With a key of one byte, half of the limit. */
+  /** The value size that, with a one-byte key, uses exactly half of the request limit. */
   const half = requestBytesMax / 2 - 1;
 
   const sums: Record<string, (excess: number) => Operation> = {
@@ -83,7 +86,7 @@ describe.each([1, 2])("at level %d, a transaction is too large by the sum of", (
   });
 });
 
-describe("a transaction changes nothing if it exceeds a limit by the sum of", () => {
+describe("a transaction has no effect if it exceeds the limit on the total of", () => {
   test("its changes", () => {
     const { run, store } = storeWith({ changeBytesMax: 3 * (storeLimits.changeHeaderBytes + 11) });
     const three = (excess: number) => txn([put("a", 10), put("b", 10), put("c", 10 + excess)]);
@@ -103,7 +106,7 @@ describe("a transaction changes nothing if it exceeds a limit by the sum of", ()
     expect(store.keys.size).toBe(3);
   });
 
-  test("its replies, also those of a nested one", () => {
+  test("its replies, including those of a nested transaction", () => {
     const { run, store } = storeWith({ txnReplyBytesMax: 25_000 });
     run(put("k", 10_000));
     const get = getOperation("k");
@@ -118,10 +121,10 @@ describe("a transaction changes nothing if it exceeds a limit by the sum of", ()
 describe.each([
   ["number", { leaseKeysMax: 3 }],
   ["total length", { leaseKeyBytesMax: 6 }],
-])("the %s of the keys of a lease", (_, limits) => {
+])("the limit on the %s of a lease's keys", (_, limits) => {
   const full = { kind: "lease-limit", of: "keys" } as const;
 
-  test("counts the keys of all earlier puts, and a key that is written again once", () => {
+  test("includes the keys of all earlier puts, and counts an overwritten key only once", () => {
     const { run, grant } = storeWith(limits);
     grant(7);
     for (const key of ["k1", "k1", "k2", "k3", "k3"])
@@ -129,7 +132,7 @@ describe.each([
     expect(run(putOn(7, "k"))).toEqual(full);
   });
 
-  test("counts all puts of a transaction together with the earlier ones", () => {
+  test("includes all puts in a transaction as well as the earlier puts", () => {
     const { run, grant, store } = storeWith(limits);
     grant(7);
     run(putOn(7, "k1"));
@@ -138,7 +141,7 @@ describe.each([
     expect(run(txn([putOn(7, "k2"), putOn(7, "k3")])).kind).toBe("transacted");
   });
 
-  test("does not count a key that was deleted or has moved to another lease", () => {
+  test("excludes keys that were deleted or moved to another lease", () => {
     const { run, grant } = storeWith(limits);
     for (const lease of [7, 8]) grant(lease);
     for (const key of ["k1", "k2", "k3"]) run(putOn(7, key));
@@ -149,7 +152,7 @@ describe.each([
   });
 });
 
-test("granted leases and those of puts with a TTL share one limit", () => {
+test("granted leases and the leases of puts with a TTL count toward the same limit", () => {
   const { run, grant } = storeWith({ leasesMax: 2 });
   const withTtl = (key: string) =>
     run(putOperation(key, new Uint8Array(0), { expiry: { kind: "ttl", ttlMs: 1000 } }));
@@ -160,7 +163,7 @@ test("granted leases and those of puts with a TTL share one limit", () => {
 test.each([
   ["number", { expiryKeysMax: 4 }],
   ["total length", { deletedKeyBytesMax: 8 }],
-])("one entry expires leases until the %s of all their keys reaches the limit", (_, limits) => {
+])("a single entry expires leases until the %s of their keys reaches the limit", (_, limits) => {
   const { run, grant, apply } = storeWith(limits);
   const leases = [5, 6, 7];
   for (const lease of leases) {

@@ -1,4 +1,8 @@
-/** The step "take" on a queue with limits and groups: its limits and its cost, and the order at feature level 4. job-index.test.ts has that of level 5. */
+/**
+ * Tests the `take` step on a queue with limits and groups: how it enforces the limits, what it
+ * costs, and the order of jobs at feature level 4. The order at level 5 is tested in
+ * job-index.test.ts.
+ */
 
 import { expect, spyOn, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -18,7 +22,10 @@ import { operationToSexp, parseOperation } from "../../../src/store/operations/s
 import { validateOperation } from "../../../src/store/operations/validation.ts";
 import { type Job, keys, plainRank, Queue, times } from "./queue-store.ts";
 
-/** The rules, by a search of all jobs. A group gets a turn when it begins to wait, and with each start. */
+/**
+ * A reference model that applies the scheduling rules by searching all jobs. A group moves to the
+ * back of the round robin when it begins to wait, and whenever it starts a job.
+ */
 class Model {
   waiting: (Job & { key: string })[] = [];
   running: (Job & { key: string })[] = [];
@@ -55,7 +62,7 @@ class Model {
 }
 
 test.each(times(6, (seed) => seed))(
-  "at level 4, jobs start in the order of the model, seed %d",
+  "at level 4, jobs start in the same order as in the model (seed %d)",
   (seed) => {
     const random = seededRandom(seed);
     const pick = <T>(...choices: T[]): T => choices[random.below(choices.length || 1)];
@@ -138,7 +145,7 @@ test.each(times(6, (seed) => seed))(
   },
 );
 
-/** The keys that the store passes or looks up for a take of one job. */
+/** Returns the number of keys that the store scans or looks up in order to take one job. */
 function costOfTake(queue: Queue): number {
   const [free] = queue.add([{ id: -1, group: "free", priority: 2 ** 30 }]);
   const original = KeyTable.prototype.keysFrom;
@@ -156,13 +163,13 @@ function costOfTake(queue: Queue): number {
   }
 }
 
-// `JOBS=1000000 bun test --timeout 600000` takes a minute.
+// For a larger run, use `JOBS=1000000 bun test --timeout 600000`, which takes about a minute.
 const many = Number(process.env.JOBS ?? 3000);
 
 test.each([
   ["one group, each with its own priority", (id: number) => ({ id, group: "a", priority: id })],
   ["groups of ten", (id: number) => ({ id, group: `g${Math.floor(id / 10)}` })],
-])(`a take costs the same with 20 and with ${many} blocked jobs in %s`, (_, jobOf) => {
+])(`a take costs the same with 20 as with ${many} blocked jobs in %s`, (_, jobOf) => {
   const [few, more] = [20, many].map((jobs) => {
     const queue = new Queue();
     queue.setLimits({ runningPerGroup: 1 });
@@ -173,7 +180,7 @@ test.each([
   expect([more, few > 10]).toEqual([few, true]);
 });
 
-test("a job of a full group costs one scan of the keys, and its value is copied once", () => {
+test("a job in a group at its limit costs one key scan, and its value is copied only once", () => {
   const queue = new Queue();
   queue.setLimits({ runningPerGroup: 1 });
   queue.add(times(150, (id) => ({ id, group: `g${id % 50}` })));
@@ -188,7 +195,7 @@ test("a job of a full group costs one scan of the keys, and its value is copied 
           ([key], at) => key.includes("_grouped/") && mock.results[at].value !== undefined,
         ).length,
     );
-    // The others look for delayed jobs, and for a job that the freed slots let start.
+    // The few extra scans look for delayed jobs, and for a job that can start in the freed slots.
     expect(scans).toBeLessThan(55);
     expect(copies).toBe(50);
   } finally {
@@ -196,7 +203,7 @@ test("a job of a full group costs one scan of the keys, and its value is copied 
   }
 });
 
-test("after a change of the limit, the most urgent job starts first among more groups than a step sorts", () => {
+test("after the limit changes, the highest-priority job starts first even if there are more groups than one step can sort", () => {
   const queue = new Queue();
   const groups = times(1200, (at) => `g${at}`);
   const drain = (limit: number): number[] => {
@@ -219,14 +226,14 @@ test("after a change of the limit, the most urgent job starts first among more g
   expect(drain(2)).toEqual([1199, 1198]);
 });
 
-test("at level 4, the most urgent of more delayed jobs than a step sorts starts first", () => {
+test("at level 4, the highest-priority job starts first even if there are more delayed jobs than one step can sort", () => {
   const queue = new Queue(4);
   queue.add(times(1200, (id) => ({ id, group: `g${id % 7}`, priority: -id, delayMs: 2 })));
   expect(queue.take(1)).toMatchObject({ ids: [], nextMs: 1 });
   expect([queue.take(1).ids, queue.take(1).ids]).toEqual([[], [1199]]);
 });
 
-test("a full store starts the delayed jobs of more groups than its reserve can index", () => {
+test("a full store starts delayed jobs even if their groups are too many to index within the reserve", () => {
   const queue = new Queue();
   queue.add(times(1500, (id) => ({ id, group: `g${id}`, delayMs: 1 })));
   const quota = { memoryBytes: usedBytes(queue.store), diskBytes: 1e12, historyBytes: 1 << 20 };
@@ -244,7 +251,7 @@ test.each([
   ["level 3", { ranked: keys.ranked, label: "0~w" }, null],
   ["level 2", {}, 1000],
 ])(
-  "a worker of %s obeys the limits, takes no job of a group, and gets its own reply",
+  "a %s worker obeys the limits, takes no grouped jobs, and gets a reply in its own format",
   (_, fields, nextMs) => {
     const queue = new Queue();
     queue.add([
@@ -261,7 +268,7 @@ test.each([
   },
 );
 
-test("the tighter of two rates decides, and both count each start", () => {
+test("the stricter of two rate limits applies, and each start counts toward both", () => {
   const queue = new Queue();
   const own = { ranked: keys.ranked, withGroups: true, rateJobs: 2, rateWindowMs: 1000 };
   queue.add(times(9, (id) => ({ id })));
@@ -271,7 +278,7 @@ test("the tighter of two rates decides, and both count each start", () => {
   expect(queue.take(9)).toMatchObject({ ids: [2], nextMs: 4998, blockedBy: "rate", rateRoom: 0 });
 });
 
-test("at level 4, the group of a schedule has one place under any limit, and no worker is told to ask again", () => {
+test("at level 4, a schedule's group has one slot regardless of the limit, and workers are not told to retry", () => {
   const queue = new Queue(4);
   queue.setLimits({ runningPerGroup: 2 });
   queue.add([1, 2].map((id) => ({ id, group: groupOfSchedule("s") })));
@@ -280,7 +287,7 @@ test("at level 4, the group of a schedule has one place under any limit, and no 
   expect(queue.take(9)).toMatchObject({ ids: [], nextMs: null, blockedBy: "running" });
 });
 
-test("at level 4, a delete of all waiting jobs by their prefix leaves no index", () => {
+test("at level 4, deleting all waiting jobs by prefix also deletes their index keys", () => {
   const queue = new Queue(4);
   queue.add([
     { id: 1, group: "a" },
@@ -291,7 +298,7 @@ test("at level 4, a delete of all waiting jobs by their prefix leaves no index",
   expect(queue.keysBelow("queue/")).toEqual([keys.clock, keys.lastTurns]);
 });
 
-test("below level 4, the key `limits` is an ordinary one", () => {
+test("below level 4, `limits` is an ordinary key", () => {
   const queue = new Queue();
   queue.store.level = 3;
   queue.setLimits({ running: 1 });
@@ -304,7 +311,7 @@ test("below level 4, the key `limits` is an ordinary one", () => {
   ]);
 });
 
-test("at level 4, keys that another program has written into the index stop no job", () => {
+test("at level 4, junk keys that another application writes into the index do not block any jobs", () => {
   const queue = new Queue(4);
   queue.add([
     { id: 1, group: "a" },
@@ -332,7 +339,7 @@ test.each([
   `(schedule "w/" "c" "v" (arrival "${"a".repeat(233)}"))`,
   `${take} (with-groups))`,
   `${take} (with-groups) (rate-jobs 5) (rate-window 1000))`,
-])("step %# keeps its form as bytes, and needs level 4", (text) => {
+])("step %# survives an encoding round trip and requires level 4", (text) => {
   const operation = operationSchema.decode(operationSchema.encode(parse(text)))!;
   expect([formatSexp(operationToSexp(operation)), levelOfOperation(operation)]).toEqual([text, 4]);
 });
@@ -344,6 +351,6 @@ test.each([
   '(take "w/" "c" "r/" (ranked "p/") (with-groups))',
   `${take} (with-groups) (rate-jobs 5))`,
   `${take} (rate-jobs 5) (rate-window 1000))`,
-])("the invalid step %# is refused", (text) => {
+])("invalid step %# is rejected", (text) => {
   expect(validateOperation(parse(text))).toBe("invalid-queue-step");
 });

@@ -1,4 +1,7 @@
-/** The clock of the store, the times of its revisions, and scheduled keys on both scales. */
+/**
+ * Tests the store's clock, the timestamps of its revisions, and scheduled keys in both cluster time
+ * and real time.
+ */
 import { expect, test } from "bun:test";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { realTime, setClock, unsetClock, useClock } from "../../../src/store/time/clock.ts";
@@ -14,7 +17,11 @@ const start = Date.UTC(2030, 0);
 const hourMs = 3_600_000;
 const time = (unixMs: number, doubtMs = 0) => ({ kind: "time", unixMs, doubtMs }) as const;
 
-/** Each step is a time of day in hours after the start, with a doubt; "use" is a request. */
+/**
+ * Each step is either a wall-clock reading with an optional uncertainty ("doubt"), both in hours,
+ * or "use", which stands for a request. Readings are relative to `start`. The last column is the
+ * expected real time.
+ */
 test.each([
   ["a step forward has passed", [[5]], 5],
   ["a step back changes nothing", [[-5]], 0],
@@ -27,7 +34,7 @@ test.each([
   ["also if another doubt follows", [[0, 5], "use", [5, 1000]], 0],
   ["a downtime has passed while one clock is far ahead", [[0, 1000], "use", [5, 1000]], 5],
   ["a doubt ends when the clocks agree", [[0, 5], "use", [0], "use", [5]], 5],
-] as const)("real time: %s", (_, steps, hours) => {
+] as const)("real time after a change of the wall clock: %s", (_, steps, hours) => {
   let clock = setClock(unsetClock, 0, time(start));
   for (const step of steps)
     clock =
@@ -41,7 +48,7 @@ test("a client cannot set the time", () => {
   expect(new SessionStore().machine.validate(encodeCommand(time(start)))).toBeNull();
 });
 
-test("a snapshot keeps the clock and the time of each revision", () => {
+test("a snapshot preserves the clock and each revision's timestamp", () => {
   const one = new SessionStore();
   one.write(put("before", 1));
   one.apply(time(start));
@@ -55,7 +62,7 @@ test("a snapshot keeps the clock and the time of each revision", () => {
   expect(times).toEqual([undefined, start + 1, start - hourMs + 1]);
 });
 
-test("the table of times stays bounded: recent times are exact, and older ones rounded down", () => {
+test("the table of revision timestamps stays bounded, with recent times exact and older times rounded down", () => {
   const store = {
     ...{ time: 0, clock: setClock(unsetClock, 0, time(start)) },
     ...{ keys: { revision: 0 }, revisionTimes: createRevisionTimes() },
@@ -92,14 +99,14 @@ function take(one: SessionStore, fields = {}) {
   return { values: items.map(({ value }) => value[0]), nextMs };
 }
 
-test("keys of level 2 keep their remaining time when the store learns the time of day", () => {
+test("keys scheduled at level 2 keep their remaining delay when the store first learns the wall-clock time", () => {
   const one = new SessionStore();
   one.write(schedule(1, 1000));
   one.apply(time(start));
   expect(take(one, { time: "cluster" })).toEqual({ values: [], nextMs: 998 });
 });
 
-test("a take of either level gets the keys of both scales in the order in which they were due", () => {
+test("a take from either level returns cluster-time and real-time keys in the order in which they became due", () => {
   for (const fields of [{}, { time: "cluster" }]) {
     const one = new SessionStore();
     one.apply(time(start));
@@ -111,7 +118,7 @@ test("a take of either level gets the keys of both scales in the order in which 
   }
 });
 
-test("downtime makes a delayed key due, but not a running one, and no clock key is needed", () => {
+test("downtime counts toward a key's delay but not toward a running key's lease, and no clock key is needed", () => {
   const one = new SessionStore();
   one.apply(time(start));
   one.write(schedule(1, 0, { time: "real" }));
@@ -123,7 +130,7 @@ test("downtime makes a delayed key due, but not a running one, and no clock key 
   expect(one.store.keys.has("clock")).toBe(false);
 });
 
-test("a moment is one of the time of day, also after the clock was set back", () => {
+test("`runAt` refers to wall-clock time, even after the clock has been set back", () => {
   const one = new SessionStore();
   one.apply(time(start + hourMs));
   one.apply(time(start));

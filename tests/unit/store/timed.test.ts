@@ -1,4 +1,7 @@
-/** The steps "schedule", "take" and "admit": their encoding, their text, their level, and the bounds of the sliding window. */
+/**
+ * Tests the `schedule`, `take` and `admit` steps: their encoding, their text form, their feature
+ * level, and the bounds of the sliding window.
+ */
 import { expect, test } from "bun:test";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { operationSchema } from "../../../src/store/operations/encoding.ts";
@@ -14,7 +17,7 @@ test.each([
   '(do (take "w/" "clock" "r/" (delay 5) (limit 0)))',
   '(admit "k" 100 60000 (cost 2))',
   '(if (not (or (= (count (range "a")) 2))) (get "k"))',
-])("%s keeps its form as bytes, and needs level 2", (text) => {
+])("%s survives an encoding round trip and requires level 2", (text) => {
   const operation = operationSchema.decode(operationSchema.encode(parse(text)))!;
   expect([formatSexp(operationToSexp(operation)), levelOfOperation(operation)]).toEqual([text, 2]);
 });
@@ -26,7 +29,7 @@ test.each([
   '(take "w/" "clock" "r/" (label ""))',
   '(do (admit "k" 100 60000 (look)))',
   '(admit "k" 100 60000 (cost 2) (refund))',
-])("%s keeps its form as bytes, and needs level 3", (text) => {
+])("%s survives an encoding round trip and requires level 3", (text) => {
   const operation = operationSchema.decode(operationSchema.encode(parse(text)))!;
   expect([formatSexp(operationToSexp(operation)), levelOfOperation(operation)]).toEqual([text, 3]);
 });
@@ -37,11 +40,11 @@ test.each([
   ['(schedule "w/" "" "v")', "key-empty"],
   [`(take "w/" "clock" "${"r".repeat((3 << 19) - 20)}")`, "key-too-long"],
   ['(do (take "w/" "clock" "r/" (limit 1001)))', "limit-out-of-range"],
-])("the invalid step %# is refused", (text, reason) => {
+])("invalid step %# is rejected", (text, reason) => {
   expect(validateOperation(parse(text))).toBe(reason);
 });
 
-test("a window with more calls than records is never exceeded, and loses at most 1/63 of its length", () => {
+test("a sliding window with more calls than it can record never exceeds its limit, and delays calls by at most 1/63 of its length", () => {
   const step = { kind: "admit", key: "k", limit: 300, windowMs: 1000, cost: 1 } as const;
   const admitted: number[] = [];
   let value: Uint8Array | null = null;

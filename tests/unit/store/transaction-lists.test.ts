@@ -1,9 +1,9 @@
-/** The lists of one transaction share the size of its reply. */
+/** Tests that the lists in a transaction share the size limit of its reply. */
 import { expect, test } from "bun:test";
 import { listAllKeys } from "../../../src/store/operations/command.ts";
 import { put, SessionStore } from "./session-store.ts";
 
-test("a list is left for a later request once the lists before it have filled the reply", () => {
+test("a list is deferred to a later request if the lists before it have filled the reply", () => {
   const session = new SessionStore();
   session.write(put("k", Math.floor(0.4 * session.store.keys.limits.valueBytesMax)));
   const success = Array(3).fill({ ...listAllKeys, includeValues: true });
