@@ -1,4 +1,4 @@
-/** Chromium for the tests of the pages. */
+/** Launches Chromium for the browser tests. */
 import { type BrowserContext, chromium, type Page } from "playwright-core";
 import { lacks } from "../../harness/skip.ts";
 
@@ -7,12 +7,12 @@ const executablePath =
 
 export const lacksChromium = (): boolean => lacks("Chromium on the PATH", executablePath !== null);
 
-/** Ends a test that hangs. No test depends on the speed of the machine. */
+/** Only there to abort a test that hangs. No test depends on the speed of the machine. */
 const timeoutMs = 120_000;
 
 export class TestBrowser {
   readonly #context: BrowserContext;
-  /** Errors of the pages, and requests to other places than `allowed`. */
+  /** Errors that the pages reported, and requested URLs that do not match `allowed`. */
   readonly problems: string[] = [];
 
   constructor(context: BrowserContext) {
@@ -20,12 +20,12 @@ export class TestBrowser {
   }
 
   static async launch(): Promise<TestBrowser> {
-    // An emulated GPU only costs CPU time.
+    // An emulated GPU would only waste CPU time.
     const browser = await chromium.launch({
       executablePath: executablePath!,
       args: ["--disable-gpu", "--disable-software-rasterizer"],
     });
-    // The pages are tabs of one window, because each window starts several processes of its own.
+    // All pages open as tabs of one window, because each new window starts several processes.
     return new TestBrowser(await browser.newContext());
   }
 

@@ -1,4 +1,7 @@
-/** The console of a real cluster with 100,000 keys: daily work with keys, locks, queues and backups. */
+/**
+ * Tests the web UI on a real cluster with 100,000 keys, covering everyday work with keys, locks,
+ * queues and backups.
+ */
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "bun:test";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
@@ -12,11 +15,11 @@ import { button, lacksChromium, TestBrowser } from "./browser.ts";
 const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
 
-describe.skipIf(lacksChromium())("the console", () => {
+describe.skipIf(lacksChromium())("the web UI", () => {
   let cluster: RealCluster;
   let browser: TestBrowser;
   let boat: Boat;
-  /** With the link of `cluster up`. */
+  /** The page opened with the link that `cluster up` prints. */
   let page: Page;
 
   const open = (fragment: string) =>
@@ -48,12 +51,13 @@ describe.skipIf(lacksChromium())("the console", () => {
   });
 
   afterEach(async () => {
-    // The link of a view leads to where the user has left it, so leave each view at its start.
+    // A view's link returns to where the user left that view, so reset each view to its start page.
     for (const view of ["keys", "queues", "cluster"]) {
       await show(`#view=${view}`);
       await page.evaluate("new Promise((done) => requestAnimationFrame(() => setTimeout(done)))");
     }
-    // Leaves only the customers. Queues and locks are keys too.
+    // Delete everything except the customers. This also removes queues and locks, which are stored
+    // as keys.
     await boat.delete({ to: "customers/" });
     await boat.delete({ from: "customers0" });
     expect(browser.problems.splice(0)).toEqual([]);
@@ -65,7 +69,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await cluster?.destroy();
   });
 
-  test("a new user finds a key among 100,000, changes it, sees who changed it before, undoes the change, and revokes that program's key", async () => {
+  test("a new user finds a key among 100,000, edits it, undoes the edit, sees which application created it, and revokes that application's named key", async () => {
     const secret = await boat.createKey("billing", { write: "customers/" });
     await using billing = await connect({ nodes: `127.0.0.1:${basePort}`, secret });
     const key = "customers/187654-acme";
@@ -95,7 +99,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await boat.delete(key);
   });
 
-  test("a long value is edited in parts and saved as a whole, and the keyboard keeps its place", async () => {
+  test("a long value is edited in parts and saved as a whole, without losing keyboard focus", async () => {
     const users = Array.from({ length: 3000 }, (_, id) => ({ id, name: `user ${id}` }));
     const hasFocus = (name: string) => page.locator(":focus", { hasText: name }).waitFor();
     await boat.put("long", users);
@@ -120,7 +124,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await hasFocus("Create");
   });
 
-  test("a TTL is set and removed, and an undo restores the expiry with the value", async () => {
+  test("a TTL can be set and removed, and undo restores the expiry along with the value", async () => {
     const expiry = async () => (await boat.get("limit"))!.expiresAt;
     const shows = (facts: RegExp) => page.locator(".facts", { hasText: facts }).waitFor();
     await boat.put("limit", "100");
@@ -143,7 +147,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await boat.delete("limit");
   });
 
-  test("a named key sees and may change only its part, in every view, until it is revoked", async () => {
+  test("in every view, a named key can see and change only its own keys, until it is revoked", async () => {
     const secret = await boat.createKey("shop", { write: "shop/", read: "prices/" });
     for (const key of ["shop/open", "prices/tea", "hidden/hidden"])
       await boat.put(key, key, { ttlMs: 600_000 });
@@ -178,8 +182,8 @@ describe.skipIf(lacksChromium())("the console", () => {
     await own.close();
   });
 
-  test("the keyboard leads through folders and pages, and a link leads back there", async () => {
-    // The list takes the focus when it opens, so it must not be open already.
+  test("folders and pages can be navigated with the keyboard, and the URL records the position", async () => {
+    // The key list receives the focus only when it opens, so start from another view.
     await show("#view=locks");
     await page
       .getByText(/^Leases/)
@@ -209,7 +213,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await show("#view=keys&name=config/color");
     await button(page, "Edit").click();
     await page.getByLabel("Value").fill("blue");
-    // The other write arrives between the user's last look and the save.
+    // Make another write arrive after the user last saw the value, but before the save.
     await page.route(/\/request\?times$/, async (route) => {
       if (route.request().postDataBuffer()?.includes("blue"))
         await boat.put("config/color", "green", { keepLease: true });
@@ -224,7 +228,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     expect(await boat.ttl("config/color")).toBeLessThan(600_000);
   });
 
-  test("markup and bytes in a key stay text; a delete asks first, and can be undone", async () => {
+  test("markup and raw bytes in a key are shown as text, and a delete needs confirmation and can be undone", async () => {
     const markup = "<img src=x onerror=alert(1)>";
     const client = await cluster.client();
     await request(client, putOperation(`odd/${markup}\xff`, new TextEncoder().encode(markup)));
@@ -244,7 +248,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await page.locator(".value-text", { hasText: markup }).waitFor();
   });
 
-  test("a lock is taken from its holder, and a failed job is retried", async () => {
+  test("an operator can force a lock to be released and retry a failed job", async () => {
     const lock = await boat.lock("deploy");
     const waiting = boat.lock("deploy", async () => undefined);
     const queue = boat.queue("mail");
@@ -277,7 +281,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     expect(await queue.counts()).toMatchObject({ waiting: 1, failed: 0 });
   });
 
-  test("a queue is paused, a delayed job is run and cancelled, and a schedule is removed", async () => {
+  test("an operator can pause a queue, run and cancel a delayed job, and remove a schedule", async () => {
     const queue = boat.queue("reminders");
     await queue.add({}, { id: "later", delayMs: 3_600_000 });
     await queue.repeat("digest", {}, { cron: "0 7 1 1 *", timeZone: "Europe/Berlin" });
@@ -300,7 +304,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     ]).toEqual([null, [], true]);
   });
 
-  test("a queue shows its limits, and why its jobs wait", async () => {
+  test("a queue shows its limits and why its jobs are waiting", async () => {
     const queue = boat.queue("limited");
     await queue.setLimits({ running: 1, runningPerGroup: 2 });
     for (const id of ["a", "b"]) await queue.add({}, { id, group: "customer/7" });
@@ -316,7 +320,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await worker.stop({ timeoutMs: 0 });
   });
 
-  test("a flood of one group is capped, paused and cancelled, and the queue is removed", async () => {
+  test("an operator can cap, pause and cancel a group that floods a queue, then remove the queue", async () => {
     const queue = boat.queue("hooks");
     await queue.addMany(Array.from({ length: 1200 }, () => ({ data: {}, group: "<b>acme" })));
     await queue.add({}, { group: "zeta" });
@@ -343,7 +347,7 @@ describe.skipIf(lacksChromium())("the console", () => {
     await page.getByText("This queue does not exist.").waitFor();
   });
 
-  test("Operation has the members, and the last backup once it has reported", async () => {
+  test("the Operation view shows the members, and the last backup once one has been reported", async () => {
     await show("#view=operation");
     await page
       .getByRole("row", { name: new RegExp(`Node 1 leader.*127.0.0.1:${basePort}.*MiB of`) })

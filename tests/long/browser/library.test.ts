@@ -1,4 +1,7 @@
-/** The npm package in Chromium, bundled as by a web application, on a page of another site than the gateway of a real cluster. */
+/**
+ * Tests the npm package in Chromium against a real cluster. The package is bundled the way a web
+ * application would bundle it, and the page has a different origin than the gateway.
+ */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "bun:test";
 import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -9,7 +12,7 @@ import { freePorts } from "../../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../../harness/real-cluster.ts";
 import { lacksChromium, TestBrowser } from "./browser.ts";
 
-/** Globals of the page. */
+/** Globals that exist in the browser page. */
 declare const library: typeof Library;
 declare const boat: Library.Boat;
 declare function killLeader(): Promise<void>;
@@ -18,7 +21,9 @@ const home = join(import.meta.dir, "../../..");
 const basePort = await freePorts();
 const gateway = `127.0.0.1:${basePort - 1}`;
 
-/** The adapter must get the build for browsers, too. */
+/**
+ * The application to bundle. It includes an adapter, which must also resolve to the browser build.
+ */
 const application = `
   import * as library from "rusty-boat";
   import { boatDriver } from "rusty-boat/unstorage";
@@ -69,7 +74,7 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
     await cluster?.destroy();
   });
 
-  test("the example of docs/reference/package.md runs", async () => {
+  test("the example in docs/reference/package.md runs", async () => {
     const document = await Bun.file(join(home, "docs", "reference", "package.md")).text();
     const [, example = ""] = /```js\nimport .*\n([\s\S]*?)```/.exec(document) ?? [];
     await page.route("**/boat-key", (route) => route.fulfill({ body: secret }));
@@ -79,7 +84,7 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
     expect((await printed).text()).toBe("blue");
   });
 
-  test("a value that is larger than a datagram is read as it was written", async () => {
+  test("a value larger than a datagram is read back unchanged", async () => {
     const large = "ü".repeat(150_000);
     const read = await page.evaluate(async (value) => {
       await boat.put("größe", value);
@@ -88,7 +93,7 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
     expect(read).toEqual([["größe", large]]);
   });
 
-  test("a lock stays exclusive and a watch misses nothing, although the leader is killed", async () => {
+  test("a lock stays exclusive and a watch misses nothing when the leader is killed", async () => {
     await page.exposeFunction("killLeader", () => cluster.runClusterCommand("kill", "leader"));
     const leader = await cluster.leader();
     const seen = await page.evaluate(async () => {

@@ -1,4 +1,4 @@
-/** The page of a real cluster: a new user kills the leader and follows a write. */
+/** Tests the web UI on a real cluster, where a new user kills the leader and traces a write. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readClusterFile } from "../../../src/devcluster/cluster-file.ts";
 import { freePorts } from "../../harness/ports.ts";
@@ -9,7 +9,7 @@ import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
 
-describe.skipIf(lacksChromium())("the page of a real cluster", () => {
+describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
   let cluster: RealCluster;
   let browser: TestBrowser;
 
@@ -29,7 +29,7 @@ describe.skipIf(lacksChromium())("the page of a real cluster", () => {
 
   const openAsOperator = () => open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
 
-  test("the page names the release of the nodes and the feature level", async () => {
+  test("shows the nodes' release and the feature level", async () => {
     const page = await openAsOperator();
     const hasText = /^Release [\d.]+: nodes 1, 2 and 3\. The feature level is \d+\.$/;
     await page.locator(".releases", { hasText }).waitFor();
@@ -37,7 +37,7 @@ describe.skipIf(lacksChromium())("the page of a real cluster", () => {
     await page.close();
   });
 
-  test("an operator disturbs the cluster from the page", async () => {
+  test("lets an operator inject faults into the cluster", async () => {
     await step("a leader is killed with a click, and the page explains the election", async () => {
       const page = await open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
       await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);

@@ -1,4 +1,7 @@
-/** The page, the WebSocket and etcd's API behind nginx, with docs/deploy/nginx.conf and with the settings that nginx has by default. */
+/**
+ * Tests the web UI, the WebSocket and the etcd API behind nginx, both with docs/deploy/nginx.conf
+ * and with nginx's default settings.
+ */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -82,7 +85,7 @@ describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", ()
     rmSync(folder, { recursive: true });
   });
 
-  test("each server accepts the names of its own list, and no others", async () => {
+  test("each server accepts only the host names on its own allowlist", async () => {
     const range = { method: "POST", body: '{"key":"YQ=="}' };
     const statuses = async (host: string) => [
       (await ask("/boat/livez", host)).status,
@@ -95,13 +98,14 @@ describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", ()
       expect((await ask(path, "boat.example")).status).toBe(403);
   });
 
-  test("a page of a listed site can write, whichever host the proxy passes on", async () => {
+  test("a page from an allowed origin can write, whichever Host header the proxy forwards", async () => {
     for (const path of ["/boat/request", "/default/request"]) {
       const from = async (origin: string) => {
         const headers = { origin, authorization: `Bearer ${secret}` };
         return (await ask(path, "boat.example:8443", { method: "POST", headers })).status;
       };
-      // 400: the request is admitted, and has no body.
+      // Status 400 means that the request passed the origin check and failed only because it has no
+      // body.
       expect([
         await from("https://boat.example:8443"),
         await from("https://other.example"),
@@ -109,7 +113,7 @@ describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", ()
     }
   });
 
-  test("HEAD has the status and the type of GET", async () => {
+  test("HEAD returns the same status and content type as GET", async () => {
     for (const path of ["", "livez", "readyz", "metrics", "status", "session", "feed", "none"]) {
       const [head, get] = await Promise.all(
         ["HEAD", "GET"].map(async (method) => {
@@ -123,7 +127,7 @@ describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", ()
     }
   });
 
-  test("the proxy passes on the first line of a watch at once", async () => {
+  test("the proxy forwards the first line of a watch immediately", async () => {
     const body = '{"create_request":{"key":"YQ=="}}';
     const reader = (await ask("/v3/watch", site, { method: "POST", body })).body!.getReader();
     expect(Buffer.from((await reader.read()).value!).toString()).toContain('"created":true');
@@ -139,14 +143,14 @@ describe.skipIf(lacks("`nginx` on the PATH", nginx !== null))("behind nginx", ()
     },
   );
 
-  test.skipIf(lacksChromium())("the page shows the cluster and writes a key", async () => {
+  test.skipIf(lacksChromium())("the web UI shows the cluster and writes a key", async () => {
     const browser = await TestBrowser.launch();
-    // The last one has no WebSocket.
+    // The last path does not forward WebSocket connections.
     for (const path of ["/boat/", "/kept", "/default/"]) {
       expect(browser.problems).toEqual([]);
       const allowed = new RegExp(`^(data:|http://${site}${path})`);
       const page = await browser.open(`http://${site}${path}#key=${secret}`, { allowed });
-      // Away from `cluster up`, the page opens on the keys.
+      // When it is not served by `cluster up`, the web UI opens in the Keys view.
       await button(page, "New key").waitFor();
       await page.getByRole("link", { name: "Cluster", exact: true }).click();
       await headline(page, /^Node 1 is the leader/);

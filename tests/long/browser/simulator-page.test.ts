@@ -1,4 +1,6 @@
-/** simulator.html in Chromium: the controls, and what the page shows after them. */
+/**
+ * Tests the controls of simulator.html in Chromium, and what the page shows after they are used.
+ */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,7 +9,7 @@ import { pathToFileURL } from "node:url";
 import { buildPage } from "../../../scripts/build/pages.ts";
 import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
-describe.skipIf(lacksChromium())("the page on the simulator", () => {
+describe.skipIf(lacksChromium())("the simulator's web UI", () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-page-"));
   const file = join(folder, "simulator.html");
   let browser: TestBrowser;
@@ -17,7 +19,7 @@ describe.skipIf(lacksChromium())("the page on the simulator", () => {
     browser = await TestBrowser.launch();
   });
 
-  // The page reports no error, and requests nothing from other hosts.
+  // The page must not report errors or send requests to other hosts.
   afterEach(() => expect(browser.problems.splice(0)).toEqual([]));
 
   afterAll(async () => {
@@ -25,11 +27,14 @@ describe.skipIf(lacksChromium())("the page on the simulator", () => {
     rmSync(folder, { recursive: true });
   });
 
-  /** The scenario ends at a fixed time, so what the page shows does not depend on the speed of the machine. */
+  /**
+   * Opens a scenario. Each scenario stops at a fixed simulated time, so the page's content does not
+   * depend on the speed of the machine.
+   */
   const open = (scenario: string, width?: number) =>
     browser.open(`${pathToFileURL(file)}#${scenario}`, width === undefined ? {} : { width });
 
-  test("kills the leader, explains the election, and links to that moment", async () => {
+  test("kills the leader, explains the election, and links to that point in time", async () => {
     const page = await open("seed=1&nodes=5&at=3000");
     await headline(page, /^Node 4 is the leader, and nodes 1, 2, 3 and 5 follow\.$/);
     await button(page, "Kill the leader").click();
@@ -53,7 +58,7 @@ describe.skipIf(lacksChromium())("the page on the simulator", () => {
     await other.close();
   });
 
-  test("follows one write through the disks of a majority", async () => {
+  test("traces a write to the disks of a majority", async () => {
     const page = await open("seed=1&nodes=3&do=10+load+0&at=1500");
     await button(page, "Put").click();
     await button(page, "Run").click();
@@ -88,7 +93,7 @@ describe.skipIf(lacksChromium())("the page on the simulator", () => {
     await page.close();
   });
 
-  test("says why there is no leader", async () => {
+  test("explains why there is no leader", async () => {
     const page = await open("seed=1&nodes=5&do=1000+kill+1&do=1000+kill+2&do=1000+kill+3&at=4000");
     await headline(
       page,
@@ -97,7 +102,7 @@ describe.skipIf(lacksChromium())("the page on the simulator", () => {
     await page.close();
   });
 
-  test("replays a seed of the tests", async () => {
+  test("replays a test seed", async () => {
     const page = await open("replay=3&steps=300");
     await page.locator(".title", { hasText: "without a failure" }).waitFor();
     expect(await page.locator(".cluster-events li").count()).toBeGreaterThan(0);

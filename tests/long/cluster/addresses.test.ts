@@ -1,4 +1,7 @@
-/** Real nodes at IPv6 addresses, with a name that cannot be resolved, and at the address of a lost node. */
+/**
+ * Tests real nodes with IPv6 addresses, with a peer name that cannot be resolved, and at the
+ * address of a lost node.
+ */
 import { afterEach, beforeAll, beforeEach, expect, test } from "bun:test";
 import { freePorts } from "../../harness/ports.ts";
 import {
@@ -28,7 +31,7 @@ async function kill(id: number): Promise<void> {
   await nodes.get(id)?.exited;
 }
 
-/** One node is enough to find the others. */
+/** Runs a `cluster` command against node 1, which is enough to discover the other nodes. */
 const cluster = (...words: readonly string[]) =>
   runExecutable(["cluster", ...words, "--json", `--nodes=${addressOf(1)}`]);
 
@@ -61,7 +64,7 @@ test("a peer name that cannot be resolved does not stop a node", async () => {
   });
 });
 
-test("nodes at IPv6 addresses are joined, replaced at the same address, asked and removed", async () => {
+test("with IPv6 addresses, a node can be replaced at the same address, leadership transferred and a node removed", async () => {
   const peers = `--peers=${[1, 2, 3].map((id) => `${id}=${addressOf(id)}`).join(",")}`;
   for (const id of [1, 2, 3]) start(id, `--listen=${addressOf(id)}`, peers);
   await expectVoters(1, 2, 3);
@@ -74,7 +77,7 @@ test("nodes at IPv6 addresses are joined, replaced at the same address, asked an
   await expectVoters(1, 2);
 });
 
-test("`cluster add` fails if the cluster already has another node with the next id", async () => {
+test("`cluster add` fails if another node in the cluster already has the next ID", async () => {
   const local = await RealCluster.up({ size: 1, basePort: basePort + 10, flags: ["--http=off"] });
   try {
     const id = local.clusterId.toString(16).padStart(12, "0");

@@ -1,6 +1,8 @@
 /**
- * Backups and restores with real processes. `BACKUP_TEST_SECONDS=30` runs the random test at its full size: for that time, and with
- * 20 restores. The test of S3 needs `weed` of SeaweedFS on the PATH.
+ * Tests backups and restores with real processes.
+ *
+ * `BACKUP_TEST_SECONDS=30` runs the randomized test at full size, which means for that many seconds
+ * and with 20 restores. The S3 test needs SeaweedFS's `weed` on the PATH.
  */
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "bun:test";
 import { readdirSync, truncateSync, writeFileSync } from "node:fs";
@@ -56,7 +58,10 @@ afterAll(() => source.destroy());
 const startEmptyCluster = async (): Promise<RealCluster> =>
   RealCluster.up({ size: 1, basePort: await freePorts(), flags: ["--http=off"] });
 
-/** The environment has nothing else, so no program finds other credentials or another endpoint. */
+/**
+ * The environment for child processes. They inherit nothing, so they cannot pick up other
+ * credentials or another endpoint.
+ */
 const environment = {
   S3_ENDPOINT: `http://127.0.0.1:${ports.s3}`,
   S3_ACCESS_KEY_ID: "test",
@@ -95,7 +100,7 @@ async function metric(name: string): Promise<number> {
   );
 }
 
-/** Waits until the backup has all that is written now. */
+/** Waits until the backup contains everything that has been written so far. */
 async function caughtUp(): Promise<void> {
   const since = Date.now();
   const isStored = async () =>
@@ -109,7 +114,7 @@ async function send(client: Client, operation: Operation): Promise<Reply> {
   return result.reply;
 }
 
-/** Returns null if writes have compacted the revision. */
+/** Reads all keys at one revision. Returns null if that revision is compacted during the read. */
 async function readAll(client: Client): Promise<{ revision: number; keys: string[] } | null> {
   const read = async (operation: Operation) => {
     const reply = await send(client, operation);
@@ -124,7 +129,7 @@ async function readAll(client: Client): Promise<{ revision: number; keys: string
 
 const fullSeconds = Number(process.env["BACKUP_TEST_SECONDS"] ?? 0);
 
-test("under load, with kills of the leader and of the backup, a restore equals a read at its revision", async () => {
+test("a restore matches a read at the same revision, even if the leader and the backup are killed under load", async () => {
   const seed = Date.now() % 1e6;
   const random = seededRandom(seed);
   await using restored = await startEmptyCluster();
@@ -187,7 +192,7 @@ test("under load, with kills of the leader and of the backup, a restore equals a
   expect((await backup.result).exit).toBe(0);
   const { restorable } = JSON.parse(await run(source, "cluster restore random --verify --json"));
   const spans: readonly { from: number; to: number }[] = restorable;
-  // If the backup was down for longer than the history lasts, it has a gap.
+  // The backup has a gap if it was down for longer than the history is retained.
   const covered = reads.filter(({ revision }) =>
     spans.some(({ from, to }) => from <= revision && revision <= to),
   );
@@ -207,7 +212,7 @@ test("under load, with kills of the leader and of the backup, a restore equals a
 const tokenOf = async (cluster: RealCluster): Promise<number> =>
   JSON.parse(await run(cluster, "client put token 1 --json")).revision;
 
-test("a prefix is restored into the running cluster, and tokens grow with each restore and import", async () => {
+test("a prefix can be restored into a running cluster, and fencing tokens keep increasing after a restore or import", async () => {
   const { lease } = JSON.parse(await run(source, "client lease grant 1h --json"));
   await run(source, `client put user/1 Ann --lease ${lease}`);
   await run(source, "client put user/2 Bob");
@@ -262,7 +267,7 @@ test("a prefix is restored into the running cluster, and tokens grow with each r
   await run(restored, "client get token");
 });
 
-test("an export completes although its revision is compacted again and again", async () => {
+test("an export completes even if its revision is compacted repeatedly", async () => {
   const client = await source.client();
   const value = new Uint8Array(100_000).fill(65);
   await Promise.all(
@@ -290,7 +295,7 @@ test("an export completes although its revision is compacted again and again", a
 });
 
 test.skipIf(lacksRelease("f6f3598a"))(
-  "release 0.1.0 imports an export, and its nodes are exported and restored",
+  "release 0.1.0 can import an export, and its cluster can be exported and restored",
   async () => {
     const { executable: program } = await buildRelease("f6f3598a");
     const old = await RealCluster.up({ size: 1, basePort: ports.old, program });
@@ -316,7 +321,7 @@ test.skipIf(lacksRelease("f6f3598a"))(
 const weed = Bun.which("weed");
 
 test.skipIf(lacks("`weed` of SeaweedFS on the PATH", weed !== null))(
-  "a backup in S3 continues after an outage of the server",
+  "a backup to S3 resumes after an S3 outage",
   async () => {
     const credentials = [
       { accessKey: environment.S3_ACCESS_KEY_ID, secretKey: environment.S3_SECRET_ACCESS_KEY },
@@ -354,14 +359,14 @@ test.skipIf(lacks("`weed` of SeaweedFS on the PATH", weed !== null))(
       secretAccessKey: environment.S3_SECRET_ACCESS_KEY,
       bucket: "backups",
     });
-    // SeaweedFS creates a bucket with its first object.
+    // SeaweedFS creates a bucket when the first object is written to it.
     await eventually(
       "S3 responds",
       () => bucket.write("boat/notes.txt", "x").catch(() => null),
       120_000,
     );
     const client = await source.client();
-    // The full copy has several parts.
+    // Write enough data that the full copy needs a multipart upload.
     for (let at = 0; at < 20; at++)
       await send(client, putOperation(`s3/${at}`, new Uint8Array(1 << 20).fill(at)));
     const backup = follow("s3://backups/boat");

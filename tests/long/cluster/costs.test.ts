@@ -1,6 +1,6 @@
 /**
- * What one call of the packed library asks of its runtime, on Node.js and on Bun. The steps of the nodes are counted in
- * tests/unit/replica/costs.test.ts.
+ * Counts the runtime operations that one call to the packed library performs, on Node.js and on
+ * Bun. tests/unit/replica/costs.test.ts counts the operations on the nodes.
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { join } from "node:path";
@@ -15,7 +15,10 @@ import { buildExecutable, RealCluster, temporaryFolder } from "../../harness/rea
 
 const basePort = await freePorts();
 
-/** Prints the steps that most puts and most gets take, so without the rare timer or status request. */
+/**
+ * A program that prints the most common operation counts for a put and for a get, which leaves out
+ * the occasional timer or status request.
+ */
 const program = `
   import crypto from "node:crypto";
   import { Socket } from "node:dgram";
@@ -72,13 +75,13 @@ describe.each([...(await findRuntimes())])("on $name", ({ path }) => {
   const stepsWith = async (options: object) =>
     JSON.parse(await output([path, join(application, "steps.mjs"), JSON.stringify(options)]));
 
-  test("a call over UDP is one datagram each way, with one deferral and no timer", async () => {
+  test("a call over UDP costs one datagram each way, one setImmediate and no timer", async () => {
     const steps = { encryptions: 1, datagrams: 1, decryptions: 1, deferrals: 1 };
     const options = { nodes: `127.0.0.1:${basePort}`, secretFile: cluster.secretFile };
     expect(await stepsWith(options)).toEqual({ put: steps, get: steps });
   });
 
-  test("a call to an embedded node is one message, without a cipher", async () => {
+  test("a call to an embedded node costs one message and no encryption", async () => {
     const steps = { messages: 1, deferrals: 1 };
     expect(await stepsWith({ data: temporaryFolder() })).toEqual({ put: steps, get: steps });
   });

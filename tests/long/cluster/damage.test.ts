@@ -37,7 +37,7 @@ afterAll(async () => {
   await cluster?.destroy();
 });
 
-/** Stops the victim, changes its log file and starts it again. */
+/** Stops the victim node, applies `change` to its log file and restarts it. */
 async function restartOn(change: (bytes: Uint8Array) => Uint8Array): Promise<void> {
   await cluster.runClusterCommand("stop", `${victim}`);
   const file = cluster.file(victim);
@@ -69,7 +69,7 @@ describe("damage in the last bytes of a node's log", () => {
         let isChanged = false;
         await restartOn((bytes) => {
           const result = change(new Uint8Array(bytes), count);
-          // The last bytes may have been zeros before. Then the file is still intact.
+          // If the last bytes were already zeros, zeroing them leaves the file intact.
           isChanged = !bytesEqual(result, bytes);
           return result;
         });
@@ -82,7 +82,7 @@ describe("damage in the last bytes of a node's log", () => {
   }
 });
 
-test("with --no-repair, a node with a flipped bit in its log exits with 6 and prints the offset, while the others serve requests", async () => {
+test("with --no-repair, a node with a flipped bit in its log prints the offset and exits with code 6, while the other nodes keep serving requests", async () => {
   let damagedAt: number;
   const flipBit = (bytes: Uint8Array) => {
     damagedAt ??= Math.floor(bytes.length / 2);

@@ -1,7 +1,9 @@
 /**
- * Random sequences of `open`, writes, commands, kills and lost disks on one folder, by processes
- * of two users. No acknowledged write disappears unless the disk is lost, and then only those that
- * the backup did not have yet. FOLDER_RUNS sets the number of sequences. The first one is fixed.
+ * Runs random sequences of `open` calls, writes, commands, kills and disk losses on one data
+ * folder, from processes that belong to two users. An acknowledged write may disappear only if the
+ * disk is lost before the write reaches the backup.
+ *
+ * FOLDER_RUNS sets the number of sequences. The first sequence is always the same.
  */
 import { beforeAll, expect, test } from "bun:test";
 import { chownSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
@@ -31,7 +33,7 @@ const openings = fc.record({
   backup: fc.constantFrom("none", "none", "backup", "restore", "restore"),
   memoryBytes: fc.constantFrom(undefined, undefined, 160 << 20, 256 << 20),
   isRoot: fc.boolean(),
-  /** What it does first. */
+  /** The program's first action after it opens the folder. */
   work: fc.constantFrom("nothing", "lock", "put", "put", "saved put"),
 });
 const byProgram = <Kind extends string>(...kinds: Kind[]) =>
@@ -57,7 +59,9 @@ type Opening = ValueOf<typeof openings>;
 
 class Program {
   hasBackup = false;
-  /** A restore may have replaced the store that it has seen, so its calls may fail. */
+  /**
+   * True if a restore may have replaced the store that this program opened, so its calls may fail.
+   */
   isOutdated = false;
   #answer = Promise.withResolvers<Answer>();
   readonly #child = Bun.spawn([process.execPath, programPath], {
@@ -82,11 +86,17 @@ class Machine {
   readonly #root = mkdtempSync(join(tmpdir(), "rusty-boat-folder-"));
   readonly #data = join(this.#root, "data");
   readonly #programs: Program[] = [];
-  /** The keys that the store on this disk must have, and those that the backup must have. */
+  /**
+   * The keys that the store on this disk must contain. `#saved` holds the keys that the backup must
+   * contain.
+   */
   #acknowledged = new Set<string>();
   #saved = new Set<string>();
   #hasUsedTarget = false;
-  /** The disk is new, and no `restoreIfEmpty` has returned on it. */
+  /**
+   * True if the disk is new and no `restoreIfEmpty` has completed on it, so its store may be
+   * unrelated to the backup.
+   */
   #mayBeStray = false;
   #count = 0;
 
@@ -181,7 +191,7 @@ class Machine {
     expect([...this.#acknowledged].filter((key) => !keys!.includes(key))).toEqual([]);
   }
 
-  /** Waits for the end of a take-over. */
+  /** Returns whether a program is serving the folder, after waiting for any takeover to finish. */
   async #isServed(): Promise<boolean> {
     await this.#programs[0]?.call({ kind: "list" });
     return this.#programs.length > 0;
@@ -189,7 +199,7 @@ class Machine {
 
   async #command(line: string): Promise<void> {
     const isServed = await this.#isServed();
-    // On a folder that is not in use, --fresh is the same as a lost disk.
+    // On a folder that is not in use, --fresh would be equivalent to losing the disk.
     if (!isServed && /fresh|put/.test(line)) return;
     const key = `key${++this.#count}`;
     const words = [...line.split(" "), ...(line === "client put" ? [key, "v"] : [])];
@@ -198,7 +208,10 @@ class Machine {
     if (isServed && /fresh|recover/.test(line)) expect(stderr).toContain("error[folder-locked]");
   }
 
-  /** Follows the advice of the error. The stray store must still have its writes. */
+  /**
+   * Moves the stray store aside, as the error message advises, and checks that it still contains
+   * its writes.
+   */
   async #moveAside(): Promise<void> {
     await this.killAll();
     const aside = join(this.#root, `aside${++this.#count}`);
@@ -222,7 +235,10 @@ const application: Opening = {
   work: "saved put",
 };
 
-/** A script writes to the new disk first. The holder is killed, and --fresh meets its guest. */
+/**
+ * The fixed sequence. A script writes to the new disk before the application does. Later the
+ * folder's owner is killed, and --fresh runs while the owner's client is still alive.
+ */
 const example: ValueOf<typeof steps>[] = [
   { kind: "lose disk" },
   { ...application, backup: "none", isRoot: true, work: "put" },
@@ -232,7 +248,7 @@ const example: ValueOf<typeof steps>[] = [
   { kind: "command", line: "cluster up 1 --fresh" },
 ];
 
-test("no acknowledged write disappears from a folder", async () => {
+test("no acknowledged write disappears from a data folder", async () => {
   const sequences = fc.array(steps, { minLength: 10, maxLength: 14 });
   const property = fc.asyncProperty(fc.boolean(), sequences, async (isInstalled, sequence) => {
     await using machine = new Machine();

@@ -1,4 +1,7 @@
-/** The files of docs/deploy. The command of the StatefulSet runs here, with loopback addresses for the names of the pods. */
+/**
+ * Tests the files in docs/deploy. The StatefulSet's command runs locally, with loopback addresses
+ * in place of the pod names.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -74,7 +77,7 @@ const untilVoters = (voters: string) =>
     return JSON.parse(stdout).nodes.every(({ applied }) => applied > 0) ? voters : null;
   });
 
-test("a pod that has lost its volume replaces its node with the documented entry", async () => {
+test("a pod that has lost its volume replaces its node when the documented patch is applied", async () => {
   ensureSecretFile(secretFile);
   for (const index of [1, 2, 3]) startPod(index);
   await untilVoters("1,2,3");
@@ -94,7 +97,7 @@ test("the StatefulSet uses the image that the Dockerfile builds, without a regis
   expect(container.imagePullPolicy).toBe("IfNotPresent");
 });
 
-test("the image copies nothing that the host has built, and Docker gets all that it copies", () => {
+test("the image copies no build output from the host, and .dockerignore allows exactly the files that it copies", () => {
   const copied = [...read("Dockerfile").matchAll(/^COPY (?!--from=)(.*) \S+$/gm)].flatMap(
     ([, files]) => files!.split(" "),
   );
@@ -103,7 +106,7 @@ test("the image copies nothing that the host has built, and Docker gets all that
   expect(copied.join()).not.toMatch(/dist|node_modules/);
 });
 
-test("the pods have their memory reserved, listen on both families, and are restarted only by evictions", () => {
+test("the pods reserve their memory, listen on IPv4 and IPv6, and are restarted only by evictions", () => {
   const { resources } = container as never as { resources: Record<string, { memory: string }> };
   expect(resources["limits"]).toEqual({ memory: resources["requests"]!.memory });
   for (const file of readdirSync(join(import.meta.dir, "../../../docs/deploy")))
@@ -115,7 +118,7 @@ test("the pods have their memory reserved, listen on both families, and are rest
   ]);
 });
 
-test("Compose starts the nodes again after a restart of Docker", () => {
+test("Compose restarts the nodes after Docker restarts", () => {
   const { services } = Bun.YAML.parse(read("compose.yaml")) as {
     services: Record<string, { restart: string }>;
   };

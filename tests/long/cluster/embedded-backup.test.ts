@@ -1,4 +1,7 @@
-/** The backup of an embedded node in the built package, on Node.js and Bun, with a mock of S3 on loopback. */
+/**
+ * Tests the backup of an embedded node in the built package, on Node.js and Bun, against a mock S3
+ * server on loopback.
+ */
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { createApplication, packLibrary } from "../../../scripts/shared/application.ts";
@@ -13,7 +16,10 @@ const runtimes = [
   { name: "Node.js", program: lacksProgram("node") ? null : Bun.which("node") },
 ];
 
-/** With LARGE, its values need an upload in parts, and a temporary file. With KILL, it ends as soon as the backup has its writes. */
+/**
+ * The test application. With LARGE set, its values need a multipart upload and a temporary file.
+ * With KILL set, it kills itself as soon as the backup contains its writes.
+ */
 const application = `const { open } = require("rusty-boat/embedded");
   const { DATA: data, BACKUP: backup, KILL, LARGE } = process.env;
   open({ data, backup, restoreIfEmpty: backup !== undefined, timeoutMs: 60000, log() {} }).then(async (boat) => {
@@ -33,7 +39,10 @@ beforeAll(async () => {
 
 let disks = 0;
 
-/** On a new disk. The environment has nothing else, so the program finds no other endpoint. */
+/**
+ * Runs the application in a new data folder and returns its output. It inherits no environment
+ * variables, so it cannot pick up another endpoint.
+ */
 async function run(program: string, variables: Record<string, string>): Promise<string> {
   const env = { ...jitVariables, ...variables, DATA: `disk-${++disks}`, NO_COLOR: "1" };
   const child = Bun.spawn([program, "app.cjs"], { cwd: folder, env, stderr: "pipe" });
@@ -41,7 +50,7 @@ async function run(program: string, variables: Record<string, string>): Promise<
 }
 
 for (const { name, program } of runtimes) {
-  test.skipIf(program === null)(`an application comes back from S3 twice on ${name}`, async () => {
+  test.skipIf(program === null)(`an application is restored from S3 twice on ${name}`, async () => {
     using s3 = startS3();
     const variables = { ...s3.variables, BACKUP: "s3://bucket/app", LARGE: "1" };
     expect(await run(program!, { ...variables, KILL: "1" })).toBe("1 11 loaded");
@@ -56,7 +65,7 @@ for (const { name, program } of runtimes) {
   });
 
   test.skipIf(program === null)(
-    `an application loads the code only for a backup on ${name}`,
+    `an application loads the backup code only if it uses a backup, on ${name}`,
     async () => {
       expect(await run(program!, {})).toBe("1 11 not loaded");
       const variables = { BACKUP: `backup-${disks}` };
@@ -68,7 +77,7 @@ for (const { name, program } of runtimes) {
   );
 }
 
-test("only the module of the backup has its code, also in the source", async () => {
+test("the backup code stays out of the other bundles, and is not loaded when running from source either", async () => {
   for (const file of ["embedded.cjs", "index.cjs", "embedded-worker.cjs"])
     expect(await Bun.file(join(folder, "node_modules/rusty-boat", file)).text()).not.toMatch(
       /AWS4-HMAC|RUSTBACK/,

@@ -1,4 +1,4 @@
-/** The console and the metrics of an embedded node without a port. */
+/** Tests the web UI and the metrics of an embedded node that does not listen on a port. */
 import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -9,7 +9,7 @@ import { buildExecutable, eventually, executable } from "../../harness/real-clus
 
 const basePort = await freePorts();
 
-test("`cluster gateway --data` prints a link with a key, and serves the metrics of the queues", async () => {
+test("`cluster gateway --data` prints a link with a key and serves the queue metrics", async () => {
   await buildExecutable();
   const data = mkdtempSync(join(tmpdir(), "rusty-boat-console-"));
   const boat = await open({ data, timeoutMs: 60_000, log: () => {} });
