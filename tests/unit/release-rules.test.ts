@@ -1,4 +1,4 @@
-/** The checks of the changelog that `bun run release:prepare` makes. */
+/** Tests the changelog checks that `bun run release:prepare` performs. */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { version } from "../../package.json";
@@ -8,7 +8,7 @@ const notes = "### Fixed faults that could lose data\n\n- One.\n\n### Added\n\n-
 const ready = `# Changelog\n\n## Unreleased\n\n### Added\n\n## 1.10.0 - 2030-03-02\n\n${notes}\n\n## 1.9.0 - 2030-01-15\n\n- Old.\n`;
 const release = { version: "1.10.0", today: "2030-03-02" };
 
-test("a dated release with its sections in order passes, and its text becomes the notes", () => {
+test("a dated release with its sections in the right order passes, and its text becomes the release notes", () => {
   expect(changelogProblems(ready, release)).toEqual([]);
   expect(releaseNotes(ready, "1.10.0")).toBe(notes);
 });
@@ -25,7 +25,7 @@ test.each([
   ["an unknown section", "### Added\n\n- Two", "### News\n\n- Two", "in order"],
   ["a section in front of the data-loss fixes", notes, `### Fixed\n\n- A.\n\n${notes}`, "in order"],
   ["no section", notes, "- One.", "needs sections"],
-])("a changelog with %s is refused", (_, right, wrong, problem) => {
+])("a changelog with %s is rejected", (_, right, wrong, problem) => {
   expect(changelogProblems(ready.replace(right, wrong), release)).toEqual([
     expect.stringContaining(problem),
   ]);

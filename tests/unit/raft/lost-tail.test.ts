@@ -1,4 +1,7 @@
-/** A follower whose disk has lost entries restarts in the same term, and the leader sends them again. */
+/**
+ * Checks that if a follower's disk loses entries and the follower restarts in the same term, the
+ * leader sends the entries again.
+ */
 import { expect, test } from "bun:test";
 import type { Message } from "../../../src/raft/message.ts";
 import {
@@ -13,7 +16,7 @@ import {
   Solo,
 } from "../../harness/solo.ts";
 
-/** A leader whose followers have its three entries and have answered its latest round. */
+/** Returns a leader whose followers have acknowledged all three of its entries. */
 function settledLeader(): Solo {
   const leader = new Solo({ log: [1, 1] });
   leader.winElection();
@@ -26,7 +29,7 @@ const restarted = expect.objectContaining({ code: "follower-restarted" });
 const roundOf = (sent: readonly Message[], to: number): number =>
   onlyMessage(sent, "heartbeat", to)?.round ?? -1;
 
-test("a follower that confirms less than it acknowledged is probed after the last acknowledged entry", () => {
+test("if a follower confirms fewer entries than it had acknowledged, the leader probes it and resends the missing entries", () => {
   const leader = settledLeader();
   const round = roundOf(leader.advance(60), 2);
   const [probe] = messagesOfKind(
@@ -35,7 +38,7 @@ test("a follower that confirms less than it acknowledged is probed after the las
   );
   expect(probe).toMatchObject({ to: 2, previous: { index: 3, term: 2 }, entries: [] });
   expect(leader.effects.events).toContainEqual(restarted);
-  // Its log ends at entry 1: the lost entries are sent again.
+  // The follower's log ends at entry 1, so the leader resends the lost entries.
   const [append] = messagesOfKind(
     leader.receive(appendRejected(2, 2, 3, entryId(1, 1))),
     "append-request",
@@ -44,8 +47,9 @@ test("a follower that confirms less than it acknowledged is probed after the las
   expect(append?.entries.map(({ index }) => Number(index))).toEqual([2, 3]);
 });
 
-test("a heartbeat commits only entries that its leader has confirmed since the follower started", () => {
-  // Entries 2 and 3 are from an old leader. The leader of term 3 had replaced them before the disk lost that write.
+test("a heartbeat commits only the entries that have matched the leader's log since the follower started", () => {
+  // Entries 2 and 3 are from an old leader. The leader of term 3 had replaced them, but the disk
+  // lost that write.
   const follower = new Solo({ log: [1, 1, 1], term: 3 });
   const [response] = follower.receive(heartbeat(2, 3, { commitIndex: 3 }));
   expect(Number(follower.state.commitIndex)).toBe(0);
@@ -56,7 +60,7 @@ test("a heartbeat commits only entries that its leader has confirmed since the f
   expect(follower.terms).toEqual([1, 3, 3]);
 });
 
-test("entries that it had acknowledged remain committed", () => {
+test("entries stay committed even if a follower that acknowledged them has lost them", () => {
   const leader = settledLeader();
   const { commitIndex: commit } = leader.state;
   expect(Number(commit)).toBe(3);
@@ -65,7 +69,7 @@ test("entries that it had acknowledged remain committed", () => {
   expect(leader.state.commitIndex).toBe(commit);
 });
 
-test("it does not count for new commits until it has acknowledged the entries again", () => {
+test("a follower that lost entries does not count toward new commits until it acknowledges them again", () => {
   const leader = settledLeader();
   const round = roundOf(leader.advance(60), 2);
   leader.receive(heartbeatResponse(2, 2, round, 1));
@@ -76,17 +80,17 @@ test("it does not count for new commits until it has acknowledged the entries ag
   expect(Number(leader.state.commitIndex)).toBe(4);
 });
 
-test("a response that was sent before a newer acknowledgement is not taken for a loss", () => {
+test("a heartbeat response that was sent before a newer acknowledgement is not mistaken for data loss", () => {
   const leader = settledLeader();
   const round = roundOf(leader.advance(60), 2);
-  // The follower answered the round with three entries, and then acknowledged a fourth.
+  // The follower answered the heartbeat when it had three entries, and then acknowledged a fourth.
   leader.propose();
   leader.receive(appendAccepted(2, 2, 4));
   expect(leader.receive(heartbeatResponse(2, 2, round, 3))).toEqual([]);
   expect(leader.effects.events).not.toContainEqual(restarted);
 });
 
-test("neither is a response to an older round", () => {
+test("a response to an older heartbeat round is not mistaken for data loss", () => {
   const leader = settledLeader();
   const older = roundOf(leader.advance(60), 2);
   leader.propose();

@@ -1,4 +1,7 @@
-/** Membership changes, one test per sentence of chapter 4 of the dissertation. See also tests/scenarios/members-*. */
+/**
+ * Tests membership changes against the statements in chapter 4 of the Raft dissertation. See also
+ * tests/scenarios/members-*.
+ */
 import { describe, expect, test } from "bun:test";
 import { assert } from "../../../src/base/assert.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -49,14 +52,19 @@ const add = (id: number, port = 7100 + id): ConfigurationChange => ({
 const promote = (id: number): ConfigurationChange => ({ kind: "promote", id: nodeId(id) });
 const remove = (id: number): ConfigurationChange => ({ kind: "remove", id: nodeId(id) });
 
-/** Returns the resulting configuration, or why there is none. */
+/**
+ * Applies `changes` and returns the resulting configuration, "noop", or the reason why they were
+ * rejected.
+ */
 function after(from: Configuration, ...changes: ConfigurationChange[]): Configuration | string {
   const result = applyConfigurationChanges(from, changes);
   if (result.kind === "changed") return result.target;
   return result.kind === "noop" ? result.kind : result.reason;
 }
 
-/** The leader of term 1, whose no-op is committed, with recent responses of n2 and n3. */
+/**
+ * Returns the leader of term 1, with its no-op committed and with recent responses from n2 and n3.
+ */
 function settled(configuration: Configuration = voting(1, 2, 3)): Solo {
   const solo = new Solo({ configuration });
   solo.winElection();
@@ -89,14 +97,14 @@ test("a change that is already in effect is a no-op, and an invalid one is rejec
   expect(after(known, ...many)).toBe("too-many-members");
 });
 
-test("a member id belongs to one data directory; another one is rejected (P16)", () => {
+test("a member ID is tied to one data folder, so a different incarnation is rejected (P16)", () => {
   const known = { ...voting(1, 2), memberInfo: [member(1, 7101), member(2, 7102)] };
   const wiped: ConfigurationChange = { kind: "add", member: member(2, 7102, 999) };
   expect(after(known, wiped)).toBe("other-incarnation");
   expect(after(known, { kind: "move", member: member(2, 7102, 999) })).toBe("other-incarnation");
 });
 
-test("the id of a removed member is not given to another server", () => {
+test("a removed member's ID cannot be reused by another server", () => {
   const known = { ...voting(1, 2), memberInfo: [member(1, 7101), member(2, 7102)] };
   const removed = after(known, remove(2));
   assert(typeof removed !== "string", "the member is removed");
@@ -104,7 +112,7 @@ test("the id of a removed member is not given to another server", () => {
   expect(after(removed, add(3, 7102))).toMatchObject({ learners: [3] });
 });
 
-test("a new server can have the address of the member that it replaces, and only that one", () => {
+test("a new server may reuse an address only if it replaces the member that has that address", () => {
   const known = { ...voting(1, 2, 3), memberInfo: [1, 2, 3].map((id) => member(id, 7100 + id)) };
   const atAddressOf3 = (replaces: number): ConfigurationChange => ({
     ...{ kind: "add", member: member(4, 7103), replaces: nodeId(replaces) },
@@ -115,7 +123,7 @@ test("a new server can have the address of the member that it replaces, and only
   });
 });
 
-test("a member that will be replaced stays reachable if its successor has another address", () => {
+test("a member that is being replaced keeps its address if its replacement has a different address", () => {
   const known = { ...voting(1, 2, 3), memberInfo: [1, 2, 3].map((id) => member(id, 7100 + id)) };
   const change: ConfigurationChange = { kind: "add", member: member(4, 7104), replaces: nodeId(3) };
   expect(after(known, change)).toMatchObject({
@@ -123,7 +131,7 @@ test("a member that will be replaced stays reachable if its successor has anothe
   });
 });
 
-test("of many former members, the latest thousand ids are reserved", () => {
+test("only the IDs of the last 1,000 former members stay reserved", () => {
   const former = Array.from({ length: 1500 }, (_, at) => ({ ...member(at + 3, 0), address: null }));
   const known = { ...voting(1, 2), memberInfo: [member(1, 7101), member(2, 7102), ...former] };
   const configuration = after(known, add(2000));
@@ -136,14 +144,14 @@ test("of many former members, the latest thousand ids are reserved", () => {
   expect(after(configuration, withId(502))).toMatchObject({ learners: [502, 2000] });
 });
 
-test("a member that moved to the earlier address of another one takes it over", () => {
+test("a member that moves to another member's recorded address takes that address over", () => {
   const known = { ...voting(1, 2), memberInfo: [member(1, 7101), member(2, 7102)] };
   expect(after(known, { kind: "move", member: member(2, 7101) })).toMatchObject({
     memberInfo: [{ id: 1, address: null }, member(2, 7101)],
   });
 });
 
-test("a change of address changes nothing else", () => {
+test("moving a member changes only its address", () => {
   const known = { ...voting(1, 2), memberInfo: [member(1, 7101), member(2, 7102)] };
   expect(after(known, { kind: "move", member: member(2, 7202) })).toEqual({
     ...voting(1, 2),
@@ -151,7 +159,7 @@ test("a change of address changes nothing else", () => {
   });
 });
 
-test("member info is kept in the joint configuration; of a former member only the incarnation stays", () => {
+test("the joint configuration keeps all member info, and the final one keeps only the incarnation of a former member", () => {
   const known = { ...voting(1, 2), memberInfo: [member(1, 7101), member(2, 7102)] };
   const target = { ...voting(1, 3), memberInfo: [member(1, 7101), member(3, 7103)] };
   const joint = enterJoint(known, target, []);
@@ -163,32 +171,33 @@ test("member info is kept in the joint configuration; of a former member only th
     memberInfo: [member(1, 7101), former, member(3, 7103)],
   });
   expect(leaveJoint(enterJoint(voting(1, 2), voting(1, 3), []))).toEqual(voting(1, 3));
-  // The log has no member info yet, so the leader adds that of the removed voters to the joint configuration.
+  // The log has no member info yet, so the leader adds the info of the removed voters to the joint
+  // configuration.
   expect(enterJoint(voting(1, 2), target, [member(2, 7102)])).toEqual(joint);
 });
 
-test("missing member info is added, existing one is kept", () => {
+test("withMemberInfo fills in missing member info and keeps existing info", () => {
   const known = { ...voting(1, 2), memberInfo: [member(1, 7101)] };
   const filled = withMemberInfo(known, (id) => member(id, 9000 + id));
   expect(filled.memberInfo).toEqual([member(1, 7101), member(2, 9002)]);
   expect(withMemberInfo(voting(1, 2), () => null)).toEqual(voting(1, 2));
 });
 
-test("another server with the id of a member is refused although the configuration lacks the incarnation", () => {
+test("another server with a member's ID is rejected even if the stored configuration lacks the incarnation", () => {
   const stored = { ...voting(1, 2), memberInfo: [{ ...member(2, 7102), incarnation: null }] };
   const current = withMemberInfo(stored, (id) => member(id, 7100 + id));
   const other: ConfigurationChange = { kind: "add", member: member(2, 7102, 999) };
   expect(after(current, other)).toBe("other-incarnation");
 });
 
-describe("an address that is only valid on its own machine", () => {
+describe("a loopback or wildcard address", () => {
   const at = (id: number, host: string) => ({ ...member(id, 7101), address: { host, port: 7101 } });
   const moved = (host: string, other: string) =>
     applyConfigurationChanges({ ...voting(1, 2), memberInfo: [at(1, other), at(2, "db-2")] }, [
       { kind: "move", member: at(2, host) },
     ]);
 
-  test("is refused for a member that the others cannot reach there", () => {
+  test("is rejected if the other members could not reach the member at that address", () => {
     const refused = { kind: "invalid", reason: "local-address" } as const;
     expect(moved("0.0.0.0", "10.0.0.1")).toEqual(refused);
     expect(moved("::", "127.0.0.1")).toEqual(refused);
@@ -196,7 +205,7 @@ describe("an address that is only valid on its own machine", () => {
     expect(moved("127.0.0.2", "127.0.0.1")).toMatchObject({ kind: "changed" });
   });
 
-  test("is not written into the log by a leader that knows itself by it", () => {
+  test("is not written to the log if the other members could not use it", () => {
     const hostsOf = (...hosts: readonly string[]) =>
       withMemberInfo(voting(1, 2), (id) => at(id, hosts[id - 1] ?? "")).memberInfo?.map(
         ({ address }) => address?.host ?? null,
@@ -227,7 +236,7 @@ test("no change starts before an entry of the leader's term is committed (P19), 
   expect(membershipChangeRefusal(solo.state, null)).toBeNull();
   change(solo, voting(1, 2));
   expect(membershipChangeRefusal(solo.state, null)).toBe("change-in-progress");
-  // The joint configuration is committed, and the leader has appended the final one.
+  // These responses commit the joint configuration, and the leader appends the final one.
   solo.receive(appendAccepted(3, 1, 2));
   solo.receive(appendAccepted(2, 1, 2));
   expect(solo.state.membership.current).toEqual(voting(1, 2));
@@ -242,7 +251,7 @@ test("no membership change starts during a leadership transfer", () => {
   expect(membershipChangeRefusal(solo.state, null)).toBe("transferring-leadership");
 });
 
-test("removed members get no more entries, and added ones get the log (4.1)", () => {
+test("an added member receives the log, and a removed member receives no more messages (4.1)", () => {
   const solo = settled();
   const sent = change(solo, { ...voting(1, 2, 3), learners: ids(4) });
   expect(messagesOfKind(sent, "append-request").map(({ to }) => Number(to))).toContain(4);
@@ -253,7 +262,7 @@ test("removed members get no more entries, and added ones get the log (4.1)", ()
   expect(messagesOfKind(later, "heartbeat").map(({ to }) => Number(to))).toEqual([2, 3]);
 });
 
-test("a voter that is being removed is no transfer target (P31)", () => {
+test("leadership cannot be transferred to a voter that is being removed (P31)", () => {
   const solo = settled();
   change(solo, voting(1, 2));
   expect(startTransfer(solo.state, nodeId(3))).toBe("not-a-voter");
@@ -268,7 +277,7 @@ test("a removed leader sends TimeoutNow to its successor before it steps down (4
   expect(solo.state.role.kind).toBe("leader");
   expect(isVoter(solo.state.membership.current, nodeId(1))).toBe(false);
   solo.receive(appendAccepted(3, 1, 3));
-  // Its own disk does not count; only one of {2 3} has the entry.
+  // The leader's own copy does not count, and only one of n2 and n3 has the entry.
   expect(solo.state.role.kind).toBe("leader");
   const orders = messagesOfKind(solo.receive(appendAccepted(2, 1, 3)), "timeout-now");
   expect(orders.map(({ to }) => Number(to))).toEqual([2]);
@@ -276,7 +285,7 @@ test("a removed leader sends TimeoutNow to its successor before it steps down (4
   expect(messagesOfKind(solo.triggerElectionTimeout(), "vote-request")).toEqual([]);
 });
 
-test("a learner whose last catch-up round was long cannot be promoted (4.2.1)", () => {
+test("a learner cannot be promoted if its last catch-up round took too long (4.2.1)", () => {
   const solo = settled();
   change(solo, { ...voting(1, 2, 3), learners: ids(4) });
   solo.receive(appendAccepted(2, 1, 2));
@@ -290,19 +299,20 @@ test("a learner whose last catch-up round was long cannot be promoted (4.2.1)", 
       solo.receive(heartbeatResponse(to, 1, round));
     }
   };
-  // The round takes eleven heartbeat intervals, longer than an election timeout, and the log has grown meanwhile.
+  // The catch-up round takes eleven heartbeat intervals, which is longer than an election timeout,
+  // and the log grows in the meantime.
   for (let count = 0; count < 11; count++) beat();
   solo.propose();
   solo.receive(appendAccepted(4, 1, 2));
   expect(membershipChangeRefusal(solo.state, target)).toBe("not-caught-up");
-  // The next round is short.
+  // The next catch-up round is short, so the learner can be promoted.
   solo.propose();
   solo.receive(appendAccepted(4, 1, 3));
   expect(membershipChangeRefusal(solo.state, target)).toBeNull();
-  // Since then, it has not received the rest for longer than an election timeout.
+  // The learner then goes longer than an election timeout without receiving the rest of the log.
   for (let count = 0; count < 12; count++) beat();
   expect(membershipChangeRefusal(solo.state, target)).toBe("not-caught-up");
-  // And it must answer, even if it had the whole log.
+  // A learner must also keep responding, even if it has the whole log.
   solo.receive(appendAccepted(4, 1, 4));
   for (let count = 0; count < 12; count++) {
     for (const { to, round } of messagesOfKind(
@@ -315,7 +325,7 @@ test("a learner whose last catch-up round was long cannot be promoted (4.2.1)", 
   expect(membershipChangeRefusal(solo.state, target)).toBe("not-caught-up");
 });
 
-test("a server without a configuration, or outside of it, answers vote requests and never campaigns (P21)", () => {
+test("a server that is not in any configuration answers vote requests but never campaigns (P21)", () => {
   const configuration = { voters: [], outgoing: [], learners: [] };
   const solo = new Solo({ me: 1, configuration });
   expect(solo.triggerElectionTimeout()).toEqual([]);
@@ -328,9 +338,9 @@ test("a server without a configuration, or outside of it, answers vote requests 
   expect(solo.state.term).toBe(term(5));
 });
 
-test("if a heartbeat round waits only for a removed member, its removal completes the round", () => {
-  // Seed 793 of a campaign: after the only other voter was removed in the middle of a round, no read was answered
-  // again.
+test("a heartbeat round that is waiting for only one member completes when that member is removed", () => {
+  // If the only other voter is removed in the middle of a round, the round must still complete.
+  // Otherwise no read would ever be answered again. Simulation seed 793 found this case.
   const solo = new Solo({ configuration: voting(1, 2) });
   solo.winElection();
   solo.receive(appendAccepted(2, 1, 1));
@@ -370,7 +380,7 @@ describe("a configuration", () => {
     expect(configurationProblem({ ...joint, ...fields })).toBeNull();
   });
 
-  test("lists its members in order, and all except the learners vote", () => {
+  test("lists its members in sorted order, and every member except a learner is a voter", () => {
     expect(memberIds(joint)).toEqual(ids(1, 2, 3));
     expect(ids(1, 2, 3).filter((id) => isVoter(joint, id))).toEqual(ids(2, 3));
   });
@@ -383,8 +393,11 @@ const configurationEntry = (index: number, body: Configuration): Entry => ({
   body,
 });
 
-describe("with configurations in the snapshot of entry 2 and in the entries 4 and 6", () => {
-  /** The only voter of each configuration is its index. */
+describe("with configurations in a snapshot at entry 2 and in entries 4 and 6", () => {
+  /**
+   * Rebuilds the membership from the snapshot and the log. Each configuration has a single voter,
+   * whose ID equals the configuration's index.
+   */
   const recover = () =>
     new Membership({ index: logIndex(2), configuration: voting(2) }, [
       configurationEntry(4, voting(4)),
@@ -392,7 +405,7 @@ describe("with configurations in the snapshot of entry 2 and in the entries 4 an
       configurationEntry(6, voting(6)),
     ]);
 
-  test("each is in force from its own index on", () => {
+  test("each configuration takes effect at its own index", () => {
     const inForce = [3, 4, 5, 6].flatMap((at) => recover().configurationAt(logIndex(at)).voters);
     expect(inForce).toEqual(ids(2, 4, 4, 6));
   });
@@ -402,22 +415,28 @@ describe("with configurations in the snapshot of entry 2 and in the entries 4 an
     [6, 4, 1],
     [4, 2, 2],
     [2, 2, 2],
-  ])("a truncation from entry %d leaves that of entry %d in force", (from, index, rollbacks) => {
-    const membership = recover();
-    membership.onTruncated(logIndex(from));
-    expect([membership.current, membership.rollbackCount]).toEqual([voting(index), rollbacks]);
-  });
+  ])(
+    "truncating from entry %d leaves the configuration at entry %d in effect",
+    (from, index, rollbacks) => {
+      const membership = recover();
+      membership.onTruncated(logIndex(from));
+      expect([membership.current, membership.rollbackCount]).toEqual([voting(index), rollbacks]);
+    },
+  );
 
   test.each([
     [5, voting(4)],
     [6, null],
-  ])("a compaction up to entry %d keeps only those that can be in force again", (to, previous) => {
-    const membership = recover();
-    membership.onCompacted(logIndex(to));
-    expect([membership.previous, membership.current]).toEqual([previous, voting(6)]);
-  });
+  ])(
+    "compacting up to entry %d keeps only the configurations that could take effect again",
+    (to, previous) => {
+      const membership = recover();
+      membership.onCompacted(logIndex(to));
+      expect([membership.previous, membership.current]).toEqual([previous, voting(6)]);
+    },
+  );
 
-  test("a snapshot that replaces the log replaces all of them", () => {
+  test("a snapshot that replaces the log also replaces all configurations", () => {
     const membership = recover();
     membership.onReset({ index: logIndex(5), configuration: voting(5) });
     expect([membership.previous, membership.current]).toEqual([null, voting(5)]);
@@ -430,36 +449,36 @@ describe("a configuration change", () => {
   const withoutIncarnation = { ...known, memberInfo: [voter, { ...learner, incarnation: null }] };
   const move = (to: MemberInfo): ConfigurationChange => ({ kind: "move", member: to });
 
-  test("that adds a learner again, or moves it to its own address, is a no-op", () => {
+  test("is a no-op if it adds an existing learner or moves it to its current address", () => {
     expect(after(known, add(2), move(learner))).toBe("noop");
   });
 
-  test("removes a learner, which can be added again with the same data folder", () => {
+  test("can remove a learner, which can later be added again with the same data folder", () => {
     const removed = { ...voting(1), memberInfo: [voter, { ...learner, address: null }] };
     expect(after(known, remove(2))).toEqual(removed);
     expect(after(removed, add(2))).toEqual(known);
   });
 
-  test("can give the address of the member that it removes to a new one", () => {
+  test("can give a removed member's address to a new member", () => {
     expect(after(known, remove(2), add(3, 7102))).toMatchObject({ learners: [3] });
   });
 
-  test("keeps no info of a removed member whose incarnation is unknown", () => {
+  test("keeps no info about a removed member whose incarnation is unknown", () => {
     expect(after(withoutIncarnation, remove(2))).toEqual({ ...voting(1), memberInfo: [voter] });
   });
 
-  test("keeps an incarnation that only the configuration or only the request contains", () => {
+  test("keeps the incarnation if either the configuration or the request contains it", () => {
     const moved = member(2, 7202);
     const expected = { ...known, memberInfo: [voter, moved] };
     expect(after(known, move({ ...moved, incarnation: null }))).toEqual(expected);
     expect(after(withoutIncarnation, move(moved))).toEqual(expected);
   });
 
-  test("does not replace a stored incarnation by one that the leader has seen", () => {
+  test("does not overwrite a stored incarnation with one that the leader has observed", () => {
     expect(withMemberInfo(known, (id) => member(id, 9000, 999))).toEqual(known);
   });
 
-  test("can replace a member without info, but not reuse its id", () => {
+  test("can replace a member that has no member info, but cannot reuse its ID", () => {
     const replace = { kind: "add", member: member(3, 7103), replaces: nodeId(2) } as const;
     expect(after(voting(1, 2), replace)).toMatchObject({ learners: [3] });
     expect(after(voting(1, 2), add(2))).toBe("other-incarnation");
@@ -470,24 +489,24 @@ describe("a configuration change", () => {
     expect(after(known, { kind: "add", member: added })).toMatchObject({ learners: [2, 3] });
   });
 
-  test("drops the loopback addresses when a member moves to another machine", () => {
+  test("drops loopback addresses when a member moves to another machine", () => {
     const remote = { ...learner, address: { host: "10.0.0.2", port: 7102 } };
     expect(after(known, move(remote))).toMatchObject({ memberInfo: [{ address: null }, remote] });
   });
 
-  test("has the new address of a remaining member in the joint configuration", () => {
+  test("puts a remaining member's new address in the joint configuration", () => {
     const target = { ...voting(1, 2), memberInfo: [voter, member(2, 7202)] };
     expect(enterJoint(known, target, known.memberInfo).memberInfo).toEqual(target.memberInfo);
   });
 
-  test("leaves room for the outgoing voters among the 62 members", () => {
+  test("reserves space for the outgoing voters within the limit of 62 members", () => {
     const withLearners = (count: number) => ({ ...voting(1, 2, 3), learners: range(5, count) });
     expect(after(withLearners(55), add(4))).toMatchObject({ learners: range(4, 56) });
     expect(after(withLearners(56), add(4))).toBe("too-many-members");
   });
 });
 
-test("no change starts between the commit of the joint configuration and the append of the final one", () => {
+test("no change starts between committing the joint configuration and appending the final one", () => {
   const solo = settled();
   change(solo, voting(1, 2));
   step(solo.state, solo.now, { kind: "message", message: appendAccepted(2, 1, 2) });
@@ -495,7 +514,7 @@ test("no change starts between the commit of the joint configuration and the app
   expect(membershipChangeRefusal(solo.state, null)).toBe("change-in-progress");
 });
 
-test("a new leader leaves the joint configuration of its snapshot as soon as its no-op is committed", () => {
+test("a new leader whose snapshot has a joint configuration leaves it as soon as its no-op is committed", () => {
   const configuration = { ...voting(1, 2), outgoing: ids(1, 2, 3) };
   const solo = new Solo({ configuration });
   solo.winElection();
@@ -516,18 +535,21 @@ test("a removed leader sends no heartbeat after it has stepped down", () => {
 test.each([
   ["a learner with the whole log", voting(1, 2, 3, 4), "not-caught-up"],
   ["a voter of the new quorum", voting(1, 3), "would-lose-quorum"],
-] as const)("%s must have responded within the minimum election timeout", (_, target, refusal) => {
-  const solo = settled({ ...voting(1, 2, 3), learners: ids(4) });
-  solo.receive(appendAccepted(4, 1, 1));
-  solo.advance(defaultRaftTiming.electionMsMin - 1);
-  solo.receive(appendAccepted(2, 1, 1));
-  expect(membershipChangeRefusal(solo.state, target)).toBeNull();
-  solo.advance(1);
-  expect(membershipChangeRefusal(solo.state, target)).toBe(refusal);
-  // In an idle cluster, a response to a heartbeat is enough.
-  for (const from of [3, 4]) solo.receive(heartbeatResponse(from, 1, 1));
-  expect(membershipChangeRefusal(solo.state, target)).toBeNull();
-});
+] as const)(
+  "a change is rejected unless %s has responded within the minimum election timeout",
+  (_, target, refusal) => {
+    const solo = settled({ ...voting(1, 2, 3), learners: ids(4) });
+    solo.receive(appendAccepted(4, 1, 1));
+    solo.advance(defaultRaftTiming.electionMsMin - 1);
+    solo.receive(appendAccepted(2, 1, 1));
+    expect(membershipChangeRefusal(solo.state, target)).toBeNull();
+    solo.advance(1);
+    expect(membershipChangeRefusal(solo.state, target)).toBe(refusal);
+    // In an idle cluster, a heartbeat response is enough.
+    for (const from of [3, 4]) solo.receive(heartbeatResponse(from, 1, 1));
+    expect(membershipChangeRefusal(solo.state, target)).toBeNull();
+  },
+);
 
 test("a removed leader steps down without TimeoutNow if no voter has responded recently", () => {
   const solo = settled();

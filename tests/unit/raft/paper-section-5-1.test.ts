@@ -1,4 +1,7 @@
-/** The Raft paper, section 5.1 (basics), sentence by sentence: servers, roles, terms. */
+/**
+ * Tests each statement in section 5.1 of the Raft paper, which covers the basics: servers, roles
+ * and terms.
+ */
 import { expect, test } from "bun:test";
 import type { Message } from "../../../src/raft/message.ts";
 import { proposalRefusal } from "../../../src/raft/raft.ts";
@@ -37,7 +40,7 @@ test("5.1: normally there is one leader, and all others are followers", () => {
   expect(roles).toEqual(["follower", "follower", "follower", "follower", "leader"]);
 });
 
-test("5.1: followers are passive: they only respond", () => {
+test("5.1: followers are passive and send no requests of their own", () => {
   const follower = new Solo({ term: 1 });
   expect(follower.advance(599)).toEqual([]);
   expect(follower.input({ kind: "flush" })).toEqual([]);
@@ -61,7 +64,7 @@ test("5.1: only the leader handles client requests; a follower rejects them and 
   expect(proposalRefusal(leader(1).state)).toBeNull();
 });
 
-test("5.1: terms are numbered by consecutive integers, and each begins with an election", () => {
+test("5.1: terms are numbered with consecutive integers, and each begins with an election", () => {
   const solo = new Solo({ term: 4 });
   solo.triggerElectionTimeout();
   expect(Number(solo.state.term)).toBe(5);
@@ -69,7 +72,7 @@ test("5.1: terms are numbered by consecutive integers, and each begins with an e
   expect(Number(solo.state.term)).toBe(6);
 });
 
-test("5.1: a candidate that wins is leader for the rest of the term", () => {
+test("5.1: a candidate that wins the election remains leader for the rest of the term", () => {
   const solo = leader(3);
   for (let beat = 0; beat < 100; beat++) {
     for (const { to, round } of messagesOfKind(solo.advance(60), "heartbeat")) {
@@ -80,7 +83,7 @@ test("5.1: a candidate that wins is leader for the rest of the term", () => {
   expect(Number(solo.state.term)).toBe(3);
 });
 
-test("5.1: a split vote ends a term without a leader, and a new term begins shortly", () => {
+test("5.1: after a split vote, the term ends without a leader, and a new term begins shortly", () => {
   const solo = new Solo({ of: 4 });
   solo.triggerElectionTimeout();
   solo.receive(voteGranted(2, 1, 1));
@@ -92,8 +95,9 @@ test("5.1: a split vote ends a term without a leader, and a new term begins shor
   expect(Number(solo.state.term)).toBe(2);
 });
 
-test("5.1: a term has at most one leader, in any order of messages", () => {
-  // All orders in which the requests of two candidates can reach the other three servers.
+test("5.1: a term has at most one leader, regardless of message order", () => {
+  // Try every combination of which candidate's request reaches each of the other three servers
+  // first.
   for (let order = 0; order < 8; order++) {
     const cluster = new RaftCluster({ servers: 5, preVote: false });
     cluster.wait(1200);
@@ -111,7 +115,7 @@ test("5.1: a term has at most one leader, in any order of messages", () => {
   }
 });
 
-test("5.1: the current term grows monotonically", () => {
+test("5.1: the current term increases monotonically", () => {
   const solo = new Solo({ term: 5 });
   for (const t of [5, 3, 6, 1, 6]) {
     const before = solo.state.term;
@@ -178,7 +182,7 @@ for (const [name, make] of Object.entries(roles)) {
   });
 }
 
-test("5.1: requests without a timely response are sent again", () => {
+test("5.1: requests are retried if no response arrives in time", () => {
   const solo = leader(1);
   const again = [...solo.advance(60), ...solo.advance(60), ...solo.advance(60)];
   expect(messagesOfKind(again, "append-request").map(({ to }) => Number(to))).toEqual([2, 3]);

@@ -1,4 +1,4 @@
-/** The Raft paper, section 5.2 (leader election), sentence by sentence. */
+/** Tests each statement in section 5.2 of the Raft paper (leader election). */
 import { expect, test } from "bun:test";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { RaftCluster } from "../../harness/cluster.ts";
@@ -18,7 +18,7 @@ test("5.2: servers start as followers, also after a crash as leader", () => {
   expect(new Solo({ term: 3, votedFor: 1, log: [1, 3] }).state.role.kind).toBe("follower");
 });
 
-test("5.2: a server stays a follower while valid messages of a leader arrive", () => {
+test("5.2: a server remains a follower as long as it receives valid messages from a leader", () => {
   const solo = new Solo({ term: 1 });
   for (let at = 0; at < 100; at++) {
     solo.advance(599);
@@ -27,7 +27,7 @@ test("5.2: a server stays a follower while valid messages of a leader arrive", (
   }
 });
 
-test("5.2: granting a vote resets the election timer; rejecting one does not", () => {
+test("5.2: granting a vote resets the election timer, but rejecting a request does not", () => {
   const voter = new Solo({ log: [1] });
   voter.advance(500);
   const before = voter.state.electionDeadline;
@@ -39,7 +39,7 @@ test("5.2: granting a vote resets the election timer; rejecting one does not", (
   );
 });
 
-test("5.2: messages of a leader of an older term do not reset the election timer", () => {
+test("5.2: messages from the leader of an older term do not reset the election timer", () => {
   const solo = new Solo({ term: 5 });
   const before = solo.state.electionDeadline;
   solo.advance(500);
@@ -58,7 +58,7 @@ test("5.2: leaders send heartbeats to all followers periodically", () => {
   expect(messagesOfKind(solo.advance(defaultRaftTiming.heartbeatMs - 1), "heartbeat")).toEqual([]);
 });
 
-test("5.2: a follower without contact for an election timeout starts an election", () => {
+test("5.2: a follower that hears nothing for an election timeout starts an election", () => {
   const solo = new Solo({ term: 1 });
   solo.receive(heartbeat(2, 1));
   solo.advance(solo.state.electionDeadline - solo.now - 1);
@@ -79,7 +79,10 @@ test("5.2: to start an election, it increments its term, votes for itself and re
   }
 });
 
-/** Cluster size, responses in order of arrival, and the resulting role (table of etcd). */
+/**
+ * Each row has the cluster size, the servers that grant and reject the vote, and the resulting
+ * role. The table is modeled on etcd's.
+ */
 const elections = [
   { of: 1, yes: [], no: [], outcome: "leader" },
   { of: 3, yes: [2, 3], no: [], outcome: "leader" },
@@ -110,14 +113,14 @@ for (const { of, yes, no, outcome } of elections) {
   });
 }
 
-test("5.2: a duplicated vote counts once (P6)", () => {
+test("5.2: a duplicated vote counts only once (P6)", () => {
   const solo = new Solo({ of: 5 });
   solo.triggerElectionTimeout();
   for (let copy = 0; copy < 3; copy++) solo.receive(voteGranted(2, 1, 1));
   expect(solo.state.role.kind).toBe("candidate");
 });
 
-test("5.2: only votes of the same term count", () => {
+test("5.2: only votes for the current term count", () => {
   const solo = new Solo({ of: 5 });
   solo.triggerElectionTimeout();
   solo.receive(voteGranted(2, 1, 1));
@@ -129,7 +132,10 @@ test("5.2: only votes of the same term count", () => {
   expect(solo.state.role.kind).toBe("leader");
 });
 
-/** votedFor, the candidate, the answer (Fig. 2, RequestVote RPC, receiver 2). */
+/**
+ * Each row has the voter's `votedFor`, the candidate that asks for its vote, and the expected
+ * answer (Fig. 2, RequestVote RPC, receiver rule 2).
+ */
 const ballots = [
   { votedFor: undefined, asks: 2, answer: "granted" },
   { votedFor: undefined, asks: 3, answer: "granted" },
@@ -158,7 +164,7 @@ test("5.2: a candidate that steps down within its term does not vote again (P3)"
   expect(response?.answer).toBe("already-voted");
 });
 
-test("5.2: the winner sends heartbeats to all others at once, to prevent new elections", () => {
+test("5.2: the winner immediately sends heartbeats to all other servers, to prevent new elections", () => {
   const solo = new Solo({ of: 5 });
   const beats = messagesOfKind(solo.winElection(), "heartbeat");
   expect(beats.map(({ to }) => Number(to))).toEqual([2, 3, 4, 5]);
@@ -179,7 +185,7 @@ for (const t of [1, 2]) {
   }
 }
 
-test("5.2: a candidate rejects a leader of an older term and stays a candidate", () => {
+test("5.2: a candidate rejects the leader of an older term and remains a candidate", () => {
   const solo = new Solo({ term: 3 });
   solo.triggerElectionTimeout();
   const [response] = messagesOfKind(
@@ -228,13 +234,14 @@ test("5.2: in most cases a single server times out first, clearly before the oth
     const cluster = new RaftCluster({ servers: 5, seed });
     const deadlines = [...cluster.servers.values()].map((server) => server.live.electionDeadline);
     const [first = 0, second = 0] = deadlines.sort((a, b) => a - b);
-    // The difference is shorter than the time that a request needs.
+    // Two timeouts conflict if they are closer together than the time that a vote request needs to
+    // arrive.
     if (second - first < 15) conflicts += 1;
   }
   expect(conflicts / rounds).toBeLessThan(0.3);
 });
 
-test("a leader without followers steps down (check-quorum)", () => {
+test("a leader steps down if a quorum has not responded for an election timeout (check-quorum)", () => {
   const solo = new Solo();
   solo.winElection();
   solo.receive(heartbeatResponse(2, 1, 1));

@@ -1,4 +1,4 @@
-/** The Raft paper, section 5.3, second half: the consistency check and log repair. */
+/** Tests the second half of section 5.3 of the Raft paper: the consistency check and log repair. */
 import { expect, test } from "bun:test";
 import { logIndex } from "../../../src/base/ids.ts";
 import { RaftCluster } from "../../harness/cluster.ts";
@@ -14,7 +14,7 @@ import {
   Solo,
 } from "../../harness/solo.ts";
 
-/** A new leader whose no-op all others have acknowledged. */
+/** Returns a new leader whose no-op has been acknowledged by all other servers. */
 function settledLeader(options: { of?: number; log?: readonly number[] } = {}): Solo {
   const solo = new Solo(options);
   solo.winElection();
@@ -24,7 +24,10 @@ function settledLeader(options: { of?: number; log?: readonly number[] } = {}): 
   return solo;
 }
 
-/** `previous` of an append, and whether a follower with the log [1 2] accepts it (Fig. 2, AppendEntries 2). */
+/**
+ * Each row has the index and term of an append's `previous` entry, and whether a follower with the
+ * log [1 2] accepts the append (Fig. 2, AppendEntries RPC, receiver rule 2).
+ */
 const checks = [
   { index: 0, t: 0, fits: true },
   { index: 1, t: 1, fits: true },
@@ -55,7 +58,10 @@ test("5.3: an accepted append confirms that the logs match up to the new entries
   expect(response?.answer).toEqual({ kind: "accepted", index: logIndex(2) });
 });
 
-/** Log, `previous` and entries of the append, and the resulting log (table of etcd, and P7). */
+/**
+ * Each row has the follower's log, the append's `previous` entry and new entries, and the resulting
+ * log. The table is modeled on etcd's, and also covers P7.
+ */
 const overwrites = [
   { log: [1, 2], previous: [2, 2], entries: [3], outcome: [1, 2, 3] },
   { log: [1, 2], previous: [1, 1], entries: [3, 4], outcome: [1, 3, 4] },
@@ -84,11 +90,12 @@ test("5.3: a new leader initializes nextIndex to the index after its last entry"
   expect(probes.map(({ previous }) => previous)).toEqual([entryId(3, 2), entryId(3, 2)]);
 });
 
-test("5.3: after a rejection it decreases nextIndex and retries, until the logs match", () => {
+test("5.3: after a rejection, the leader decreases nextIndex and retries until the logs match", () => {
   const solo = new Solo({ log: [1, 1, 2, 3, 3] });
   solo.winElection();
   const asked: number[] = [];
-  // A follower that has only the first entry, and whose hints go back by only one entry.
+  // Simulate a follower that has only the first entry, and whose hints go back by only one entry at
+  // a time.
   let next = 5;
   while (next > 1) {
     const hint = entryId(next - 1, 3);
@@ -106,7 +113,7 @@ test("5.3: after a rejection it decreases nextIndex and retries, until the logs 
   expect(messagesOfKind(request, "append-request")).toEqual([]);
 });
 
-test("5.3: the hint of a rejection skips a whole term", () => {
+test("5.3: the hint in a rejection skips a whole conflicting term", () => {
   const solo = new Solo({ log: [1, 1, 2, 2, 2, 3, 3], term: 9 });
   const refusal = (index: number, t: number) => {
     const sent = solo.receive(appendRequest(2, 9, { previous: entryId(index, t) }));
@@ -142,7 +149,7 @@ test("5.3: a delayed acknowledgement does not decrease matchIndex (P9)", () => {
   expect([Number(progress?.matchIndex), Number(progress?.nextIndex)]).toEqual([2, 3]);
 });
 
-test("5.3: acknowledgements of an older term are ignored (P9)", () => {
+test("5.3: acknowledgements from an older term are ignored (P9)", () => {
   const solo = new Solo({ log: [1], term: 4, of: 3 });
   solo.winElection();
   solo.receive(appendAccepted(2, 4, 2));
@@ -162,7 +169,7 @@ test("5.3: every follower's log becomes equal to the leader's (Fig. 7)", () => {
     [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
   ];
   for (const log of logs) {
-    // n3 has an empty log and votes for n1, so n1 is elected without the vote of n2.
+    // n3 has an empty log and votes for n1, so n1 is elected without n2's vote.
     const cluster = new RaftCluster({
       servers: [
         { id: 1, term: 7, log: [1, 1, 1, 4, 4, 5, 5, 6, 6, 6] },

@@ -1,4 +1,4 @@
-/** The Raft paper, section 5.3 (log replication), sentence by sentence. */
+/** Tests each statement in the first half of section 5.3 of the Raft paper (log replication). */
 import { expect, test } from "bun:test";
 import { decodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex } from "../../../src/base/ids.ts";
@@ -16,7 +16,7 @@ import {
   Solo,
 } from "../../harness/solo.ts";
 
-/** A new leader whose no-op all others have acknowledged. */
+/** Returns a new leader whose no-op has been acknowledged by all other servers. */
 function settledLeader(options: { of?: number; log?: readonly number[] } = {}): Solo {
   const solo = new Solo(options);
   solo.winElection();
@@ -46,7 +46,10 @@ test("5.3: an entry contains the command, the term in which the leader received 
   expect(entry.kind === "command" && decodeUtf8(entry.body)).toBe("set x");
 });
 
-/** The servers that acknowledge the entry, and whether it is committed then (table of etcd). */
+/**
+ * Each row has the cluster size, the servers that acknowledge an entry, and whether that commits
+ * it. The table is modeled on etcd's.
+ */
 const acknowledgements = [
   { of: 1, by: [], committed: true },
   { of: 3, by: [], committed: false },
@@ -70,14 +73,14 @@ for (const { of, by, committed } of acknowledgements) {
   });
 }
 
-test("5.3: a duplicated acknowledgement counts once (P6)", () => {
+test("5.3: a duplicated acknowledgement counts only once (P6)", () => {
   const solo = settledLeader({ of: 5 });
   solo.propose();
   for (let copy = 0; copy < 3; copy++) solo.receive(appendAccepted(2, 1, 2));
   expect(Number(solo.state.commitIndex)).toBe(1);
 });
 
-test("5.3: the leader retries until all followers have all entries, even after the commit", () => {
+test("5.3: the leader retries until every follower has every entry, even after the entries are committed", () => {
   const solo = settledLeader();
   solo.propose();
   solo.receive(appendAccepted(2, 1, 2));
@@ -90,7 +93,7 @@ test("5.3: the leader retries until all followers have all entries, even after t
     }
     sent += messagesOfKind(messages, "append-request").filter(({ to }) => to === 3).length;
   }
-  // At least every 600 ms, without end.
+  // The leader keeps retrying at least every 600 ms.
   expect(sent).toBeGreaterThanOrEqual(9);
   solo.receive(appendAccepted(3, 1, 2));
   expect(messagesOfKind([...solo.advance(600)], "append-request")).toEqual([]);
@@ -120,7 +123,10 @@ test("5.3: appends and heartbeats contain the commit index", () => {
   expect(Number(onlyMessage(solo.propose(), "append-request", 2)?.commitIndex)).toBe(2);
 });
 
-/** `previous`, entries, the leader's commit index, and the follower's resulting commit index. */
+/**
+ * Each row has the entries in an append, the leader's commit index, and the follower's resulting
+ * commit index.
+ */
 const commitments = [
   { entries: [1], commit: 1, outcome: 1 },
   { entries: [1, 1], commit: 1, outcome: 1 },
@@ -152,7 +158,7 @@ test("5.3: an old message with a lower commit index does not decrease the commit
   expect(Number(solo.state.commitIndex)).toBe(2);
 });
 
-test("5.3: a leader creates at most one entry per index and term, and entries never move", () => {
+test("5.3: a leader creates at most one entry per index and term, and entries never change position", () => {
   const solo = settledLeader();
   for (let count = 0; count < 5; count++) solo.propose(`command ${count}`);
   const indexes = Array.from({ length: 5 }, (_, at) => solo.state.log.entryAt(logIndex(at + 2)));

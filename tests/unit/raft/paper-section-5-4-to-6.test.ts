@@ -1,4 +1,6 @@
-/** The Raft paper, sections 5.4 (safety), 5.5 (crashes) and 5.6 (timing), sentence by sentence. */
+/**
+ * Tests each statement in sections 5.4 (safety), 5.5 (crashes) and 5.6 (timing) of the Raft paper.
+ */
 import { expect, test } from "bun:test";
 import { logIndex } from "../../../src/base/ids.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
@@ -14,17 +16,20 @@ import {
   voteRequest,
 } from "../../harness/solo.ts";
 
-/** The voter's log, the candidate's last entry, and whether the vote is granted (table of etcd). */
+/**
+ * Each row has the voter's log, the candidate's last entry, and whether the vote is granted. The
+ * table is modeled on etcd's.
+ */
 const upToDate = [
-  // Equal terms: the longer log is more up to date.
+  // If the last terms are equal, the longer log is more up to date.
   { log: [1], last: [1, 1], granted: true },
   { log: [1], last: [2, 1], granted: true },
   { log: [1, 1], last: [1, 1], granted: false },
-  // The candidate's term is higher: the lengths do not matter.
+  // If the candidate's last term is higher, it gets the vote regardless of log length.
   { log: [1], last: [1, 2], granted: true },
   { log: [1], last: [2, 2], granted: true },
   { log: [1, 1], last: [1, 2], granted: true },
-  // The voter's term is higher: the lengths do not matter.
+  // If the voter's last term is higher, it rejects the candidate regardless of log length.
   { log: [2], last: [1, 1], granted: false },
   { log: [2], last: [2, 1], granted: false },
   { log: [2, 2], last: [1, 1], granted: false },
@@ -51,7 +56,7 @@ for (const { log, last, granted } of upToDate) {
   });
 }
 
-test("5.4.1: rejecting a candidate because of its log does not use the vote", () => {
+test("5.4.1: rejecting a candidate because of its log does not use up the vote", () => {
   const solo = new Solo({ log: [1, 1] });
   solo.receive(voteRequest(2, 2, entryId(1, 1)));
   const [response] = messagesOfKind(
@@ -66,7 +71,8 @@ test("5.4.1: every new leader has all committed entries", () => {
   converge(cluster);
   for (let round = 0; round < 10; round++) {
     const leader = cluster.leader()!;
-    // Only two other servers get each entry: always a majority, but a different one each time.
+    // Each entry reaches only two other servers. That is always a majority, but a different one
+    // each time.
     const others = [1, 2, 3, 4, 5].filter((id) => id !== leader);
     const connected = [others[round % 4]!, others[(round + 1) % 4]!];
     cluster.partition([[leader, ...connected], others.filter((id) => !connected.includes(id))]);
@@ -83,7 +89,10 @@ test("5.4.1: every new leader has all committed entries", () => {
   expect(cluster.safety.committed.length).toBeGreaterThan(40);
 });
 
-/** A leader of term 3 with the log [1 2 3]: the index that a majority has, and the resulting commit index (Fig. 8). */
+/**
+ * The leader of term 3 has the log [1 2 3]. Each row has the last index that a majority holds, and
+ * the resulting commit index (Fig. 8).
+ */
 for (const { held, commit } of [
   { held: 1, commit: 0 },
   { held: 2, commit: 0 },
@@ -130,7 +139,7 @@ test("5.4.3: all servers apply the same entries in the same order, across many e
   expect(cluster.safety.leaders.size).toBeGreaterThan(10);
 });
 
-test("5.5: the leader retries indefinitely, and a crashed follower catches up after its restart", () => {
+test("5.5: the leader retries indefinitely, so a crashed follower catches up after it restarts", () => {
   const cluster = new RaftCluster({ servers: 3 });
   converge(cluster);
   const leader = cluster.leader()!;
@@ -141,7 +150,7 @@ test("5.5: the leader retries indefinitely, and a crashed follower catches up af
   expect(cluster.server(down).live.log.last).toEqual(cluster.server(leader).live.log.last);
 });
 
-test("5.5: a crashed voter gets a vote request again in the next election", () => {
+test("5.5: a crashed voter is sent a new vote request in each election", () => {
   const solo = new Solo({ of: 3 });
   const asked = [
     ...solo.triggerElectionTimeout(),
@@ -151,7 +160,7 @@ test("5.5: a crashed voter gets a vote request again in the next election", () =
   expect(messagesOfKind(asked, "vote-request").filter(({ to }) => to === 3).length).toBe(3);
 });
 
-test("5.5: a server that crashes after completing a request and before responding gets it again, without harm", () => {
+test("5.5: if a server crashes after completing a request but before responding, receiving the request again does no harm", () => {
   const cluster = new RaftCluster({ servers: 3 });
   converge(cluster);
   const leader = cluster.leader()!;
@@ -167,7 +176,7 @@ test("5.5: a server that crashes after completing a request and before respondin
   converge(cluster);
 });
 
-test("5.5: requests are idempotent: a duplicated append changes nothing and gets the same response", () => {
+test("5.5: appends are idempotent, so a duplicate changes nothing and gets the same response", () => {
   const solo = new Solo({ term: 1 });
   const request = appendRequest(2, 1, { entries: [1, 1], commitIndex: 1 });
   const first = solo.receive(request);
@@ -178,7 +187,7 @@ test("5.5: requests are idempotent: a duplicated append changes nothing and gets
   expect(solo.state.log.truncationCount).toBe(truncationCount);
 });
 
-test("5.5: an old duplicated append neither truncates the log nor decreases the commit index", () => {
+test("5.5: a duplicate of an old append neither truncates the log nor decreases the commit index", () => {
   const solo = new Solo({ term: 1 });
   const old = appendRequest(2, 1, { entries: [1, 1], commitIndex: 1 });
   solo.receive(old);
@@ -194,7 +203,7 @@ test("5.5: a duplicated vote request gets the same response", () => {
   expect(solo.receive(request)).toEqual(solo.receive(request));
 });
 
-test("5.6: safety does not depend on timing: clocks that jump cause no second leader", () => {
+test("5.6: safety does not depend on timing, so clock jumps cannot cause a second leader", () => {
   const cluster = new RaftCluster({ servers: 3, preVote: false });
   for (let round = 0; round < 50; round++) {
     cluster.wait(round % 7 === 0 ? 5000 : 0);
@@ -210,7 +219,7 @@ test("5.6: the election timeout is an order of magnitude longer than the heartbe
   expect(electionMsMax).toBeGreaterThanOrEqual(2 * electionMsMin);
 });
 
-test("5.6: with a working network, leader and term do not change for a thousand heartbeats", () => {
+test("5.6: on a healthy network, the leader and term do not change for a thousand heartbeats", () => {
   const cluster = new RaftCluster({ servers: 5 });
   converge(cluster);
   const leader = cluster.leader()!;

@@ -1,4 +1,7 @@
-/** Elections beyond section 5: pre-vote, protection of a live leader, learners. */
+/**
+ * Tests the election features that go beyond section 5 of the Raft paper: pre-vote, protecting a
+ * live leader from disruption, and learners.
+ */
 import { expect, test } from "bun:test";
 import { nodeId, term } from "../../../src/base/ids.ts";
 import { zeroEntryId } from "../../../src/raft/log.ts";
@@ -38,7 +41,7 @@ const timeoutNow = (t: number): Message => ({
 
 // Pre-vote (dissertation 9.6; P23)
 
-test("a pre-vote changes no term and uses no vote", () => {
+test("starting a pre-vote changes neither the term nor the vote", () => {
   const solo = new Solo({ term: 3, preVote: true });
   const requests = messagesOfKind(solo.triggerElectionTimeout(), "pre-vote-request");
   expect(requests.map((m) => Number(m.term))).toEqual([4, 4]);
@@ -74,14 +77,14 @@ test("if a majority rejects the pre-vote, the server becomes follower again", ()
   );
 });
 
-test("a rejection with a higher term is adopted, so that no server remains in an old term", () => {
+test("a server adopts the higher term in a pre-vote rejection, so that it cannot get stuck in an old term", () => {
   const solo = asking();
   solo.receive(preVote(2, 8, "stale-term"));
   expect(Number(solo.state.term)).toBe(8);
   expect(solo.state.role.kind).toBe("follower");
 });
 
-test("granting a pre-vote does not use the vote", () => {
+test("granting a pre-vote does not use up the vote", () => {
   const solo = new Solo({ term: 3 });
   solo.receive(preVoteRequest(2, 4));
   const [vote] = messagesOfKind(solo.receive(voteRequest(3, 4)), "vote-response");
@@ -96,7 +99,7 @@ test("granting a pre-vote does not reset the election timer", () => {
   expect(solo.state.electionDeadline).toBe(before);
 });
 
-test("a message of the leader ends the pre-vote", () => {
+test("a message from the leader cancels the pre-vote", () => {
   const solo = asking();
   solo.receive(heartbeat(2, 3));
   expect(solo.state.role).toEqual({ kind: "follower", leader: nodeId(2) });
@@ -114,7 +117,7 @@ test("a single server elects itself at once", () => {
 // A live leader is not deposed (dissertation 4.2.3; P22)
 
 for (const wait of [0, defaultRaftTiming.electionMsMin - 1]) {
-  test(`${wait} ms after a message of its leader, a follower neither votes nor adopts the term`, () => {
+  test(`${wait} ms after hearing from its leader, a follower neither grants a vote nor adopts a candidate's term`, () => {
     const solo = new Solo({ term: 3 });
     solo.receive(heartbeat(2, 3));
     solo.advance(wait);
@@ -126,7 +129,7 @@ for (const wait of [0, defaultRaftTiming.electionMsMin - 1]) {
   });
 }
 
-test("an election timeout after the last message of its leader, a follower votes again", () => {
+test("a follower grants votes again once it has not heard from its leader for an election timeout", () => {
   const solo = new Solo({ term: 3 });
   solo.receive(heartbeat(2, 3));
   solo.now = entryTime(solo);
@@ -136,7 +139,7 @@ test("an election timeout after the last message of its leader, a follower votes
 
 const entryTime = (solo: Solo) => (solo.now + defaultRaftTiming.electionMsMin) as typeof solo.now;
 
-test("a leader ignores vote requests of servers that do not hear it, in any term", () => {
+test("a leader rejects a vote request and stays leader, even if the request has a higher term", () => {
   const solo = new Solo();
   solo.winElection();
   const [vote] = messagesOfKind(solo.receive(voteRequest(3, 9, entryId(9, 8))), "vote-response");
@@ -152,7 +155,7 @@ const withLearner: Configuration = {
   learners: [nodeId(1)],
 };
 
-test("a learner never campaigns, not even after TimeoutNow", () => {
+test("a learner never campaigns, even after TimeoutNow", () => {
   const solo = new Solo({ term: 3, configuration: withLearner });
   expect(solo.triggerElectionTimeout()).toEqual([]);
   expect(solo.receive(timeoutNow(3))).toEqual([]);
@@ -165,7 +168,7 @@ test("a learner answers vote requests (P21)", () => {
   expect(vote?.answer).toBe("granted");
 });
 
-test("a learner gets entries and heartbeats, but does not count for commits", () => {
+test("a learner receives heartbeats, but its acknowledgements do not count toward commits", () => {
   const configuration = { voters: [1, 2, 3].map(nodeId), outgoing: [], learners: [nodeId(4)] };
   const solo = new Solo({ configuration });
   solo.winElection();
@@ -180,8 +183,8 @@ test("a learner gets entries and heartbeats, but does not count for commits", ()
   expect(Number(solo.state.commitIndex)).toBe(2);
 });
 
-test("a leader that is not a voter does not count itself (P20)", () => {
-  // n1 is the leader of a change that removes n1 itself; the new voters are n2 and n3.
+test("a leader that is not a voter does not count toward the quorum (P20)", () => {
+  // n1 is the leader during a change that removes n1 itself. The new voters are n2 and n3.
   const configuration = { voters: [1, 2, 3].map(nodeId), outgoing: [], learners: [] };
   const solo = new Solo({ configuration });
   solo.winElection();
@@ -197,7 +200,7 @@ test("a leader that is not a voter does not count itself (P20)", () => {
   expect(Number(solo.state.commitIndex)).toBe(1);
 });
 
-test("a new term ends the protection of the leader, regardless of which server began it", () => {
+test("once a new term starts, a follower stops protecting the old leader, no matter which server started the term", () => {
   const beginnings = [voteRequest(3, 4, zeroEntryId, "transfer"), timeoutNow(3)];
   for (const beginning of beginnings) {
     const solo = new Solo({ of: 5, term: 3 });

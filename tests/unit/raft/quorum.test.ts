@@ -1,4 +1,7 @@
-/** Majorities: our own tables, and those of etcd if they are available (../shared/oracles/quorum). */
+/**
+ * Tests quorum calculations with our own tables, and with etcd's tables if they are available in
+ * ../shared/oracles/quorum.
+ */
 import { expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { logIndex, nodeId } from "../../../src/base/ids.ts";
@@ -28,7 +31,10 @@ for (const [servers, needed] of [
   });
 }
 
-/** The values of servers 1, 2, …, and the highest value that a quorum has reached. */
+/**
+ * Each row has the values that servers 1, 2, … have reached, and the highest value that a quorum
+ * has reached.
+ */
 for (const [reached, quorum] of [
   [[5], 5],
   [[5, 7], 5],
@@ -37,12 +43,12 @@ for (const [reached, quorum] of [
   [[0, 0, 9], 0],
   [[4, 4, 9, 9], 4],
   [[1, 2, 3, 4, 5], 3],
-  // Values are compared as numbers: 10 is greater than 9 (unlike in the default order of Array.sort).
+  // Values must be compared as numbers. The default order of Array.sort would put 10 before 9.
   [[9, 10, 10], 10],
   [[9, 100, 10], 10],
   [[2, 10, 9, 100, 11], 10],
 ] as const) {
-  test(`of servers that have reached ${reached}, a quorum has reached ${quorum}`, () => {
+  test(`if the servers have reached ${reached}, a quorum has reached ${quorum}`, () => {
     const all = configuration(reached.map((_, at) => at + 1));
     expect(quorumValue(all, (id) => reached[id - 1] ?? 0)).toBe(quorum);
   });
@@ -66,12 +72,13 @@ test("servers that are not voters do not count", () => {
   expect(tallyVotes(three, (id) => votes.get(id) ?? null)).toBe("pending");
 });
 
-test("quorumMatchIndex never exceeds the last index of the leader", () => {
+test("quorumMatchIndex never exceeds the leader's last index", () => {
   const held = quorumMatchIndex(configuration([1, 2, 3]), () => logIndex(9), logIndex(4));
   expect(Number(held)).toBe(4);
 });
 
-// etcd's tables: `committed cfg=(1,2) cfgj=(3) idx=(12,_)`, a drawing, and the result on the last line.
+// Each case in etcd's tables has a command such as `committed cfg=(1,2) cfgj=(3) idx=(12,_)`, then
+// a diagram, and the result on its last line.
 
 const folder = `${import.meta.dir}/../../../../shared/oracles/quorum`;
 
@@ -96,7 +103,10 @@ function list(command: string, name: string): string[] {
   return match === null ? [] : (match[1] ?? "").split(",").map((word) => word.trim());
 }
 
-/** The values belong to the members of both groups in order of their first occurrence. */
+/**
+ * Runs a command from etcd's tables and returns the result in etcd's notation. The command's values
+ * are assigned to the members of both groups in order of first appearance.
+ */
 function play(command: string): string {
   const voters = list(command, "cfg").map(Number);
   const outgoing = list(command, "cfgj").map(Number);
@@ -119,11 +129,12 @@ function play(command: string): string {
 }
 
 if (lacks("etcd's quorum tables in ../shared/oracles/quorum", existsSync(folder))) {
-  test.skip("etcd's quorum tables", () => {});
+  test.skip("quorum results match etcd's tables", () => {});
 } else {
   for (const file of readdirSync(folder).sort()) {
     const all = cases(file);
-    test(`etcd's table ${file} has something in it`, () => expect(all.length).toBeGreaterThan(9));
+    test(`etcd's table ${file} contains at least ten cases`, () =>
+      expect(all.length).toBeGreaterThan(9));
     for (const { title, command, result } of all) {
       test(title, () => expect(play(command)).toBe(result.includes("∞") ? "∞" : result));
     }

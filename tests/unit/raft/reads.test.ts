@@ -1,4 +1,7 @@
-/** Reads without a log entry: ReadIndex (dissertation 6.4); and check-quorum (6.2). */
+/**
+ * Tests ReadIndex, which serves reads without a log entry (dissertation 6.4), and check-quorum
+ * (6.2).
+ */
 import { expect, test } from "bun:test";
 import { addMs, logIndex } from "../../../src/base/ids.ts";
 import type { Message } from "../../../src/raft/message.ts";
@@ -15,7 +18,7 @@ import {
 
 const { heartbeatMs, electionMsMin } = defaultRaftTiming;
 
-/** The leader of term 1 with five voters, whose no-op is committed. */
+/** Returns the leader of term 1 in a cluster of five voters, with its no-op committed. */
 function reader(): Solo {
   const solo = new Solo({ of: 5 });
   solo.winElection();
@@ -65,7 +68,7 @@ test("a duplicated response counts once", () => {
   expect(readIds(solo)).toEqual([]);
 });
 
-test("responses to a later round also confirm the read, so a lost round does not delay it", () => {
+test("responses to a later round also confirm a read, so a lost round does not block it", () => {
   const solo = reader();
   ask(solo, 1);
   const later = roundOf(solo.advance(heartbeatMs));
@@ -82,7 +85,7 @@ test("the read index is the commit index at the beginning of the round", () => {
   expect(solo.effects.readsReady).toEqual([{ readId: 1, index: logIndex(1) }]);
 });
 
-test("a new leader starts no round for reads before its no-op is committed (P2)", () => {
+test("a new leader does not start a round for reads until its no-op is committed (P2)", () => {
   const solo = new Solo({ log: [1] });
   solo.winElection();
   ask(solo, 1);
@@ -95,14 +98,14 @@ test("a new leader starts no round for reads before its no-op is committed (P2)"
   expect(solo.effects.readsReady).toEqual([{ readId: 1, index: logIndex(2) }]);
 });
 
-test("the leader of a single-server cluster confirms its reads itself", () => {
+test("the leader of a single-server cluster confirms reads on its own", () => {
   const solo = new Solo({ of: 1 });
   solo.winElection();
   ask(solo, 1);
   expect(readIds(solo)).toEqual([1]);
 });
 
-test("reads fail at a server without a leader, and when the leader steps down", () => {
+test("reads fail on a server that has no leader, and pending reads fail when the leader steps down", () => {
   const follower = new Solo();
   ask(follower, 1);
   expect(follower.effects.readsFailed).toEqual([1]);
@@ -115,7 +118,7 @@ test("reads fail at a server without a leader, and when the leader steps down", 
   expect(readIds(solo)).toEqual([]);
 });
 
-test("after a long pause, a leader confirms no read before a quorum has responded again", () => {
+test("after a long pause, a leader does not confirm reads until a quorum has responded again", () => {
   const solo = reader();
   solo.now = addMs(solo.now, 10 * electionMsMin);
   ask(solo, 1);
@@ -127,7 +130,7 @@ test("after a long pause, a leader confirms no read before a quorum has responde
 
 // Check-quorum (P24)
 
-test("a leader remains leader only with responses of a quorum, including itself", () => {
+test("a leader remains leader only while a quorum, counting itself, keeps responding", () => {
   for (const [answering, outcome] of [
     [[2, 3], "leader"],
     [[2], "follower"],
@@ -151,7 +154,7 @@ test("a leader that stepped down sends nothing, keeps its vote, and may campaign
   expect(solo.state.electionDeadline).toBeGreaterThanOrEqual(solo.now);
 });
 
-test("a leader whose disk does not respond steps down; other roles do not change (P35)", () => {
+test("a stalled disk makes a leader step down, but does not affect a candidate (P35)", () => {
   const solo = reader();
   solo.input({ kind: "disk-stalled" });
   expect(solo.state.role.kind).toBe("follower");
@@ -161,7 +164,7 @@ test("a leader whose disk does not respond steps down; other roles do not change
   expect(candidate.state.role.kind).toBe("candidate");
 });
 
-test("the read index does not include entries that are not committed", () => {
+test("the read index does not include uncommitted entries", () => {
   const solo = reader();
   solo.propose();
   const round = roundOf(ask(solo, 1));
@@ -169,9 +172,10 @@ test("the read index does not include entries that are not committed", () => {
   expect(solo.effects.readsReady).toEqual([{ readId: 1, index: logIndex(1) }]);
 });
 
-test("the response to a heartbeat of an older term confirms no round of the current term", () => {
-  // n2 led term 1 and sent its round 7; the packet arrives in term 3, which n2 leads as well, in its round 2.
-  // An echo of 7 in term 3 would confirm reads of rounds that n2 has yet to begin.
+test("a response to a heartbeat from an older term does not confirm any round in the current term", () => {
+  // n2 sent heartbeat round 7 as the leader of term 1. The packet arrives in term 3, in which n2 is
+  // the leader again but has only reached round 2. If the follower echoed round 7 in term 3, it
+  // would confirm reads for rounds that n2 has not started yet.
   const follower = new Solo({ term: 3 });
   const [answer] = messagesOfKind(
     follower.receive(heartbeat(2, 1, { round: 7 })),

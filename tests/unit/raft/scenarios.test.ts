@@ -1,4 +1,7 @@
-/** Runs tests/scenarios. `REWRITE=1` updates the expected output; commit only changes that you can explain. */
+/**
+ * Runs the text scenarios in tests/scenarios. `REWRITE=1` updates their expected output. Commit
+ * such changes only if you can explain them.
+ */
 import { expect, test } from "bun:test";
 import { Glob } from "bun";
 import { runScenario } from "../../harness/scenario.ts";
@@ -8,7 +11,7 @@ const folder = `${import.meta.dir}/../../scenarios`;
 const linesMax = 60;
 
 for (const name of [...new Glob("*.txt").scanSync(folder)].sort()) {
-  test(`scenario ${name}`, async () => {
+  test(`scenario ${name} produces its expected output`, async () => {
     const text = await Bun.file(`${folder}/${name}`).text();
     const played = formatScenario(runScenario(parseScenario(text)));
     if (process.env["REWRITE"] === "1") await Bun.write(`${folder}/${name}`, played);

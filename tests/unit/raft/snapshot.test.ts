@@ -1,4 +1,4 @@
-/** Snapshot messages (paper Fig. 13; dissertation 5.3). */
+/** Tests how Raft handles snapshot messages (Fig. 13 in the paper, dissertation 5.3). */
 import { expect, test } from "bun:test";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { SnapshotRequest } from "../../../src/raft/message.ts";
@@ -13,7 +13,7 @@ const snapshotChunk = (from: number, t: number, last: number): SnapshotRequest =
   ...{ offset: 0, chunk: new Uint8Array(10) },
 });
 
-test("Fig. 13, receiver 1: a snapshot chunk of an older term is rejected with the current term", () => {
+test("Fig. 13, receiver 1: a snapshot chunk from an older term is rejected with the current term", () => {
   const follower = new Solo({ term: 3 });
   expect(follower.receive(snapshotChunk(2, 2, 5))).toMatchObject([
     { kind: "snapshot-response", to: 2, term: 3, receivedBytes: 0 },
@@ -31,7 +31,7 @@ test("a snapshot chunk counts as leader contact and resets the election timer", 
   expect(follower.advance(550)).toEqual([]);
 });
 
-test("a leader ignores snapshot responses of another term", () => {
+test("a leader ignores snapshot responses from another term", () => {
   const leader = new Solo({ term: 2 });
   leader.winElection();
   const { snapshot } = snapshotChunk(2, 1, 5);
@@ -49,7 +49,10 @@ const metadataOf = (index: number, t: number) => ({
   configuration,
 });
 
-/** A follower of n2 in term 2 with four entries of term 1, of which two are committed. */
+/**
+ * Returns a server that follows n2 in term 2. It has four entries of term 1, of which two are
+ * committed.
+ */
 function followerWithLog(): Solo {
   const follower = new Solo();
   follower.receive(appendRequest(2, 2, { entries: [1, 1, 1, 1], commitIndex: 2 }));
@@ -57,7 +60,7 @@ function followerWithLog(): Solo {
 }
 
 test.each([1, 2])(
-  "a chunk of the snapshot of the committed entry %d is answered with the commit index",
+  "a chunk of a snapshot that ends at the already committed entry %d is answered with the commit index",
   (last) => {
     const follower = followerWithLog();
     expect(follower.receive(snapshotChunk(2, 2, last))).toMatchObject([
@@ -77,7 +80,7 @@ test.each([
     ["log-replaced-by-snapshot", "snapshot-installed"],
   ],
   ["a later entry reports no conflict", metadataOf(5, 2), 5, ["snapshot-installed"]],
-])("a snapshot of %s", (_, metadata, lastIndex, codes) => {
+])("a snapshot that ends at %s", (_, metadata, lastIndex, codes) => {
   const { state, now } = followerWithLog();
   step(state, now, { kind: "install-snapshot", metadata });
   expect(state.effects.events).toMatchObject(codes.map((code) => ({ code })));
@@ -87,7 +90,7 @@ test.each([
   ]);
 });
 
-test("a snapshot does not make committed entries count as durable", () => {
+test("installing a snapshot does not mark committed entries as durable", () => {
   const { state, now } = new Solo();
   step(state, now, {
     kind: "message",
@@ -97,14 +100,14 @@ test("a snapshot does not make committed entries count as durable", () => {
   expect(state.durableIndex).toBe(logIndex(0));
 });
 
-test("a server without a leader installs a snapshot with its configuration, and sends no response", () => {
+test("a server without a leader installs a snapshot and its configuration, and sends no response", () => {
   const solo = new Solo({ term: 1 });
   expect(solo.input({ kind: "install-snapshot", metadata: metadataOf(5, 1) })).toEqual([]);
   expect(solo.state.membership.current).toEqual(configuration);
   expect(solo.state.membership.configurationIndex).toBe(logIndex(5));
 });
 
-test("a leader installs no snapshot", () => {
+test("a leader never installs a snapshot", () => {
   const leader = new Solo({ log: [1] });
   leader.winElection();
   expect(decideSnapshotInstall(leader.state, metadataOf(1, 1))).toBe("ignore");
@@ -119,7 +122,7 @@ test("a snapshot response counts as contact with the follower", () => {
   expect(leader.state.role.kind).toBe("leader");
 });
 
-test("a compaction releases the configurations before it", () => {
+test("compaction drops the configurations before the compaction point", () => {
   const leader = new Solo();
   leader.winElection();
   leader.receive(appendAccepted(2, 1, 1));
@@ -130,7 +133,7 @@ test("a compaction releases the configurations before it", () => {
   expect(leader.state.membership.previous).toBeNull();
 });
 
-test("a compaction keeps the configuration to which an uncommitted one can be rolled back", () => {
+test("compaction keeps the configuration that an uncommitted change could roll back to", () => {
   const leader = new Solo();
   leader.winElection();
   leader.receive(appendAccepted(2, 1, 1));

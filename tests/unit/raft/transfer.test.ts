@@ -1,4 +1,4 @@
-/** Leadership transfer (dissertation 3.10; P31). */
+/** Tests leadership transfer (dissertation 3.10, P31). */
 import { expect, test } from "bun:test";
 import { nodeId, term } from "../../../src/base/ids.ts";
 import { bestTransferTarget, startTransfer } from "../../../src/raft/leadership-transfer.ts";
@@ -25,7 +25,7 @@ const timeoutNow = (t: number): Message => ({
   term: term(t),
 });
 
-/** The leader of term 1; n2 has the whole log, n3 lacks the second entry. */
+/** Returns the leader of term 1. n2 has the whole log, and n3 is missing the second entry. */
 function handing(): Solo {
   const solo = new Solo();
   solo.winElection();
@@ -35,7 +35,7 @@ function handing(): Solo {
   return solo;
 }
 
-test("a transfer starts only at the leader, and only to another voter", () => {
+test("only the leader can start a transfer, only to another voter, and only one at a time", () => {
   const solo = handing();
   expect(startTransfer(solo.state, nodeId(1))).toBe("already-leader");
   expect(startTransfer(solo.state, nodeId(9))).toBe("not-a-voter");
@@ -44,7 +44,7 @@ test("a transfer starts only at the leader, and only to another voter", () => {
   expect(startTransfer(new Solo().state, nodeId(2))).toBe("not-leader");
 });
 
-test("a learner is no transfer target, even if its log is the most up to date", () => {
+test("a learner cannot be a transfer target, even if its log is the most up to date", () => {
   const voters = [1, 2].map(nodeId);
   const solo = new Solo({ configuration: { voters, outgoing: [], learners: [nodeId(3)] } });
   solo.winElection();
@@ -56,7 +56,7 @@ test("a learner is no transfer target, even if its log is the most up to date", 
   expect(Number(bestTransferTarget(solo.state))).toBe(2);
 });
 
-test("the target gets TimeoutNow as soon as it has the whole log", () => {
+test("the target is sent TimeoutNow as soon as it has the whole log", () => {
   const solo = handing();
   const early = solo.input({ kind: "transfer-leadership", target: nodeId(3) });
   expect(messagesOfKind(early, "timeout-now")).toEqual([]);
@@ -70,7 +70,7 @@ test("the target gets TimeoutNow as soon as it has the whole log", () => {
   expect(orders2.map(({ to }) => Number(to))).toEqual([2]);
 });
 
-test("during a transfer a leader accepts no commands; after the deadline it does again", () => {
+test("a leader rejects commands during a transfer, and accepts them again after the transfer's deadline", () => {
   const solo = handing();
   solo.input({ kind: "transfer-leadership", target: nodeId(2) });
   expect(proposalRefusal(solo.state)).toBe("transferring-leadership");
@@ -90,7 +90,7 @@ test("during a transfer a leader accepts no commands; after the deadline it does
   expect(orders).toBe(9);
 });
 
-test("the target campaigns at once, without a pre-vote, and wins although the leader is alive", () => {
+test("the target campaigns immediately without a pre-vote, and gets votes even though the leader is alive", () => {
   const successor = new Solo({ term: 1, log: [1], preVote: true });
   successor.receive(heartbeat(2, 1));
   const requests = messagesOfKind(successor.receive(timeoutNow(1)), "vote-request");
@@ -101,7 +101,7 @@ test("the target campaigns at once, without a pre-vote, and wins although the le
   expect(messagesOfKind(voter.receive(request), "vote-response")[0]?.answer).toBe("granted");
 });
 
-test("TimeoutNow of an older term, or to the current leader, is ignored", () => {
+test("TimeoutNow is ignored if it has an older term or the receiver is already the leader", () => {
   const solo = new Solo({ term: 3 });
   expect(solo.receive(timeoutNow(2))).toEqual([]);
   solo.winElection();
@@ -123,7 +123,7 @@ test("a transfer target that loses the election can campaign again", () => {
   expect(solo.state.role.kind).toBe("leader");
 });
 
-test("a voter that has not responded for more than three heartbeat intervals is not chosen", () => {
+test("a voter that has not responded for more than three heartbeat intervals is not chosen as the target", () => {
   const solo = handing();
   solo.advance(3 * defaultRaftTiming.heartbeatMs);
   expect(bestTransferTarget(solo.state)).toBe(nodeId(2));
@@ -133,7 +133,7 @@ test("a voter that has not responded for more than three heartbeat intervals is 
   expect(bestTransferTarget(solo.state)).toBe(nodeId(3));
 });
 
-test("the best transfer target is found after voters that lag", () => {
+test("the best transfer target is found even if lagging voters come first in the list", () => {
   const solo = new Solo({ of: 5 });
   solo.winElection();
   solo.receive(appendAccepted(5, 1, 1));
@@ -150,7 +150,7 @@ test("TimeoutNow is not repeated within a heartbeat interval", () => {
 });
 
 test("a transfer target no longer considers the old leader alive", () => {
-  // Otherwise it rejects other candidates for a whole election timeout.
+  // Otherwise the target would reject other candidates for a whole election timeout.
   const target = new Solo({ term: 1 });
   target.receive(heartbeat(2, 1));
   const now = { kind: "timeout-now", from: heartbeat(2, 1).from, to: heartbeat(2, 1).to } as const;

@@ -1,4 +1,7 @@
-/** The fault model of the simulated disk: what a power cut or an error may do to files. */
+/**
+ * Tests the simulated disk's fault model, which defines what a power cut or an I/O error may do to
+ * files.
+ */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -7,7 +10,7 @@ import { DiskError } from "../../../src/storage/disk.ts";
 
 const newDisk = (): SimDisk => new SimDisk({ folder: "data", onSyncStarted: () => {} });
 
-/** A file "a" with a durable and an unsynced part. */
+/** Returns a disk with a file "a" that has a durable part followed by an unsynced part. */
 function halfSynced(durable: string, unsynced: Uint8Array): SimDisk {
   const disk = newDisk();
   disk.create("a", encodeUtf8(durable));
@@ -20,7 +23,10 @@ function halfSynced(durable: string, unsynced: Uint8Array): SimDisk {
 const text = (disk: SimDisk, name = "a"): string =>
   new TextDecoder("latin1").decode(disk.read(name, 0, disk.size(name)));
 
-/** Returns the content after each of many power cuts. */
+/**
+ * Simulates `count` different power cuts on copies of the disk, and returns the contents of "a"
+ * after each.
+ */
 function images(disk: SimDisk, count = 300): readonly string[] {
   const results: string[] = [];
   for (let seed = 0; seed < count; seed++) {
@@ -51,7 +57,7 @@ describe("after a power cut", () => {
     has((rest) => /^A{100,}\0{100,}/.test(rest));
   });
 
-  test("a file with synced zeros keeps its size, and any sectors of the bytes that replace them", () => {
+  test("a preallocated file keeps its size, and any subset of the overwritten sectors may survive", () => {
     const disk = halfSynced("durable", new Uint8Array(0));
     disk.extend("a", 4096);
     expect(images(disk).some(({ length }) => length > 7 && length < 4096)).toBe(true);
@@ -101,14 +107,14 @@ describe("after a power cut", () => {
     expect([...results].sort()).toEqual(["a", "a,c", "b", "b,c"]);
   });
 
-  test("the same random numbers give the same disk", () => {
+  test("the same seed produces the same disk contents", () => {
     const disk = halfSynced("durable", new Uint8Array(3000).fill(65));
     expect(images(disk, 20)).toEqual(images(disk, 20));
   });
 });
 
 describe("a pending sync", () => {
-  test("makes only the data durable that was written before it started", () => {
+  test("covers only the data that was written before it started", () => {
     const disk = halfSynced("one", encodeUtf8(" two"));
     disk.startSync("a", 1);
     disk.append("a", encodeUtf8(" three"));
@@ -117,7 +123,7 @@ describe("a pending sync", () => {
     expect(text(disk)).toBe("one two");
   });
 
-  test("of the folder makes only the names durable that were changed before it started", () => {
+  test("of the folder covers only the name changes that were made before it started", () => {
     const disk = halfSynced("one", encodeUtf8(""));
     disk.rename("a", "b");
     disk.startFolderSync(1);
@@ -135,7 +141,7 @@ describe("a pending sync", () => {
     expect(text(disk)).toBe("one");
   });
 
-  test("reports its failure, and later syncs do not write the lost data", () => {
+  test("that fails reports the failure, and later syncs do not write the lost data", () => {
     const disk = halfSynced("one", encodeUtf8(" two"));
     disk.faults = ({ kind }) => (kind === "startSync" ? { kind: "sync-lost" } : null);
     disk.startSync("a", 1);
@@ -150,21 +156,21 @@ describe("a pending sync", () => {
 });
 
 describe("an injected fault", () => {
-  test("rejects the operation without any effect", () => {
+  test("can reject an operation without any effect", () => {
     const disk = halfSynced("one", encodeUtf8(""));
     disk.faults = ({ kind }) => (kind === "append" ? { kind: "refused", code: "io" } : null);
     expect(() => disk.append("a", encodeUtf8("two"))).toThrow(DiskError);
     expect(text(disk)).toBe("one");
   });
 
-  test("writes a part of the data on a full disk and fails", () => {
+  test("can simulate a full disk by writing part of the data and then failing", () => {
     const disk = halfSynced("one", encodeUtf8(""));
     disk.faults = () => ({ kind: "partial-write", code: "disk-full", bytes: 2 });
     expect(() => disk.append("a", encodeUtf8("two"))).toThrow("append a: disk-full");
     expect(text(disk)).toBe("onetw");
   });
 
-  test("cuts the power before a given operation", () => {
+  test("can cut the power before a given operation", () => {
     const disk = newDisk();
     disk.faults = ({ count }) => (count === 3 ? { kind: "power-cut" } : null);
     disk.create("a", encodeUtf8(""));

@@ -1,4 +1,7 @@
-/** The reference model of the store. tests/unit/store/store.test.ts compares it with the real store. */
+/**
+ * Tests the store's reference model. tests/unit/store/store.test.ts compares the model with the
+ * real store.
+ */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { revision } from "../../../src/base/ids.ts";

@@ -1,6 +1,6 @@
 /**
- * Failures are identified by their seeds, so a seed must give the same run on every machine and in
- * later versions.
+ * Failures are identified by their seeds, so a seed must produce the same run on every machine and
+ * in later versions.
  */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -12,7 +12,7 @@ const firstNumbers: readonly (readonly [number, readonly number[]])[] = [
 ];
 
 for (const [seed, numbers] of firstNumbers) {
-  test(`the first numbers of seed ${seed} never change`, () => {
+  test(`the first numbers generated from seed ${seed} never change`, () => {
     const random = seededRandom(seed);
     expect([1000, 2 ** 32, 2 ** 48, 6].map((max) => random.below(max))).toEqual([...numbers]);
   });

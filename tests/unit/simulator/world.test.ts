@@ -1,4 +1,4 @@
-/** Clock, network faults, partitions and plans of the simulator. */
+/** Tests the simulator's clocks, network faults, partitions and fault plans. */
 import { describe, expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -31,7 +31,7 @@ describe("a local clock", () => {
     expect(own.now()).toBe(world.now());
   });
 
-  test("follows its rate and its jumps, and never goes back", () => {
+  test("never goes backward, even when its rate changes or it jumps", () => {
     const world = new SimClock();
     const own = new LocalClock(world);
     const random = seededRandom(1);
@@ -45,7 +45,7 @@ describe("a local clock", () => {
     }
   });
 
-  test("runs an alarm at its local time, not earlier", () => {
+  test("fires an alarm at the scheduled local time, and never earlier", () => {
     const random = seededRandom(2);
     for (let time = 0; time < 300; time++) {
       const world = new SimClock();
@@ -68,7 +68,7 @@ describe("a local clock", () => {
 describe("network faults", () => {
   const sent = { from: "a:1", to: "b:1", bytes: new Uint8Array(3000) };
 
-  test("a reliable network loses nothing and delays by one millisecond", () => {
+  test("without faults, every datagram arrives after one millisecond", () => {
     const delivery = new FaultyDelivery(noNetworkFaults, seededRandom(1));
     for (let time = 0; time < 100; time++) {
       const arrivals = delivery.planDeliveries(sent, millis(time));
@@ -101,7 +101,7 @@ describe("network faults", () => {
     expect(arrived(new Uint8Array(100))).toBeGreaterThan(arrived(new Uint8Array(30_000)) + 200);
   });
 
-  test("a clogged link delivers nothing for a while, and then everything", () => {
+  test("a clogged link holds back datagrams for a while, and then delivers them all", () => {
     const plan = { ...noNetworkFaults, clog: 1, clogMsMean: 1000 };
     const delivery = new FaultyDelivery(plan, seededRandom(4));
     const [first] = delivery.planDeliveries(sent, millis(0));
@@ -111,7 +111,7 @@ describe("network faults", () => {
     expect(second?.delayMs).toBe((first?.delayMs ?? 0) - 10);
   });
 
-  test("reliable links lose nothing", () => {
+  test("a link loses nothing if both ends are reliable, or if one end is fully reliable", () => {
     const delivery = new FaultyDelivery({ ...noNetworkFaults, lossMax: 1 }, seededRandom(1));
     const arrived = () =>
       Array.from({ length: 100 }, () => delivery.planDeliveries(sent, millis(0))).flat().length;
@@ -130,7 +130,7 @@ describe("a partition", () => {
   const all = ["1", "2", "3", "4", "5"];
 
   test.each([...partitionKinds])(
-    "blocks links between servers in both directions, and no links of clients: %s",
+    "blocks links between servers in both directions, but never blocks clients: %s",
     (shape) => {
       for (let seed = 1; seed <= 30; seed++) {
         const rule = createPartition(shape, { all, leaders: ["2"] }, seededRandom(seed));
@@ -143,7 +143,7 @@ describe("a partition", () => {
     },
   );
 
-  test("a bridge connects one server to all others; a ring connects each server to a majority", () => {
+  test("connects one server to all others in a bridge, and each server to a majority in a ring", () => {
     const reachableFrom = (shape: "bridge" | "ring"): readonly number[] => {
       const rule = createPartition(shape, { all, leaders: [] }, seededRandom(1));
       return all.map((to) => all.filter((from) => !rule?.({ from, to }, null)).length);
@@ -153,7 +153,7 @@ describe("a partition", () => {
   });
 });
 
-describe("a plan", () => {
+describe("a fault plan", () => {
   test("depends only on the seed, and leaving out one kind of fault does not change the others", () => {
     for (let seed = 1; seed <= 50; seed++) {
       const plan = drawPlan(seed);
@@ -168,7 +168,7 @@ describe("a plan", () => {
     }
   });
 
-  test("contains every kind of fault for some seeds, and never all kinds", () => {
+  test("includes each kind of fault for some seeds, but not for all seeds", () => {
     const plans = Array.from({ length: 200 }, (_, at) => activeFaultKinds(drawPlan(at + 1)));
     for (const kind of faultKinds) {
       const count = plans.filter((kinds) => kinds.includes(kind)).length;
