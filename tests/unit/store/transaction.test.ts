@@ -1,4 +1,7 @@
-/** Transactions and `incr`. store.test.ts also compares them with the model of the simulator. */
+/**
+ * Tests transactions and `incr`. store.test.ts also compares them with the simulator's reference
+ * model.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -14,7 +17,10 @@ import { parseOperation } from "../../../src/store/operations/sexpr.ts";
 import { applyCommand, createStore } from "../../../src/store/store.ts";
 import { storedValue } from "../../harness/key-versions.ts";
 
-/** A client whose requests are the entries 2, 3, and so on, given as s-expressions. */
+/**
+ * Returns a client whose requests become log entries 2, 3 and so on. `say` accepts a request as an
+ * s-expression.
+ */
 function newClient() {
   const store = createStore();
   const at = (index: number) => ({ index: logIndex(index), time: millis(index) });
@@ -35,7 +41,7 @@ function newClient() {
 }
 
 describe("incr", () => {
-  test("starts at 0, adds positive and negative amounts, and stores decimal text", () => {
+  test("starts at 0, adds positive and negative amounts, and stores the result as a decimal string", () => {
     const { say, value, store } = newClient();
     expect(say('(incr "n")')).toEqual({ kind: "incremented", revision: toRevision(2), value: 1 });
     expect(say('(incr "n" -43)')).toMatchObject({ value: -42 });
@@ -59,7 +65,7 @@ describe("incr", () => {
     "9007199254740992",
   ];
   for (const text of refused) {
-    test(`refuses ${JSON.stringify(text)}, which is no integer, and changes nothing`, () => {
+    test(`rejects the value ${JSON.stringify(text)} as not an integer and leaves it unchanged`, () => {
       const { say, value } = newClient();
       say(`(put "n" "${text}")`);
       const reply = { kind: "not-incremented", reason: "not-an-integer", revision: toRevision(2) };
@@ -118,7 +124,7 @@ describe("a transaction", () => {
     expect(value("k")).toBe("1");
   });
 
-  test("has no effect if one operation fails, and names that operation", () => {
+  test("has no effect if one of its operations fails, and reports which one", () => {
     const { say, value, store } = newClient();
     say('(put "word" "blue")');
     const reply = say(
@@ -150,7 +156,7 @@ describe("a transaction", () => {
     expect(store.keys.has("x")).toBe(false);
   });
 
-  test("that is sent twice takes effect once, with the same reply", () => {
+  test("takes effect once and returns the same reply if it is sent twice", () => {
     const { store, value } = newClient();
     const operation = parseOperation(parseSexp('(do (incr "n") (get "n"))'));
     if (operation.kind === "refused") throw new Error(operation.problem);
@@ -162,7 +168,7 @@ describe("a transaction", () => {
   });
 });
 
-/** `k` has the value "m" since revision 2; `none` does not exist. */
+/** In these tests, `k` was set to "m" at revision 2, and `none` does not exist. */
 const comparisons: readonly (readonly [compare: string, branch: "then" | "else"])[] = [
   ['(exists "k")', "then"],
   ['(exists "none")', "else"],
@@ -181,7 +187,7 @@ const comparisons: readonly (readonly [compare: string, branch: "then" | "else"]
   ['(> (value "k") "")', "then"],
   ['(< (value "k") #x"ff")', "then"],
   ['(>= (value "k") "n")', "else"],
-  // Of the comparisons with a missing value, only != is true.
+  // When the value is missing, only != is true.
   ['(= (value "none") "")', "else"],
   ['(!= (value "none") "")', "then"],
   ['(< (value "none") "z")', "else"],
@@ -204,15 +210,15 @@ const comparisons: readonly (readonly [compare: string, branch: "then" | "else"]
 ];
 
 for (const [compare, branch] of comparisons) {
-  test(`${compare} takes the branch "${branch}"`, () => {
+  test(`${compare} selects the "${branch}" branch`, () => {
     const { say } = newClient();
     say('(put "k" "m")');
     expect(say(`(if ${compare} (do) (do))`)).toMatchObject({ kind: "transacted", branch });
   });
 }
 
-// A list of a thousand keys once copied a gigabyte of values that were not requested.
-test("a list without values, and operations that need no value, copy none", () => {
+// Otherwise, listing a thousand keys could copy a gigabyte of values that were not requested.
+test("values are not copied for a keys-only list or for operations that do not return them", () => {
   const { store, say } = newClient();
   for (const key of ["a", "b", "n"]) say(`(put "${key}" "7")`);
   store.keys.get = () => {

@@ -1,9 +1,12 @@
-/** The table of TTLs against a plain map, and its memory. */
+/** Compares the TTL table with a plain map, and checks its memory use. */
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { TtlTable } from "../../../src/store/leases/ttl-table.ts";
 
-/** Few hashes, so that keys collide. */
+/**
+ * Returns a table whose keys have only `hashes` distinct hash values. A small number forces
+ * collisions.
+ */
 function tableWithKeys(hashes: number) {
   const leaseOf = new Map<string, number>();
   const hashOf = (key: string) => (Number(key) % hashes) - 5;
@@ -12,7 +15,7 @@ function tableWithKeys(hashes: number) {
   return { leaseOf, table: new TtlTable({ hashOf, keysWith }) };
 }
 
-test("it agrees with a map while blocks split and merge, and a frozen copy does not change", () => {
+test("the TTL table matches a map while its blocks split and merge, and a frozen copy does not change", () => {
   const random = seededRandom(7);
   const { table, leaseOf } = tableWithKeys(97);
   const ttls = new Map<number, { deadline: number; ttlMs: number }>();
@@ -51,7 +54,7 @@ test("it agrees with a map while blocks split and merge, and a frozen copy does 
   expect([table.isEmpty, table.isHolding, table.hash]).toEqual([true, false, 0]);
 });
 
-test("a key takes at most 44 bytes of it, also after most others have gone", () => {
+test("the TTL table uses less than 44 bytes per key, even after most keys have been removed", () => {
   const { table } = tableWithKeys(2 ** 31);
   const random = seededRandom(1);
   const ids = Array.from({ length: 20_000 }, (_, at) => at + 1);

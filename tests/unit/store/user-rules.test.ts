@@ -1,4 +1,7 @@
-/** Random changes of users and roles, compared with a model of the rules in etcd's server/auth/store.go; and the limits. */
+/**
+ * Applies random changes to users and roles, and compares the results with a model of the rules in
+ * etcd's server/auth/store.go. Also tests the limits.
+ */
 import { expect, test } from "bun:test";
 import { AccessTable } from "../../../src/store/access/access-table.ts";
 import { answerUserQuery, applyUserChange } from "../../../src/store/access/user-operations.ts";
@@ -27,8 +30,9 @@ const invalid = "invalidAuthManagement";
 const without = (list, item) => list.filter((one) => one !== item);
 
 /**
- * For each kind of change: its fields, the conditions that refuse it in the order of their checks, and its effect. An effect that
- * returns false does not count as a change.
+ * The rule for each kind of change: its fields, the conditions that reject it (in the order in
+ * which they are checked), and its effect. If the effect returns false, the change does not
+ * increment the revision.
  */
 const rules = {
   "enable-auth": [
@@ -140,7 +144,7 @@ const anyChange = fc.oneof(
 
 const refused = (refusal: string) => ({ kind: "refused", refusal });
 
-/** Each query with its answer. */
+/** Yields every query together with the answer that the model expects. */
 function* answersOf({ users, roles: all, isEnabled, revision }) {
   const status = { kind: "status", isEnabled, revision, mayRead: [true] };
   yield [{ kind: "status", needsRoot: false, reads: [{ from: "a", to: "" }] }, status];
@@ -192,7 +196,7 @@ function reload(store) {
   return loaded;
 }
 
-test("changes and queries, through their encodings and through snapshots, are answered as by etcd", () => {
+test("changes and queries get the same answers as in etcd, including after encoding and snapshot round trips", () => {
   const property = fc.property(
     fc.array(anyChange, { minLength: 100, maxLength: 100 }),
     (changes) => {
@@ -223,7 +227,10 @@ test("changes and queries, through their encodings and through snapshots, are an
   fc.assert(property, { numRuns: 40, seed: 1, endOnFailure: true });
 });
 
-/** Returns how many of the changes succeed, and the first refusal. */
+/**
+ * Applies changes until one is rejected. Returns the number that succeeded and the reason for the
+ * rejection.
+ */
 function fill(table: AccessTable, changeAt: (at: number) => object) {
   for (let at = 0; at < 20_000; at++) {
     const answer = applyUserChange(table, at + 1, changeAt(at));
@@ -231,7 +238,7 @@ function fill(table: AccessTable, changeAt: (at: number) => object) {
   }
 }
 
-test("users, roles, memberships and permissions end at their limits, and are listed in pages", () => {
+test("users, roles, memberships and permissions are limited, and users and roles are listed in pages", () => {
   const table = new AccessTable();
   const id = (at: number) => `${at}`.padStart(5, "0");
   expect(fill(table, (at) => ({ kind: "add-user", name: id(at), passwordHash: null }))).toEqual([
@@ -246,7 +253,8 @@ test("users, roles, memberships and permissions end at their limits, and are lis
     64,
     "tooManyRoles",
   ]);
-  // Each has 4 KiB with its header, so 64 fill a role, and 64 such roles fill the table.
+  // Each permission uses 4 KiB including its header, so 64 of them fill a role, and 64 such roles
+  // fill the table.
   const key = (at: number) => id(at).padEnd(4096 - userLimits.permissionHeaderBytes);
   const grant = (at: number) => ({
     ...{ kind: "grant-permission", role: id(at >> 6) },

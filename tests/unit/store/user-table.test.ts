@@ -1,8 +1,8 @@
-/** What the table of etcd's users has computed must not outlast a change. */
+/** Tests that the table of etcd users discards its cached results when it changes. */
 import { expect, test } from "bun:test";
 import { UserTable } from "../../../src/store/access/user-table.ts";
 
-test("rights and digests that were used before a change are computed again after it", () => {
+test("cached rights and digests are recomputed after a change", () => {
   const users = new UserTable();
   const seen = [["root"], []].map((roles, passwordIndex) => {
     users.byName.set("ann", { roles, passwordHash: "h", passwordIndex });

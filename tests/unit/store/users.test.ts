@@ -1,4 +1,7 @@
-/** The users and roles of etcd's Auth API in the store. tests/unit/gateway/etcd-auth.test.ts has their rights. */
+/**
+ * Tests how the store keeps the users and roles of etcd's Auth API. Their rights are tested in
+ * tests/unit/gateway/etcd-auth.test.ts.
+ */
 import { expect, test } from "bun:test";
 import { formatSexp } from "../../../src/base/sexpr.ts";
 import { AccessTable } from "../../../src/store/access/access-table.ts";
@@ -18,7 +21,7 @@ function applyAll(table: AccessTable, changes: readonly UserChange[]) {
   return changes.map((change, at) => applyUserChange(table, at + 1, change));
 }
 
-test("a snapshot has the users, the roles, and what keeps tokens valid", () => {
+test("a snapshot preserves users, roles and the state that keeps tokens valid", () => {
   const [store, loaded] = [createStore(), createStore()];
   for (const one of [store, loaded]) setLevel(one, 2);
   applyAll(store.access, [
@@ -37,7 +40,7 @@ test("a snapshot has the users, the roles, and what keeps tokens valid", () => {
   expect(loaded.access).toEqual(store.access);
 });
 
-test("the permissions of a role are limited, and a deleted role frees their room", () => {
+test("a role's permissions have a size limit, and deleting the role frees their space", () => {
   const table = new AccessTable();
   const keys = Array.from({ length: 64 }, (_, at) => `${at}`.padEnd(userLimits.boundBytesMax));
   const answers = applyAll(table, [{ kind: "add-role", role: "team" }, ...keys.map(grant)]);
@@ -49,7 +52,7 @@ test("the permissions of a role are limited, and a deleted role frees their room
   expect(table.users.permissionBytes).toBe(0);
 });
 
-test("a log is printed without the hashes of passwords", () => {
+test("password hashes are omitted when a log is printed", () => {
   const change = { kind: "add-user", name: "alice", passwordHash: "hash" } as const;
   const printed = operationToSexp({ kind: "access", change: { kind: "users", change } });
   expect(formatSexp(printed)).toBe('(add-user "alice")');

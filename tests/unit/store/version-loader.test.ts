@@ -1,4 +1,4 @@
-/** A table that is loaded from the versions of a scan behaves like the table that was scanned. */
+/** Tests that a table that is loaded from a scan behaves like the table that was scanned. */
 
 import { expect, test } from "bun:test";
 import { revision } from "../../../src/base/ids.ts";
@@ -21,7 +21,10 @@ function versionsOf(table: KeyTable) {
   return versions;
 }
 
-/** `reported`: the keys that exist according to the listener. */
+/**
+ * Loads the versions of `source` into `table`. `reported` is the set of keys that exist according
+ * to the restore listener.
+ */
 function load(source: KeyTable, table = new KeyTable()) {
   const reported = new Set<string>();
   table.beginRestore(source.compactRevision, source.revision, {
@@ -41,7 +44,7 @@ const totalsOf = (table: KeyTable) => ({
   keys: [...table.keysFrom("")].join(),
 });
 
-test("keys that are replaced or deleted long after they were written count only as they are at the end", () => {
+test("only the final state of a key counts, even if it was replaced or deleted long after it was written", () => {
   const source = new KeyTable();
   for (const key of ["deleted", "replaced", "kept"]) put(source, key, 600);
   for (let count = 0; count < pendingVersionsMax + 10; count++) put(source, `busy${count % 3}`);
@@ -55,7 +58,7 @@ test("keys that are replaced or deleted long after they were written count only 
 });
 
 test.each([0, 1, 10])(
-  "deleted keys can be listed, written again and compacted after %d calls of reclaim",
+  "deleted keys can be listed, rewritten and compacted after %d calls to reclaim",
   (calls) => {
     const source = new KeyTable();
     const names = Array.from({ length: 400 }, (_, at) => `k${(at * 7) % 400}`);
@@ -81,7 +84,7 @@ test.each([0, 1, 10])(
   },
 );
 
-test("a table that keeps its values elsewhere gets the same values and the same hash", () => {
+test("a table that stores its values externally loads the same values and has the same hash", () => {
   const source = new KeyTable();
   for (const key of ["replaced", "kept", "replaced"]) put(source, key, 100);
   const values: Uint8Array[] = [];

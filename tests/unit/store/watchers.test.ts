@@ -1,4 +1,4 @@
-/** Events and other messages to watchers. */
+/** Tests the events and other messages that a server sends to watchers. */
 
 import { expect, spyOn, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -26,7 +26,7 @@ const watch = (next: number, parts: Partial<WatchRequest> = {}): WatchRequest =>
   ...parts,
 });
 
-/** A follower of n2, with the entries that the test adds. */
+/** A follower of n2 whose log consists of the entries that the test adds. */
 class Follower extends LoneReplica {
   readonly #log: Entry[] = [];
   #sequence = 0;
@@ -52,7 +52,7 @@ class Follower extends LoneReplica {
     this.add(encodeCommand({ kind: "request", ...name, operation }));
   }
 
-  /** Sends the new entries, two at a time, and then the commit index. */
+  /** Delivers the new entries two at a time, and then a heartbeat with the commit index. */
   append(commit = this.#log.length): ReplicaOutput {
     for (; this.#sent < this.#log.length; this.#sent += 2) {
       const previous = { index: logIndex(this.#sent), term: term(this.#sent === 0 ? 0 : 1) };
@@ -83,14 +83,17 @@ function withPuts(count: number, bytes = 1): Follower {
 const eventRevisions = ({ batches }: ReplicaOutput): readonly number[] =>
   batches.flatMap(({ events }) => events.map(({ revision }) => revision));
 
-/** The events of a turn and of the turns that follow at once. */
+/**
+ * Returns the revisions of the events that are sent in `first` and in the turns that immediately
+ * follow it.
+ */
 function nextTurns(follower: Follower, first: ReplicaOutput): readonly number[] {
   const indexes = [...eventRevisions(first)];
   for (let turn = 0; turn < 10; turn++) indexes.push(...eventRevisions(follower.wait(0)));
   return indexes;
 }
 
-test("committed changes are sent as they arrive, with the range of entries that they cover", () => {
+test("changes are sent as soon as they are committed, along with the range of revisions that they cover", () => {
   const follower = withPuts(3);
   follower.append(2);
   const first = follower.watch(watch(1));
@@ -101,7 +104,7 @@ test("committed changes are sent as they arrive, with the range of entries that 
   expect(eventRevisions(second)).toEqual([3, 4]);
 });
 
-test("only keys with the prefix are sent, and on request the progress without events", () => {
+test("only keys with the prefix are sent, and progress without events is sent only on request", () => {
   const follower = withPuts(3);
   follower.append();
   expect(eventRevisions(follower.watch(watch(1, { prefix: "key-1" })))).toEqual([3]);
@@ -120,7 +123,8 @@ test("unacknowledged events are sent again after a timeout", () => {
   expect(eventRevisions(follower.wait(watcherLimits.resendMsMin - 1))).toEqual([]);
   expect(eventRevisions(follower.wait(1))).toEqual([2, 3, 4]);
   follower.watch(watch(4));
-  // Entries up to 3 are acknowledged. The rest was in the same batch, which therefore counts as lost.
+  // Revisions up to 3 are acknowledged. Revision 4 was in the same batch, so that batch counts as
+  // lost.
   expect(eventRevisions(follower.wait(watcherLimits.resendMsMin * 4))).toEqual([4]);
   follower.watch(watch(5));
   expect(eventRevisions(follower.wait(watcherLimits.resendMsMax))).toEqual([]);
@@ -135,12 +139,12 @@ test("a lost progress message is sent again when the watcher asks for it", () =>
   expect(follower.watch(silent).batches).toMatchObject([{ from: 1, to: 3 }]);
 });
 
-test("the server sends at most one window, and not more than the watcher can receive", () => {
+test("the server sends at most one window of events, and no more than the watcher can receive", () => {
   const follower = withPuts(40, 20_000);
   follower.append();
   const first = nextTurns(follower, follower.watch(watch(1)));
-  // A datagram of 60,000 bytes has space for two of these events. A window of 256 KiB is full after the seventh
-  // batch.
+  // A 60,000-byte datagram holds two of these events, so the 256 KiB window is full after the
+  // seventh batch.
   expect(first.at(-1)).toBe(15);
   expect(eventRevisions(follower.wait(1))).toEqual([]);
   expect(nextTurns(follower, follower.watch(watch(10))).at(0)).toBe(16);
@@ -150,7 +154,7 @@ test("the server sends at most one window, and not more than the watcher can rec
   expect(eventRevisions(narrow.watch(watch(4, { receiveWindow: 0 })))).toEqual([]);
 });
 
-test("the events of one turn are limited for all watchers together, and the watchers take turns", () => {
+test("all watchers share a limit on the events per turn, and are served round-robin", () => {
   const { changesPerTurn } = watcherLimits;
   const batchChangesMax = 128;
   const follower = withPuts(2 * changesPerTurn);
@@ -167,16 +171,17 @@ test("the events of one turn are limited for all watchers together, and the watc
   };
   for (let id = 1; id <= watchers; id++) follower.watch(watch(2 * changesPerTurn + 2, { id }));
   const requests = Array.from({ length: watchers }, (_, at) => watch(1, { id: 100 + at }));
-  // The harness runs the next turn at once if the replica asks for it.
+  // The harness runs the next turn immediately if the replica requests it.
   const sent = count(follower.watch(...requests));
   expect(sent).toBeLessThan(2 * (changesPerTurn + batchChangesMax));
-  // Enough for one batch each, but not for the first watchers to get everything.
+  // These turns are enough to send each watcher one batch, but not to send the first watchers
+  // everything.
   const turns = Math.ceil((watchers * batchChangesMax) / changesPerTurn) + 1;
   for (let turn = 1; turn < turns; turn++) count(follower.wait(0));
   for (let at = 0; at < watchers; at++) expect(events.get(100 + at)).toBeGreaterThan(0);
 });
 
-test("watchers that find no events take turns with the others", () => {
+test("watchers without matching events do not starve the other watchers", () => {
   const { changesPerTurn } = watcherLimits;
   const batchChangesMax = 128;
   const follower = withPuts(2 * changesPerTurn);
@@ -195,7 +200,7 @@ test("watchers that find no events take turns with the others", () => {
   expect(served).toBeGreaterThanOrEqual(2);
 });
 
-test("a watcher whose large event cannot be sent yet does not miss it", () => {
+test("a watcher does not miss a large event that cannot be sent immediately", () => {
   const follower = new Follower();
   follower.put("large", new Uint8Array(100_000));
   follower.append();
@@ -205,29 +210,29 @@ test("a watcher whose large event cannot be sent yet does not miss it", () => {
   for (let turn = 1; turn < watchers; turn++) outputs.push(follower.wait(0));
   outputs.push(follower.watch(requests.at(-1)!));
   expect(follower.replica.counters.get("watch-batches-chunked")).toBe(watchers - 1);
-  // A batch without events would say that nothing has changed.
+  // An empty batch would wrongly tell the watcher that nothing has changed.
   expect(outputs.flatMap(({ batches }) => batches)).toEqual([]);
 });
 
-test("a watcher that uses its id again for another prefix gets all events below that prefix", () => {
+test("a watcher that reuses its ID for another prefix receives all events under the new prefix", () => {
   const follower = withPuts(2);
   follower.append();
   expect(eventRevisions(follower.watch(watch(1, { prefix: "none" })))).toEqual([]);
   expect(eventRevisions(follower.watch(watch(1)))).toEqual([2, 3]);
 });
 
-test("after a turn that reached a limit, watchers wait for three times its duration", () => {
+test("after a turn that reached a limit, watchers are paused for three times the duration of that turn", () => {
   const follower = withPuts(3 * watcherLimits.changesPerTurn);
   follower.append();
   expect(eventRevisions(follower.watch(watch(1))).length).toBeGreaterThan(0);
   expect(follower.last?.wakeAt).toBe(follower.replica.state.now);
-  // The next turn begins 5 ms later, so the last one took 5 ms.
+  // The next turn begins 5 ms later, so the previous turn counts as having taken 5 ms.
   expect(eventRevisions(follower.wait(5))).toEqual([]);
   expect(eventRevisions(follower.wait(14))).toEqual([]);
   expect(eventRevisions(follower.wait(1)).length).toBeGreaterThan(0);
 });
 
-test("an event larger than a datagram is sent in chunks, alone", () => {
+test("an event that is larger than a datagram is sent on its own, in chunks", () => {
   const follower = withPuts(1);
   follower.put("large", new Uint8Array(59_965));
   follower.put("last", new Uint8Array(1));
@@ -238,7 +243,7 @@ test("an event larger than a datagram is sent in chunks, alone", () => {
   expect(eventRevisions(follower.watch(watch(4)))).toEqual([4]);
 });
 
-test("the largest deletion of a range is sent in one message, and the watch continues after it", () => {
+test("the largest possible range deletion is sent in one message, and the watch continues after it", () => {
   const follower = new Follower();
   const { rangeKeysMax, deletedKeyBytesMax, txnOperationsMax } = firstLevelLimits;
   const keyBytes = Math.floor(deletedKeyBytesMax / rangeKeysMax);
@@ -262,7 +267,7 @@ test("the largest deletion of a range is sent in one message, and the watch cont
   expect(eventRevisions(follower.watch(watch(index + 2)))).toEqual([index + 2]);
 });
 
-test("the end of a lease is sent in one message, however large its keys are", () => {
+test("the deletions from a revoked lease are sent in one message, however large its keys are", () => {
   const follower = new Follower();
   follower.addRequest({ kind: "lease-grant", ttlMs: 1000, lease: 0 });
   const expiry = { kind: "lease", lease: 2 } as const;
@@ -277,7 +282,7 @@ test("the end of a lease is sent in one message, however large its keys are", ()
   expect(follower.replica.counters.get("watch-batches-chunked")).toBe(1);
 });
 
-test("a silent watcher is removed, and can continue later at its own position", () => {
+test("a silent watcher is removed, and can later resume from its own position", () => {
   const follower = withPuts(2);
   follower.append();
   follower.watch(watch(4));
@@ -286,7 +291,7 @@ test("a silent watcher is removed, and can continue later at its own position", 
   expect(eventRevisions(follower.watch(watch(3)))).toEqual([3]);
 });
 
-test("a watcher of compacted entries gets the first available revision", () => {
+test("a watcher that requests a compacted revision is told the first available revision", () => {
   const follower = withPuts(6);
   follower.append();
   follower.replica.machine.store.keys.compact(toRevision(3));
@@ -296,7 +301,7 @@ test("a watcher of compacted entries gets the first available revision", () => {
   expect(eventRevisions(follower.watch(watch(4)))).toEqual([4, 5, 6, 7]);
 });
 
-test("compacted changes that are kept for one watcher do not let a new one begin there", () => {
+test("a new watcher cannot start at compacted changes that are being kept for another watcher", () => {
   const follower = withPuts(0);
   follower.append();
   follower.watch(watch(2, { prefix: "k", receiveWindow: 0 }));
@@ -318,7 +323,7 @@ test("a watcher beyond the limit is rejected as busy", () => {
 
 const exactly = (...keys: string[]) => keys.map((prefix) => ({ prefix, isExact: true }));
 
-test("filters narrow a watcher to some keys and prefixes, and later requests keep them", () => {
+test("filters restrict a watcher to certain keys and prefixes, and stay in effect for later requests", () => {
   const follower = withPuts(12);
   follower.append();
   const filters = [...exactly("key-1", "key-"), { prefix: "key-11", isExact: false }];
@@ -328,7 +333,7 @@ test("filters narrow a watcher to some keys and prefixes, and later requests kee
   expect(eventRevisions(follower.append())).toEqual([15]);
 });
 
-test("thousands of filters, which are packed, select the same revisions, and can be narrowed", () => {
+test("thousands of filters select the right revisions when they are packed, and can be narrowed later", () => {
   const follower = withPuts(12);
   follower.append();
   const others = exactly(...Array.from({ length: 5000 }, (_, at) => `other-${at}`));
@@ -339,7 +344,7 @@ test("thousands of filters, which are packed, select the same revisions, and can
   expect(eventRevisions(follower.append())).toEqual([15]);
 });
 
-test("long keys of filters are refused before they fill the memory", () => {
+test("filters with long keys are rejected before they exhaust the memory limit", () => {
   const follower = withPuts(0);
   follower.append();
   const filters = exactly(...Array.from({ length: 500 }, (_, at) => `${at}`.padEnd(1024)));
@@ -348,7 +353,7 @@ test("long keys of filters are refused before they fill the memory", () => {
   expect(id - 1).toBe(Math.floor(watcherLimits.keptBytesMax / (500 * 1024)));
 });
 
-test("filters beyond the limit of all watchers together are refused, until some have ended", () => {
+test("a new watcher is rejected while the total filter limit is reached, and accepted once others have expired", () => {
   const follower = withPuts(0);
   follower.append();
   const filters = exactly(
@@ -361,7 +366,7 @@ test("filters beyond the limit of all watchers together are refused, until some 
   expect(follower.watch(watch(2, { id: 21 })).ends).toEqual([]);
 });
 
-test("a watcher whose queue was full gets every revision", () => {
+test("a watcher receives every revision even if its queue was full", () => {
   const count = 2 * watcherLimits.queueMax + 5;
   const follower = withPuts(0);
   follower.append();
@@ -374,7 +379,7 @@ test("a watcher whose queue was full gets every revision", () => {
   expect(seen).toEqual(Array.from({ length: count }, (_, at) => at + 2));
 });
 
-test("lagging watchers share a scan, of which one turn does a bounded part", () => {
+test("lagging watchers share one scan, and each turn does only a limited part of it", () => {
   const changes = 10 * watcherLimits.scanStepsPerTurn;
   const follower = new Follower();
   const compare = { kind: "and", operands: [] } as const;
@@ -396,7 +401,7 @@ test("lagging watchers share a scan, of which one turn does a bounded part", () 
   expect(current).toHaveLength(20);
 });
 
-test("the changes of a watcher outlast their compaction, unchanged, and are freed when it has them", () => {
+test("the changes that a watcher still needs survive compaction intact, and are freed once it has received them", () => {
   const follower = withPuts(0);
   follower.append();
   follower.watch(watch(2, { prefix: "k", receiveWindow: 0 }));
@@ -414,7 +419,7 @@ test("the changes of a watcher outlast their compaction, unchanged, and are free
 });
 
 test.each(["in several turns", "in one turn"])(
-  "a watcher that needs more than the limit of changes that are compacted %s ends, and the others continue",
+  "a watcher is ended if too many of the changes that it needs are compacted %s, and other watchers continue",
   (when) => {
     const follower = withPuts(0);
     follower.append();
@@ -436,7 +441,7 @@ test.each(["in several turns", "in one turn"])(
   },
 );
 
-test("batches contain their staleness, which is unknown before the first read index", () => {
+test("batches report their staleness, which is unknown until the first read index arrives", () => {
   const follower = withPuts(1);
   follower.append();
   const first = follower.watch(watch(1));
@@ -453,7 +458,10 @@ test("batches contain their staleness, which is unknown before the first read in
   expect(follower.watch(watch(3)).batches).toMatchObject([{ ageMs: 30 }]);
 });
 
-/** Watches one prefix, and asks again for what it has not received. */
+/**
+ * A simulated client that watches one prefix and requests again any revisions that it has not
+ * received.
+ */
 class RandomWatcher {
   readonly id: number;
   readonly prefix: string;
@@ -480,7 +488,7 @@ class RandomWatcher {
   }
 }
 
-test("each watcher gets every change below its prefix once, whatever the network loses", () => {
+test("each watcher receives every change under its prefix exactly once, despite packet loss", () => {
   for (let seed = 1; seed <= 15; seed++) {
     const random = seededRandom(seed);
     const follower = new Follower();

@@ -1,4 +1,4 @@
-/** The conversion of journals from format 1, on the simulated disk. */
+/** Tests the conversion of format 1 journals on the simulated disk. */
 import { describe, expect, test } from "bun:test";
 import { decodeUtf8 } from "../../../src/base/bytes.ts";
 import { nodeId } from "../../../src/base/ids.ts";
@@ -44,38 +44,44 @@ function stateOf(disk: Disk, node: number) {
 const keysOf = (disk: Disk, node: number): string[] =>
   stateOf(disk, node).keys.map(({ key, value, revision }) => `${key}=${value}@${revision}`);
 
-/** Entries 1 to 3 are committed. */
+/** Returns a node's log in which entries 1 to 3 are committed. */
 const logOf = (node: number): LogWriter =>
   new LogWriter(node)
     .enterTerm(1, 1)
     .write(["leader", register, put("a", "1")])
     .advanceCommit();
 
-/** Nodes 2 and 3 have acknowledged entry 4, but have not recorded that it is committed. */
+/**
+ * Returns the logs of three nodes. Nodes 2 and 3 have acknowledged entry 4, but have not recorded
+ * that it is committed.
+ */
 const clusterLogs = () =>
   [logOf(1), logOf(2).write([put("b", "2")]), logOf(3).write([put("b", "2")])] as const;
 
 test.each([
   ["format-1-log", [1, 2, 3]],
   ["format-1-snapshots", [2, 3, 4, 5]],
-] as const)("%s: every member gets the state that the release has reported", (name, members) => {
-  const disk = withHomeFiles(fixtureDisk(name));
-  const [before, originals] = [contentsOf(disk), newDisk()];
-  expect(convertDisk(disk, "folder", originals)).toMatchObject({ skipped: [], remaining: [] });
-  const { requestId: _, ...expected } = describeFixture(name);
-  for (const node of members) expect<object>(stateOf(disk, node)).toEqual(expected);
-  expect(contentsOf(originals)).toEqual(before);
-  expect(disk.list().filter((file) => /home|convert/.test(file))).toEqual([]);
-});
+] as const)(
+  "%s: after conversion, every member has the state that the old release reported",
+  (name, members) => {
+    const disk = withHomeFiles(fixtureDisk(name));
+    const [before, originals] = [contentsOf(disk), newDisk()];
+    expect(convertDisk(disk, "folder", originals)).toMatchObject({ skipped: [], remaining: [] });
+    const { requestId: _, ...expected } = describeFixture(name);
+    for (const node of members) expect<object>(stateOf(disk, node)).toEqual(expected);
+    expect(contentsOf(originals)).toEqual(before);
+    expect(disk.list().filter((file) => /home|convert/.test(file))).toEqual([]);
+  },
+);
 
-describe("the choice of the log", () => {
-  test("a node that lags gets the writes that the others have acknowledged", () => {
+describe("choosing the log to convert", () => {
+  test("a lagging node gets the writes that the other nodes have acknowledged", () => {
     const disk = diskOf(...clusterLogs());
     convertDisk(disk);
     expect(keysOf(disk, 1)).toEqual(["a=1@3", "b=2@4"]);
   });
 
-  test("the longer log of a deposed leader is dropped", () => {
+  test("a deposed leader's log is discarded even though it is longer", () => {
     const deposed = logOf(1).write([put("x", "1"), put("y", "1"), put("z", "1")]);
     const elected = (node: number) =>
       logOf(node)
@@ -91,14 +97,14 @@ describe("the choice of the log", () => {
     ]);
   });
 
-  test("an unfinished write at the end of a log is ignored", () => {
+  test("a torn write at the end of a log is ignored", () => {
     const disk = diskOf(...clusterLogs());
     disk.append("node2.log", Uint8Array.of(1, 2, 3));
     convertDisk(disk);
     expect(keysOf(disk, 2)).toEqual(["a=1@3", "b=2@4"]);
   });
 
-  test("a damaged log is replaced, but does not count for the majority", () => {
+  test("a damaged log is replaced, but does not count toward the majority", () => {
     const [first, second, third] = clusterLogs();
     (second.disk as SimDisk).flipBit("node2.log", 8 * 330);
     const two = diskOf(first, second);
@@ -108,7 +114,7 @@ describe("the choice of the log", () => {
     expect(keysOf(all, 2)).toEqual(["a=1@3", "b=2@4"]);
   });
 
-  test("a journal without a readable header is left, and the others are converted", () => {
+  test("a journal with an unreadable header is skipped, and the others are converted", () => {
     const disk = diskOf(...clusterLogs());
     disk.flipBit("node3.log", 8 * 20);
     const { converted, skipped } = convertDisk(disk);
@@ -116,7 +122,7 @@ describe("the choice of the log", () => {
     expect(skipped.map(({ problem }) => problem.details.code)).toEqual(["log-damaged"]);
   });
 
-  test("the logs of two clusters are refused", () => {
+  test("logs from two different clusters are rejected", () => {
     const disk = diskOf(logOf(1), logOf(2), new LogWriter(3, { cluster: 7 }));
     expect(refusalOf(disk, () => convertDisk(disk))).toBe("wrong-folder");
   });
@@ -127,14 +133,14 @@ describe("the choice of the log", () => {
     expect(stateOf(disk, 1)).toMatchObject({ revision: 1, keys: [], voters: [1, 2, 3] });
   });
 
-  test("a node that was not added yet keeps an empty log, so that it asks to join", () => {
+  test("a node that has not been added yet keeps an empty log, so that it asks to join", () => {
     const disk = diskOf(...clusterLogs(), new LogWriter(4));
     convertDisk(disk);
     expect(startNode(disk, 4)).toMatchObject({ snapshot: null, base: { index: 0 } });
   });
 });
 
-test("a condition compares the log index, and the revision of the store is the last index", () => {
+test("format 1 conditions compare log indexes, and the store's revision becomes the last log index", () => {
   const requests = [
     oldRequest(2, 3, "a", "no", 2),
     oldRequest(3, 3, "a", "yes", 3),
@@ -153,7 +159,7 @@ test("a lease keeps its remaining time", () => {
   expect(store.leases.byId.get(4)!.deadline - metadata.time).toBe(4998);
 });
 
-test("a lease whose end does not fit into one revision is refused", () => {
+test("conversion fails if the deletion of a lease's keys would not fit in one revision", () => {
   const puts = Array.from({ length: 1100 }, (_, n) => {
     const fields = [14, `${n}`.padEnd(1024, "k"), "", 4, 0, 0];
     return oldRequest(n + 3, ...fields);
@@ -162,7 +168,7 @@ test("a lease whose end does not fit into one revision is refused", () => {
   expect(refusalOf(disk, () => convertDisk(disk))).toBe("lease-too-large");
 });
 
-test("copied journals are converted only after they were accepted", () => {
+test("copied journals are converted only after the copies have been accepted", () => {
   const disk = fixtureDisk("format-1-log");
   expect(refusalOf(disk, () => convertDisk(disk))).toBe("journal-copied");
   for (const node of [1, 2]) acceptCopyOfAnyFormat(disk, nodeId(node));
@@ -171,7 +177,7 @@ test("copied journals are converted only after they were accepted", () => {
   expect<object>(convertDisk(disk).converted).toEqual([3]);
 });
 
-test("a node that lags is converted although a release has started it as format 2", () => {
+test("a lagging node is converted even if a release has already started it as format 2", () => {
   const withNoop = (node: number) => logOf(node).write([oldRequest(2, 8)]);
   const disk = diskOf(withNoop(1), withNoop(2), logOf(3));
   recordLocation(disk, nodeId(3), { segment: 1, bytes: disk.size("node3.log") });
@@ -181,8 +187,11 @@ test("a node that lags is converted although a release has started it as format 
   expect(disk.list()).not.toContain("converted.snap");
 });
 
-describe("nodes on several machines", () => {
-  /** The folder of `cluster convert`, with copies. */
+describe("converting nodes on several machines", () => {
+  /**
+   * Copies the machines' files into one folder, runs the conversion there as `cluster convert`
+   * does, and returns that folder.
+   */
   function convertCopies(...machines: readonly Disk[]): Disk {
     const copies = newDisk();
     for (const machine of machines) copyFiles(machine, copies);
@@ -192,18 +201,18 @@ describe("nodes on several machines", () => {
 
   const machines = () => clusterLogs().map((log) => diskOf(log)) as [SimDisk, SimDisk, SimDisk];
 
-  test("one of three nodes cannot convert its log alone", () => {
+  test("one node out of three cannot convert its log on its own", () => {
     const [, disk] = machines();
     expect(refusalOf(disk, () => convertDisk(disk, "node"))).toBe("conversion-required");
   });
 
-  test("the only voter can", () => {
+  test("a cluster's only voter can convert its log on its own", () => {
     const disk = diskOf(logOf(1).write([{ voters: [nodeId(1)], outgoing: [], learners: [] }]));
     convertDisk(disk, "node");
     expect(keysOf(disk, 1)).toEqual(["a=1@3"]);
   });
 
-  test("with converted.snap, each node converts its log alone", () => {
+  test("given converted.snap, each node can convert its log on its own", () => {
     const disks = machines();
     const copies = convertCopies(disks[0], disks[1]);
     for (const [at, disk] of disks.entries()) {
@@ -213,20 +222,20 @@ describe("nodes on several machines", () => {
     }
   });
 
-  test("a node refuses a state from copies that are older than its log", () => {
+  test("a node rejects a converted.snap that was made from copies older than its log", () => {
     const [, disk] = machines();
     copyFiles(convertCopies(diskOf(logOf(1)), diskOf(logOf(2))), disk, /^converted/);
     expect(refusalOf(disk, () => convertDisk(disk, "node"))).toBe("conversion-outdated");
   });
 
-  test("a node refuses a state that was not copied completely", () => {
+  test("a node rejects a converted.snap that was only partially copied", () => {
     const [disk, other] = machines();
     copyFiles(convertCopies(disk, other), disk, /^converted/);
     disk.truncate("converted.snap", 100);
     expect(refusalOf(disk, () => convertDisk(disk, "node"))).toBe("snapshot-damaged");
   });
 
-  test("nodes know each other's incarnations only if they have the same state", () => {
+  test("nodes recognize each other's incarnations only if they have the same state", () => {
     const incarnationsWith = (last: LogWriter) => {
       const disk = diskOf(logOf(1).recordPeer(2, 0xa2), last);
       convertDisk(disk);
@@ -238,11 +247,14 @@ describe("nodes on several machines", () => {
   });
 });
 
-describe("a conversion that is interrupted at any operation of the disks", () => {
+describe("a conversion that is interrupted at any disk operation", () => {
   const start = withHomeFiles(fixtureDisk("format-1-snapshots", /^(node[234]|cluster)/));
   const { requestId: _, ...expected } = describeFixture("format-1-snapshots");
 
-  /** Returns null if the conversion has fewer operations. */
+  /**
+   * Runs a conversion and injects `fault` at disk operation number `count`. Returns null if the
+   * conversion finishes before that operation.
+   */
   function interrupt(count: number, fault: DiskFault) {
     const [disk, originals] = [start.copy(), newDisk()];
     let remaining = count;
@@ -266,11 +278,12 @@ describe("a conversion that is interrupted at any operation of the disks", () =>
     ["a kill", { kind: "power-cut" }, 0],
     ["a full disk", { kind: "refused", code: "disk-full" }, 0],
     ["a power cut", { kind: "power-cut" }, 2],
-  ] as const)("by %s is completed by the next one", (_name, fault, powerCuts) => {
+  ] as const)("by %s is completed by the next attempt", (_name, fault, powerCuts) => {
     const random = seededRandom(1);
     let count = 1;
     for (let disks = interrupt(count, fault); disks !== null; disks = interrupt(++count, fault)) {
-      // Before a sync of the folder, most names are not durable yet, and any subset of them can survive.
+      // Before a folder sync, most file names are not durable yet, and any subset of them can
+      // survive.
       const cuts = disks[2] === "syncFolder" ? 6 * powerCuts : powerCuts;
       for (let cut = Math.min(1, cuts); cut <= cuts; cut++) {
         const [disk, originals] = [disks[0].copy(), disks[1].copy()];
@@ -285,7 +298,7 @@ describe("a conversion that is interrupted at any operation of the disks", () =>
     expect(count).toBeGreaterThan(100);
   });
 
-  test("does not make a copy of the folder the original", () => {
+  test("never lets a copy of the folder pass as the original", () => {
     const fault = { kind: "power-cut" } as const;
     let count = 1;
     for (let disks = interrupt(count, fault); disks !== null; disks = interrupt(++count, fault)) {

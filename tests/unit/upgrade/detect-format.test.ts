@@ -29,17 +29,20 @@ for (const { name, release } of fixtures) {
   test.each([
     ["all files", /./],
     ["only logs and snapshots", /\.(log|snap)$/],
-  ])(`${name} has format ${format} with %s, also after the copy was accepted`, (_, pattern) => {
-    for (const accept of [acceptCopyOfAnyFormat, acceptCopy]) {
-      const disk = fixtureDisk(name, pattern);
-      expect(formatsOf(disk)).toEqual([format]);
-      for (const id of nodesInFolder(disk.list())) accept(disk, id);
-      expect(formatsOf(disk)).toEqual([format]);
-    }
-  });
+  ])(
+    `${name} is detected as format ${format} from %s, even after the copy has been accepted`,
+    (_, pattern) => {
+      for (const accept of [acceptCopyOfAnyFormat, acceptCopy]) {
+        const disk = fixtureDisk(name, pattern);
+        expect(formatsOf(disk)).toEqual([format]);
+        for (const id of nodesInFolder(disk.list())) accept(disk, id);
+        expect(formatsOf(disk)).toEqual([format]);
+      }
+    },
+  );
 }
 
-test("a log of plain puts has the format of its location file, also in an accepted copy", () => {
+test("the format of a log of plain puts is determined by its location file, even in an accepted copy", () => {
   const current = sampleLog().disk;
   recordLocation(current, node);
   for (const [disk, format] of [
@@ -54,7 +57,7 @@ test("a log of plain puts has the format of its location file, also in an accept
   }
 });
 
-test("with both location files, it has format 2 once a node has written to it as such", () => {
+test("a log with both location files is format 2 once a node has written to it in that format", () => {
   const disk = diskOf(sampleLog());
   acceptCopy(disk, node);
   expect(formatsOf(disk)).toEqual([1]);
@@ -62,18 +65,18 @@ test("with both location files, it has format 2 once a node has written to it as
   expect(formatsOf(disk)).toEqual([2]);
 });
 
-test("a log with a feature level has format 2 without any other file", () => {
+test("a log that contains a feature level is detected as format 2 without any other files", () => {
   expect(formatsOf(sampleLog().disk)).toEqual([null]);
   expect(formatsOf(sampleLog().write(["level-2"]).disk)).toEqual([2]);
 });
 
-test("without a location file, it has the format of cluster.json", () => {
+test("without a location file, a log has the same format as cluster.json", () => {
   const disk = fixtureDisk("format-1-log", /json/);
   copyFiles(sampleLog().disk, disk);
   expect(formatsOf(disk)).toEqual([1]);
 });
 
-test("without any evidence, --accept-copied-data says how to declare format 1", async () => {
+test("if the format cannot be detected, --accept-copied-data explains how to declare format 1", async () => {
   using folder = Folder.of(sampleLog());
   const accept = ["node", "--id", "1", "--accept-copied-data", "--data", folder.path];
   const { stderr } = await runArgv(rootCommand, accept);
@@ -83,7 +86,7 @@ test("without any evidence, --accept-copied-data says how to declare format 1", 
   expect(stdout).toContain("format 1");
 });
 
-test("cluster.json of format 1 has the initial and the later members, and --fresh knows all files", () => {
+test("a format 1 cluster.json lists both initial and later members, and --fresh recognizes all of the files", () => {
   using folder = new Folder();
   copyFixture("format-1-snapshots", folder.path);
   expect(readClusterFile(folder.path)).toMatchObject({
@@ -95,6 +98,6 @@ test("cluster.json of format 1 has the initial and the later members, and --fres
   expect(names.filter((name) => !isDataFile(name))).toEqual([]);
 });
 
-test("the nodes of a folder are in the numeric order of their ids", () => {
+test("the nodes in a folder are sorted numerically by ID", () => {
   expect(nodesInFolder(["node10.log", "node100.log.repaired", "node9.log"])).toEqual([9, 10, 100]);
 });

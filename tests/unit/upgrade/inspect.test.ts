@@ -1,4 +1,4 @@
-/** `inspect` on the files of the releases. */
+/** Tests `inspect` on files that were written by earlier releases. */
 import { expect, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { copyFixture, fixtures } from "../../harness/released-data.ts";
@@ -23,7 +23,7 @@ test.each(fixtures.map(({ name }) => name))(
   },
 );
 
-test("the history of a key has the outcomes of format 1", async () => {
+test("a key's history shows the replies that format 1 produced", async () => {
   using folder = new Folder();
   copyFixture("format-1-log", folder.path);
   const entries = await jsonOf(folder, "data/node1.log", "--key", "color");
@@ -36,7 +36,7 @@ test("the history of a key has the outcomes of format 1", async () => {
   ]);
 });
 
-test("a damaged snapshot of format 1 is reported", async () => {
+test("a damaged format 1 snapshot is reported", async () => {
   using folder = new Folder();
   copyFixture("format-1-snapshots", folder.path);
   const name = readdirSync(folder.path).find((one) => /^node2.*snap$/.test(one))!;
@@ -52,10 +52,13 @@ test.each([
   ["format 2", { kind: "noop" }, oldRequest(9, 4, "color")],
   ["format 1", oldRequest(9, 4, "color"), { kind: "noop" }],
   ["any format", "leader", { kind: "raw", bytes: "hello" }],
-] as const)("--verify reports a command that a log of %s cannot contain", async (_, own, other) => {
-  using folder = Folder.of(sampleLog().write([own, other]));
-  const { exit, stdout, stderr } = await inspect(folder, ["data/node1.log", "--verify"]);
-  expect(exit).toBe(6);
-  expect(stdout).toStartWith("invalid");
-  expect(stderr).toContain("cannot decode the command of entry 8");
-});
+] as const)(
+  "--verify reports a command that is not valid in a log of %s",
+  async (_, own, other) => {
+    using folder = Folder.of(sampleLog().write([own, other]));
+    const { exit, stdout, stderr } = await inspect(folder, ["data/node1.log", "--verify"]);
+    expect(exit).toBe(6);
+    expect(stdout).toStartWith("invalid");
+    expect(stderr).toContain("cannot decode the command of entry 8");
+  },
+);

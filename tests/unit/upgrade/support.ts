@@ -1,4 +1,4 @@
-/** Journals of format 1 on the simulated disk. */
+/** Test helpers for format 1 journals on the simulated disk. */
 
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -36,7 +36,7 @@ export function copyFiles(from: Disk, to: Disk, pattern = /./): void {
   for (const name of from.list()) if (pattern.test(name)) addFile(to, name, readFile(from, name));
 }
 
-/** A copy of the files of a fixture. */
+/** Returns a simulated disk with copies of the fixture's files that match `pattern`. */
 export function fixtureDisk(name: FixtureName, pattern = /./): SimDisk {
   const disk = newDisk();
   const folder = join(fixturesFolder, name);
@@ -45,7 +45,7 @@ export function fixtureDisk(name: FixtureName, pattern = /./): SimDisk {
   return disk;
 }
 
-/** Makes the journals originals of format 1. */
+/** Adds format 1 location files, so that the journals count as originals rather than copies. */
 export function withHomeFiles(disk: SimDisk): SimDisk {
   for (const node of nodesInFolder(disk.list())) acceptCopy(disk, node, format1Location);
   disk.syncFolder();
@@ -58,7 +58,10 @@ export function diskOf(...logs: readonly LogWriter[]): SimDisk {
   return withHomeFiles(disk);
 }
 
-/** A request of session 2 in format 1, which acknowledges all earlier ones. Strings are keys and values. */
+/**
+ * Returns a format 1 request from session 2 that acknowledges all earlier requests. Strings in
+ * `operation` are encoded as keys or values.
+ */
 export function oldRequest(sequence: number, ...operation: readonly (number | string)[]): Body {
   const fields = operation.map((field) => (typeof field === "string" ? encodeUtf8(field) : field));
   return { kind: "raw", bytes: toBinaryString(packValue([1, 2, sequence, sequence, ...fields])) };
@@ -74,7 +77,7 @@ export function convertDisk(
   return convert(planConversion(options), options, () => originals);
 }
 
-/** Opens the journal like a node that starts. */
+/** Opens the journal the way a node does at startup. */
 export function startNode(disk: Disk, id: number) {
   const node = nodeId(id);
   if (isFormat1(disk, node)) throw new Error(`node ${id} has format 1`);
@@ -83,7 +86,10 @@ export function startNode(disk: Disk, id: number) {
   return openJournal({ restore: restoreStore, disk, node, cluster: 0, create }).recovered;
 }
 
-/** The code of the OperatorError that `act` throws. Also checks that no file has changed. */
+/**
+ * Returns the code of the OperatorError that `act` throws. If `act` changes any file or does not
+ * throw, returns a message that says so instead.
+ */
 export function refusalOf(disk: Disk, act: () => unknown): string {
   const before = contentsOf(disk);
   try {
