@@ -46,7 +46,7 @@ test("a file of several MiB is read in chunks that stay valid", () => {
 });
 
 posixTest(
-  "a file is needed only for more than the buffer holds, and its failure loses nothing",
+  "the spool needs a temporary file only when its buffer overflows, and loses no data if the file cannot be created",
   async () => {
     process.env["TMPDIR"] = "/dev/null/folder";
     using spool = new Spool(4);

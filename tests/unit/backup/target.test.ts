@@ -70,7 +70,7 @@ test("a store without an ID still finds its files after an upgrade", async () =>
 });
 
 posixTest(
-  "a folder lists only complete backup files, and keeps nothing of a failed one",
+  "a folder lists only complete backup files, and a failed write leaves nothing behind",
   async () => {
     const folder = mkdtempSync(join(tmpdir(), "target-"));
     using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };

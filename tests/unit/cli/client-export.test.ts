@@ -289,18 +289,21 @@ describe("client import", () => {
     expect(contents(cluster)).toBe("a=1 b=\xff\0");
   });
 
-  posixTest("reads a pipe that can be read only once, such as <(zcat backup.gz)", async () => {
-    const cluster = new FakeCluster();
-    const pipe = join(folder, "pipe");
-    Bun.spawnSync(["mkfifo", pipe]);
-    const writer = Bun.spawn(["sh", "-c", 'cat "$0" > "$1"', fileOf(lines), pipe]);
-    const { stdout } = await client(["import", pipe, "--json"], { cluster });
-    expect(JSON.parse(stdout)).toMatchObject({ ok: true, keys: 2 });
-    expect(contents(cluster)).toBe("a=1 b=\xff\0");
-    expect(await writer.exited).toBe(0);
-  });
+  posixTest(
+    "imports from a pipe that can be read only once, such as <(zcat backup.gz)",
+    async () => {
+      const cluster = new FakeCluster();
+      const pipe = join(folder, "pipe");
+      Bun.spawnSync(["mkfifo", pipe]);
+      const writer = Bun.spawn(["sh", "-c", 'cat "$0" > "$1"', fileOf(lines), pipe]);
+      const { stdout } = await client(["import", pipe, "--json"], { cluster });
+      expect(JSON.parse(stdout)).toMatchObject({ ok: true, keys: 2 });
+      expect(contents(cluster)).toBe("a=1 b=\xff\0");
+      expect(await writer.exited).toBe(0);
+    },
+  );
 
-  posixTest("ends at a signal while it waits for input, and writes nothing more", async () => {
+  posixTest("exits on a signal while waiting for input, and writes nothing more", async () => {
     const cluster = new FakeCluster();
     const pipe = join(folder, "slow-pipe");
     Bun.spawnSync(["mkfifo", pipe]);

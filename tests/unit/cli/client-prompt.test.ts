@@ -261,7 +261,7 @@ describe("the input history", () => {
   afterAll(() => rmSync(root, { recursive: true }));
   const newFolder = () => mkdtempSync(join(root, "data-"));
 
-  posixTest("is saved, readable only by the owner", () => {
+  posixTest("is saved to a file that only its owner can read", () => {
     const folder = newFolder();
     const first = new InputHistory(folder);
     first.add("put color blue");
@@ -271,7 +271,7 @@ describe("the input history", () => {
     expect(statSync(historyPath(folder)).mode & 0o777).toBe(0o600);
   });
 
-  posixTest("removes the permissions of other users from an existing file", () => {
+  posixTest("removes other users' permissions from an existing file", () => {
     const folder = newFolder();
     writeFileSync(historyPath(folder), "get a\n", { mode: 0o644 });
     expect(new InputHistory(folder).lines).toEqual(["get a"]);

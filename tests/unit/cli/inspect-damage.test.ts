@@ -318,7 +318,7 @@ describe("files that are not logs", () => {
     expect(stderr).toContain("data/node1.log is damaged at byte 0");
   });
 
-  posixTest("a device: exit 2", async () => {
+  posixTest("a device file results in exit code 2", async () => {
     using folder = new Folder();
     expect(await problem(folder, "/dev/null")).toMatchObject({ code: "not-a-file", exitCode: 2 });
   });

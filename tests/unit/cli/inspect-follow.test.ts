@@ -284,7 +284,7 @@ describe("inspect as a real process", () => {
   const spawn = (command: string) =>
     Bun.spawn(["sh", "-c", command], { stdout: "pipe", stderr: "pipe", stdin: "ignore" });
 
-  posixTest("prints no error if the pipe is closed", async () => {
+  posixTest("exits without an error if its output pipe is closed", async () => {
     const log = sampleLogWithTail();
     for (let n = 0; n < 200; n++) log.write([put(`k${n}`, "v".repeat(1000))]);
     using folder = Folder.of(log);
@@ -295,7 +295,7 @@ describe("inspect as a real process", () => {
     expect(await new Response(shell.stderr).text()).toBe("exit 0\n");
   });
 
-  posixTest("exits with 130 on Ctrl-C", async () => {
+  posixTest("exits with code 130 on Ctrl-C", async () => {
     using folder = Folder.of(sampleLogWithTail());
     const args = [main, "inspect", folder.file("node1.log"), "--follow"];
     const child = Bun.spawn([process.execPath, ...args], { stdout: "pipe", stdin: "ignore" });

@@ -82,7 +82,7 @@ const file = (parts: Partial<ClusterFile> = {}): ClusterFile => ({
 });
 
 describe("cluster.json", () => {
-  posixTest("is read as it was written, and only its owner can read it", () => {
+  posixTest("can be read back unchanged, and is readable only by its owner", () => {
     const folder = newFolder();
     writeClusterFile(folder, file());
     expect(readClusterFile(folder)).toEqual(file());
@@ -301,7 +301,7 @@ describe("reading a log", () => {
 });
 
 posixTest(
-  "a data folder that cannot be created is an error with exit 7, also with --detach",
+  "a data folder that cannot be created results in exit code 7, even with --detach",
   async () => {
     const link = join(newFolder(), "data");
     symlinkSync("nowhere/at/all", link);

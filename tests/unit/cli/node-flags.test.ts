@@ -265,7 +265,7 @@ describe("secrets", () => {
   });
 
   posixTest(
-    "that are created as an error suggests are accepted, and overwrite no other one",
+    "can be created with the command that the error suggests, which never overwrites an existing secret",
     async () => {
       const { stderr } = await runCheck(["--id=1", "--data=no-such-folder"]);
       const { suggestions }: { suggestions: string[] } = JSON.parse(stderr).error;

@@ -20,7 +20,7 @@ test("lines are split at LF or CRLF, even if a chunk ends between the CR and the
   ]);
 });
 
-posixTest("a shell reads each quoted argument as the original text", () => {
+posixTest("a shell parses each quoted argument back to the original string", () => {
   const texts = ["plain", "", "two words", "it's", "'a' and 'b'", '"$HOME"', "*", "a\\b", "a\nb"];
   const { stdout } = Bun.spawnSync(["sh", "-c", `printf '%s|' ${texts.map(shellQuote).join(" ")}`]);
   expect(stdout.toString().split("|").slice(0, -1)).toEqual(texts);

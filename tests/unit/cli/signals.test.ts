@@ -19,7 +19,7 @@ test("a signal that arrives twice in quick succession is delivered once, but a l
   }
 });
 
-posixTest("a signal to the process is delivered and does not end it", async () => {
+posixTest("a signal is delivered to the listener instead of killing the process", async () => {
   // If an earlier test file has created a temporary folder, the harness has a listener that would
   // exit on this signal.
   const others = process.listeners("SIGTERM");
