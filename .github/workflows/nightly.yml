@@ -19,7 +19,7 @@ jobs:
             command: bash .ci/run
           - name: Soak, with the shipped JIT settings
             command: npm run verify -- tests cluster long --soak
-          # FIRST_SEED grows with each run, so every night checks new seeds.
+          # FIRST_SEED increases with each run, so that new seeds are tested every night.
           - name: Simulator
             command: npm run simulate -- --seeds "$FIRST_SEED..$((FIRST_SEED + 4999))"
           - name: Model of the library
@@ -31,7 +31,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The compatibility tests build the released commits.
+          # Fetch all history, because the compatibility tests build the released commits.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5

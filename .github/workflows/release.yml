@@ -1,4 +1,5 @@
-# Drafts a release for a tag such as v1.2.3. docs/internals/contributing.md has the steps around it.
+# Creates a draft release for a tag such as v1.2.3. See docs/internals/contributing.md for the full
+# release process.
 name: Release
 
 on:
@@ -21,7 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The new version is compared with the versions of the released commits.
+          # Fetch all history, because the new version is checked against the released commits.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5

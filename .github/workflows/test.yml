@@ -30,7 +30,8 @@ jobs:
         if: runner.os == 'Linux'
       - run: npm test
 
-  # What a new user does: install, start a cluster, put, get, inspect, and run the README's program.
+  # Follows a new user's first steps: install the package, start a cluster, put, get and inspect a
+  # key, and run the README's example.
   installation:
     name: Installation (${{ matrix.os }})
     strategy:
@@ -42,7 +43,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The package managers clone this checkout.
+          # Fetch all history, because the package managers clone this checkout.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5

@@ -1,55 +1,59 @@
 ------------------------------- MODULE atomic -------------------------------
 (***************************************************************************)
-(* Larger models of raft.tla. A request, its handler, the write to disk    *)
-(* and the response are one step here. model.tla has a step for each, and  *)
-(* so too many states for elections, restarts and membership changes       *)
-(* together.                                                               *)
+(* A coarser version of raft.tla that allows larger models. Here a         *)
+(* request, its handler, the disk write and the response form a single     *)
+(* step. model.tla uses a separate step for each, which produces too many  *)
+(* states to check elections, restarts and membership changes together.    *)
 (*                                                                         *)
-(* The steps apply the handlers of raft.tla. If the servers can have       *)
-(* certain logs in raft.tla, and certain entries are committed, they can   *)
-(* have the same logs here, and at least these entries are committed. So a *)
-(* violation there is a violation here. The reasons:                       *)
+(* The steps use the handlers from raft.tla. Any combination of logs that  *)
+(* is reachable in raft.tla is also reachable here, with at least the same *)
+(* entries committed. Therefore any violation in raft.tla is also a        *)
+(* violation here. The argument is as follows:                             *)
 (*                                                                         *)
-(* 1. Acknowledgements arrive at once. A late one only delays commits, and *)
-(*    the leader can do everything that it can do before a commit also     *)
-(*    after it.                                                            *)
-(* 2. Votes arrive at once. A candidate that waits for votes changes       *)
-(*    nothing, and neither does a new leader that does nothing yet.        *)
-(* 3. A step that only raises a term or uses up a vote is left out:        *)
-(*    election timeouts without a vote, rejections, heartbeats. Such a     *)
-(*    step only takes possibilities from a server. So an election begins   *)
-(*    with its first vote, and can skip terms.                             *)
-(* 4. Only leaders have a commit index. That of a follower only prevents   *)
-(*    steps: it protects entries from replacement, and a removed voter     *)
-(*    from a campaign.                                                     *)
-(* 5. An append request contains the log from its first entry. If a server *)
-(*    has the previous entry of a shorter request, it has all earlier ones *)
-(*    too (LogMatching, RequestMatching).                                  *)
-(* 6. A leader can send its requests again while it leads. So `messages`   *)
-(*    has only the last requests of former leaders, without those that     *)
-(*    their receiver would reject or has already applied.                  *)
-(* 7. Disks are fast, except for a leader that will crash and lose         *)
-(*    entries: from the first such entry on, its disk writes nothing, and  *)
-(*    it does only what does not wait for the disk. `RestartsMax` limits   *)
-(*    these crashes. A crash that loses no entry loses only votes and what *)
-(*    the server knew about commits, so points 3 and 4 cover any number.   *)
-(* 8. If no election in a term is possible any more, its votes and its     *)
-(*    leader are forgotten.                                                *)
+(* 1. Acknowledgements arrive immediately. A late one only delays commits, *)
+(*    and anything that a leader can do before a commit it can also do     *)
+(*    afterward.                                                           *)
+(* 2. Votes arrive immediately. A candidate that is waiting for votes      *)
+(*    changes nothing, and neither does a new leader that has not acted    *)
+(*    yet.                                                                 *)
+(* 3. Steps that only raise a term or use up a vote are omitted. These are *)
+(*    election timeouts that win no vote, rejections and heartbeats. Such  *)
+(*    a step can only restrict what a server does next. As a result, an    *)
+(*    election starts with its first vote, and can skip terms.             *)
+(* 4. Only leaders have a commit index. A follower's commit index only     *)
+(*    disables steps: it prevents entries from being replaced, and a       *)
+(*    removed voter from campaigning.                                      *)
+(* 5. An append request contains the log starting from its first entry. If *)
+(*    a server has the entry that precedes a shorter request, it also has  *)
+(*    all earlier entries (LogMatching, RequestMatching).                  *)
+(* 6. A leader can resend its requests for as long as it is the leader.    *)
+(*    `messages` therefore holds only the last requests of former leaders, *)
+(*    excluding any that the receiver would reject or has already applied. *)
+(* 7. Disk writes complete immediately, except on a leader that is going   *)
+(*    to crash and lose entries. Starting with the first such entry, that  *)
+(*    leader's disk writes nothing, and it takes only steps that do not    *)
+(*    wait for the disk. `RestartsMax` limits the number of these crashes. *)
+(*    Any other crash loses only votes and knowledge of commits, so points *)
+(*    3 and 4 cover any number of them.                                    *)
+(* 8. Once no further election is possible in a term, that term's votes    *)
+(*    and leader are discarded.                                            *)
 (*                                                                         *)
-(* Pre-votes and transfers only decide when an election begins, which can  *)
-(* be at any time here. Reads and snapshots are in model.tla.              *)
+(* Pre-votes and leadership transfers only affect when an election starts, *)
+(* and here an election can start at any time. Reads and snapshots are     *)
+(* checked in model.tla.                                                   *)
 (***************************************************************************)
 EXTENDS model
 
-\* With two changes, a removed follower could return, and a late acknowledgement from before would count again.
+\* With two changes, a removed follower could be added back, and a delayed acknowledgement from
+\* before its removal would count again.
 ASSUME ChangesMax <= 1
 
 IsLeader(s) == s.role.kind = "leader"
 
-\* `s.durableIndex` says what is on disk. The variable `disk` does not change in this module.
+\* In this module, `s.durableIndex` tracks what is on disk, and the `disk` variable never changes.
 HasFailedDisk(s) == s.durableIndex < LastIndex(s)
 
-\* Points 4 and 7: what is left of a server after a step.
+\* Points 4 and 7: the part of a server's state that is kept after a step.
 Remaining(s) ==
     [s EXCEPT !.sent = {},
               !.confirmedIndex = 0,
@@ -67,11 +71,11 @@ AppendRequests(s) ==
 IsObsolete(m, receiver) ==
     m.term < receiver.term \/ (m.term = receiver.term /\ IsPrefix(m.entries, receiver.log))
 
-\* Point 8: every server has passed the election of the term.
+\* Point 8: TRUE if no server can still take part in the election for `term`.
 IsDecided(term, servers) ==
     \A i \in Servers : servers[i].term > term \/ (servers[i].term = term /\ servers[i].role.kind # "candidate")
 
-\* The end of every step: `changed` has the new states of one or two servers.
+\* Finishes a step. `changed` contains the new states of one or two servers.
 Finish(changed, startedChanges) ==
     LET CanFail(i) == /\ used.restarts < RestartsMax
                       /\ IsLeader(changed[i])
@@ -113,7 +117,7 @@ GrantVote(candidate, m) ==
 
 CampaignIn(term, s) == OnElectionTimeout([s EXCEPT !.term = term - 1], FALSE)
 
-\* A campaign and its first vote, or a campaign of the only voter.
+\* Server `i` starts a campaign and receives its first vote, or wins immediately as the only voter.
 StartElection(i) ==
     /\ ~HasFailedDisk(server[i])
     /\ CanCampaign(AsFollower(server[i]))
@@ -122,13 +126,14 @@ StartElection(i) ==
            IN IF IsLeader(candidate) THEN Finish(i :> candidate, 0)
               ELSE \E m \in candidate.sent : GrantVote(candidate, m)
 
-\* In a joint configuration, a candidate can need more votes.
+\* A candidate collects another vote, which can be necessary in a joint configuration.
 ContinueElection(i) ==
     /\ server[i].role.kind = "candidate"
     /\ \E m \in CampaignIn(server[i].term, server[i]).sent :
            m.to \notin DOMAIN server[i].role.votes /\ GrantVote(server[i], m)
 
-\* The receiver of `m` appends its entries up to `to`. If the sender still leads, it receives the acknowledgement.
+\* The receiver of `m` appends the entries up to `to`. If the sender is still the leader, it
+\* receives the acknowledgement in the same step.
 Replicate(m, to) ==
     LET follower == TLCEval(OnMessage(server[m.to], [m EXCEPT !.entries = SubSeq(@, 1, to)], FALSE, FALSE))
         response == CHOOSE one \in follower.sent : TRUE

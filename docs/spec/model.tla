@@ -1,33 +1,34 @@
 ------------------------------- MODULE model --------------------------------
-(* Bounds raft.tla, so that TLC can visit all states. tests/spec/models.ts sets the bounds. *)
+(* A finite version of raft.tla that TLC can explore fully. tests/spec/models.ts sets the bounds. *)
 EXTENDS raft
 
 CONSTANTS
     PreVote,
     DisksAreLate,
-    HasLeader,         \* Whether the model begins with a leader of term 1, whose first entry all servers have.
-    LogsConflict,      \* Whether the model begins as in Fig. 8 (b) of the paper.
+    HasLeader,         \* Whether to start with a term 1 leader whose first entry is on all servers.
+    LogsConflict,      \* Whether to start in the state of Fig. 8 (b) in the paper.
     TermMax,
-    LogLengthMax,      \* Clients and membership changes append no entry beyond this length.
+    LogLengthMax,      \* Clients and membership changes cannot grow the log beyond this length.
     RestartsMax,
     ChangesMax,        \* Membership changes.
-    RoundsMax,         \* Heartbeat rounds of each leader.
+    RoundsMax,         \* Heartbeat rounds per leader.
     ReadsMax,
     StepDownsMax,
-    HintsMax,          \* Reports, true or forged, that the port of the leader is closed.
+    HintsMax,          \* Reports, genuine or forged, that the leader's port is closed.
     TransfersMax,
     SnapshotsMax
 
-VARIABLE used  \* How often each limited action has occurred.
+VARIABLE used  \* The number of times that each bounded action has occurred.
 
 Uses(name, max) == used[name] < max /\ used' = [used EXCEPT ![name] = @ + 1]
 
-\* Rejections only make a server give up or send other entries. The network loses them, which is always possible.
+\* A rejection only makes a server give up or send different entries. The model drops all
+\* rejections, which is valid because the network can lose any message.
 IsUseful(m) ==
     m.kind \in {"vote-response", "pre-vote-response", "append-response"} => m.answer \in {"granted", "accepted"}
 
-\* A leader sends everything that it can send at once. The network can delay it, so no behaviour is lost, and there are
-\* no states that differ only in what was sent.
+\* A leader immediately sends every request that it could send. No behavior is lost, because the
+\* network can delay messages. This avoids states that differ only in which messages have been sent.
 SentAtOnce(s) ==
     {m \in s.sent : IsUseful(m)} \cup
     (IF s.role.kind # "leader" THEN {}
@@ -35,19 +36,20 @@ SentAtOnce(s) ==
                range \in {one \in (DOMAIN s.role.followers) \X (1..LastIndex(s)) \X (1..LastIndex(s)) :
                               one[2] <= one[3] /\ CanSendAppend(s, one[1], one[2], one[3])}})
 
-\* If a follower or a candidate crashes before its disk has the result of a step, nothing of that step remains: its
-\* messages waited for the disk. So only the leader needs a disk that is behind its memory. With `DisksAreLate`, all have
-\* one; this finds messages that do not wait.
+\* If a follower or candidate crashes before a step's result is durable, the step leaves no trace,
+\* because its messages were waiting for the disk. Therefore only the leader's disk needs to lag
+\* behind its memory. `DisksAreLate` makes all disks lag, which detects messages that fail to wait.
 HasFastDisk(s) == used.restarts = RestartsMax \/ (s.role.kind # "leader" /\ ~DisksAreLate)
 
-\* Most messages change nothing when they are delivered again.
+\* Skips steps that have no effect, which is the case for most duplicate deliveries.
 ChangesSomething(s) ==
     ~(/\ [s EXCEPT !.sent = {}] = server[s.me]
       /\ \A m \in s.sent : IsUseful(m) => m \in messages)
 
 HasRoom(i) == LastIndex(server[i]) < LogLengthMax
 
-\* All groups of voters without learners, and the present voters with a learner.
+\* The possible targets of a membership change: any set of voters without learners, or the current
+\* voters plus one learner.
 Targets(current) ==
     {NewConfiguration(voters, {}, {}) : voters \in SUBSET Servers \ {{}}} \cup
     {NewConfiguration(current.voters, {}, {learner}) : learner \in Servers \ current.voters}
@@ -79,7 +81,8 @@ UnlimitedStep(i) ==
     \/ server[i].role.kind = "leader" /\ server[i].durableIndex < Len(disk[i].log) /\
            Durable(i, [index |-> Len(disk[i].log), term |-> TermOf(disk[i].log, Len(disk[i].log))])
 
-\* Paper Fig. 8 (b): `a` led term 1, `b` led term 2, and each has an entry that no other server has.
+\* Paper Fig. 8 (b): `a` was the leader of term 1 and `b` was the leader of term 2. Each has an
+\* entry that no other server has.
 ConflictInit ==
     \E a, b \in Servers :
         /\ a # b
@@ -118,7 +121,8 @@ ModelSpec == ModelInit /\ [][ModelNext]_<<vars, used>>
 
 Symmetry == Permutations(InitialVoters) \cup Permutations(Servers \ InitialVoters)
 
-\* tests/spec/main.ts uses this as an invariant, to compare the logs that are possible here and in atomic.tla.
+\* Prints the reachable logs. tests/spec/main.ts uses this as an invariant, to compare this model
+\* with atomic.tla.
 PrintLogs ==
     \A count \in 0..Len(committed) :
         PrintT(ToString(<<"logs", [i \in Servers |-> server[i].log], SubSeq(committed, 1, count)>>))

@@ -1,17 +1,19 @@
 -------------------------------- MODULE raft --------------------------------
 (***************************************************************************)
-(* The Raft algorithm as src/raft implements it. "Paper" is the extended   *)
-(* Raft paper (Ongaro, Ousterhout 2014), "dissertation" is Ongaro 2014.    *)
+(* The Raft algorithm as implemented in src/raft. "Paper" refers to the    *)
+(* extended Raft paper (Ongaro, Ousterhout 2014), and "dissertation" to    *)
+(* Ongaro 2014.                                                            *)
 (*                                                                         *)
 (* A server is a record with the fields of RaftState (src/raft/state.ts).  *)
-(* A handler is an operator with the name of the function in src/raft. It  *)
-(* takes the state `s` and returns the next state. Messages that it sends  *)
-(* are collected in `s.sent`, completed reads in `s.readsReady`. The       *)
-(* actions at the end of this module apply the handlers to the servers.    *)
+(* Each handler is an operator named after its function in src/raft. It    *)
+(* takes the state `s` and returns the next state, collecting outgoing     *)
+(* messages in `s.sent` and completed reads in `s.readsReady`. The actions *)
+(* at the end of this module apply the handlers to the servers.            *)
 (*                                                                         *)
-(* The model has no time: a timeout can occur in any state. It also has no *)
-(* `nextIndex`: a leader can send any part of its log after `matchIndex`.  *)
-(* docs/verification.md lists the differences between paper, model, code.  *)
+(* Time is not modeled, so a timeout can occur in any state. Neither is    *)
+(* `nextIndex`, so a leader can send any part of its log after             *)
+(* `matchIndex`. docs/verification.md lists the differences between the    *)
+(* paper, the model and the code.                                          *)
 (***************************************************************************)
 EXTENDS Integers, Sequences, FiniteSets, TLC
 
@@ -21,13 +23,13 @@ CONSTANTS
     None
 
 VARIABLES
-    server,      \* The memory of each server.
-    disk,        \* What each server has on disk.
-    waiting,     \* Messages of each server that wait for its disk (DurabilityGate in src/replica/persister.ts).
-    messages,    \* Messages in the network. It can lose, duplicate, delay and reorder them, so none is ever removed.
+    server,      \* Each server's in-memory state.
+    disk,        \* Each server's durable state.
+    waiting,     \* Messages held back until a sync (DurabilityGate in src/replica/persister.ts).
+    messages,    \* Sent messages. Never removing any models loss, duplication, delay and reordering.
     leaders,     \* History: all leaders so far, [term, id].
     committed,   \* History: the longest log that was ever committed.
-    staleReads   \* History: reads that missed a write which was committed before they began.
+    staleReads   \* History: reads that missed a write committed before they began.
 
 vars == <<server, disk, waiting, messages, leaders, committed, staleReads>>
 
@@ -38,8 +40,8 @@ MaxOf(set) == CHOOSE a \in set : \A b \in set : a >= b
 -----------------------------------------------------------------------------
 (* Entries and logs (src/raft/log.ts)                                      *)
 (*                                                                         *)
-(* `s.log` also contains the entries up to `s.baseIndex`, which a snapshot *)
-(* has replaced. No handler reads them, only the invariants do.            *)
+(* `s.log` retains the entries up to `s.baseIndex` even though a snapshot  *)
+(* has replaced them. Only the invariants read those entries.              *)
 
 \* A no-op or a command. The model does not distinguish them.
 PlainEntry(term) == [term |-> term, configuration |-> None]
@@ -50,7 +52,7 @@ TermOf(log, index) == IF index = 0 THEN 0 ELSE log[index].term
 EntryId(s, index) == [index |-> index, term |-> TermOf(s.log, index)]
 LastEntry(s) == EntryId(s, LastIndex(s))
 
-\* FALSE if the entry was compacted.
+\* Whether the log contains the entry `id`. FALSE if the entry has been compacted.
 HasEntry(s, id) ==
     id.index >= s.baseIndex /\ id.index <= LastIndex(s) /\ TermOf(s.log, id.index) = id.term
 
@@ -63,12 +65,12 @@ IsPrefix(a, b) == Len(a) <= Len(b) /\ a = SubSeq(b, 1, Len(a))
 -----------------------------------------------------------------------------
 (* Configurations (src/raft/membership.ts, quorum.ts; dissertation 4.3)    *)
 
-\* In a joint configuration, `voters` is the new and `outgoing` the old group of voters.
+\* In a joint configuration, `voters` is the new set of voters and `outgoing` is the old set.
 NewConfiguration(voters, outgoing, learners) ==
     [voters |-> voters, outgoing |-> outgoing, learners |-> learners]
 
-\* `s.membership` has the configurations that can be in force, oldest first. The latest one is in force from the moment
-\* when it is appended (dissertation 4.1).
+\* `s.membership` lists the configurations that may still apply, oldest first. The latest one takes
+\* effect as soon as it is appended (dissertation 4.1).
 Newest(s) == s.membership[Len(s.membership)]
 Current(s) == Newest(s).configuration
 
@@ -80,17 +82,19 @@ IsMajority(group, ids) == group = {} \/ 2 * Cardinality(group \cap ids) > Cardin
 IsQuorum(configuration, ids) ==
     IsMajority(configuration.voters, ids) /\ IsMajority(configuration.outgoing, ids)
 
-\* The rejections of one group are so many that it has no majority left.
+\* TRUE if so many voters in one group have rejected the candidate that it cannot win a majority
+\* there.
 IsLost(configuration, rejecting) ==
     \E group \in {configuration.voters, configuration.outgoing} :
         group # {} /\ ~IsMajority(group, group \ rejecting)
 
-\* Configurations of the entries `from`..`to` of a log. Not recursive: a long log would overflow the stack of TLC.
+\* The configurations in the log entries `from`..`to`. This avoids recursion, because a long log
+\* would overflow TLC's stack.
 ConfigurationsIn(log, from, to) ==
     LET Item(index) == [index |-> index, configuration |-> log[index].configuration]
     IN SelectSeq([k \in 1..(to - from + 1) |-> Item(from + k - 1)], LAMBDA item : item.configuration # None)
 
-\* The log now has `log`, which differs from `s.log` from index `from` on.
+\* Replaces the log with `log`, which differs from `s.log` starting at index `from`.
 ReplaceLog(s, from, log) ==
     LET IsKept(item) == item.index < from \/ item = s.membership[1]
     IN [s EXCEPT !.log = log,
@@ -109,7 +113,8 @@ AdoptTerm(s, term) ==
 
 InitialProgress == [matchIndex |-> 0, acknowledgedRound |-> 0]
 
-\* Reads can be answered if a quorum has answered the heartbeat round that began after they arrived (dissertation 6.4).
+\* Reads can be served once a quorum has acknowledged a heartbeat round that started after they
+\* arrived (dissertation 6.4).
 ConfirmReadsOnQuorum(s) ==
     LET role == s.role
         round == role.confirming.round
@@ -122,7 +127,8 @@ ConfirmReadsOnQuorum(s) ==
                  {[kind |-> "read-index-response", from |-> s.me, to |-> read.from, term |-> s.term,
                    id |-> read.id, index |-> index] : read \in role.confirming.reads \ local})
 
-\* A new member begins with matchIndex 0. Removed members are forgotten.
+\* Updates the leader's follower table. New members start at matchIndex 0, and removed members are
+\* dropped.
 UpdateFollowers(s) ==
     LET known == s.role.followers
         Progress(j) == IF j \in DOMAIN known THEN known[j] ELSE InitialProgress
@@ -139,8 +145,8 @@ BecomeLeader(s) ==
                  followers |-> <<>>,
                  firstIndexOfTerm |-> LastIndex(s) + 1,
                  round |-> 0,
-                 pending |-> {},       \* Reads that wait for the next heartbeat round.
-                 confirming |-> None,  \* Reads that wait until a quorum answers a round.
+                 pending |-> {},       \* Reads waiting for the next heartbeat round.
+                 confirming |-> None,  \* Reads waiting for a quorum to acknowledge a round.
                  transfer |-> None]    \* Target of a leadership transfer.
     IN AppendAsLeader(UpdateFollowers([s EXCEPT !.role = role]), PlainEntry(s.term))
 
@@ -176,7 +182,8 @@ StartPreVote(s) ==
         {[kind |-> "pre-vote-request", from |-> s.me, to |-> j, term |-> s.term + 1,
           lastEntry |-> LastEntry(s)] : j \in OtherVoters(s)}))
 
-\* A voter, or a server that was a voter before an uncommitted configuration removed it (dissertation 4.2.2).
+\* A server can campaign if it is a voter, or if the configuration that removed it as a voter is not
+\* yet committed (dissertation 4.2.2).
 CanCampaign(s) ==
     \/ IsVoter(Current(s), s.me)
     \/ /\ Newest(s).index > s.commitIndex
@@ -187,8 +194,9 @@ CanCampaign(s) ==
 OnElectionTimeout(s, preVote) ==
     IF ~CanCampaign(s) THEN s ELSE IF preVote THEN StartPreVote(s) ELSE Campaign(s, "timeout")
 
-\* Whether the server is the leader or has heard from the leader of its term within the minimum election timeout. The
-\* model has no time, so for a follower that knows the leader both values are possible.
+\* The possible answers to whether the server is the leader or has heard from its term's leader
+\* within the minimum election timeout. Time is not modeled, so both answers are possible for a
+\* follower that knows the leader.
 HasRecentLeader(s) ==
     IF s.role.kind = "leader" THEN {TRUE}
     ELSE IF s.role.kind = "follower" /\ s.role.leader # None THEN {TRUE, FALSE}
@@ -206,8 +214,8 @@ OnPreVoteResponse(s, m) ==
     IF s.role.kind # "pre-candidate" \/ (m.answer = "granted" /\ m.term # s.term + 1) THEN s
     ELSE CountPreVotes([s EXCEPT !.role.votes = m.from :> (m.answer = "granted") @@ @])
 
-\* Paper Fig. 2, RequestVote RPC, receiver. If the term of the request is still higher, the server has a live leader
-\* and did not adopt the term (dissertation 4.2.3).
+\* Paper Fig. 2, RequestVote RPC, receiver. If the request's term is still higher at this point, the
+\* server did not adopt it because it has a live leader (dissertation 4.2.3).
 OnVoteRequest(s, m) ==
     LET answer == IF m.term > s.term THEN "leader-alive"
                   ELSE IF m.term < s.term THEN "stale-term"
@@ -232,7 +240,8 @@ AppendResponse(s, m, answer, index) ==
     Send(s, {[kind |-> "append-response", from |-> s.me, to |-> m.from, term |-> s.term,
               answer |-> answer, index |-> index]})
 
-\* Paper Fig. 2, AppendEntries RPC, receiver 3 and 4. `from` is the first entry that the log lacks or that conflicts.
+\* Paper Fig. 2, AppendEntries RPC, receiver steps 3 and 4. `from` is the index of the first entry
+\* that is missing from the log or conflicts with it.
 AppendMissing(s, m, lastNewIndex) ==
     LET New(k) == m.entries[k - m.previous.index]
         missing == {k \in (Max(s.commitIndex, m.previous.index) + 1)..lastNewIndex :
@@ -257,7 +266,8 @@ OnAppendRequest(s, m) ==
     IF m.term < s.term THEN AppendResponse(s, m, "rejected", m.previous.index)
     ELSE TryAppend(BecomeFollower(s, m.from), m)
 
-\* Commits only what an append of this leader has confirmed since the follower started.
+\* A heartbeat commits only entries that an append from this leader has confirmed since the follower
+\* started.
 OnHeartbeat(s, m) ==
     LET follower == [BecomeFollower(s, m.from) EXCEPT !.commitIndex = Max(@, Min(m.commitIndex, s.confirmedIndex))]
         Response(round, matchIndex) ==
@@ -275,7 +285,7 @@ QuorumMatchIndex(s) ==
                        IsQuorum(Current(s), {j \in voters : MatchIndexOf(j) >= k})}
     IN IF reached = {} THEN 0 ELSE MaxOf(reached)
 
-\* Paper 5.4.2: a leader counts copies only for entries of the current term.
+\* Paper 5.4.2: a leader commits by counting replicas only for entries from its current term.
 AdvanceCommitIndex(s) ==
     IF s.role.kind # "leader" THEN s
     ELSE LET index == QuorumMatchIndex(s)
@@ -283,13 +293,13 @@ AdvanceCommitIndex(s) ==
 
 IsFromFollower(s, m) == m.term = s.term /\ s.role.kind = "leader" /\ m.from \in DOMAIN s.role.followers
 
-\* A rejection changes only `nextIndex`, which the model does not have.
+\* Rejections are ignored, because they only change `nextIndex`, which is not modeled.
 OnAppendResponse(s, m) ==
     IF ~IsFromFollower(s, m) \/ m.answer = "rejected" \/ m.index <= s.role.followers[m.from].matchIndex THEN s
     ELSE AdvanceCommitIndex([s EXCEPT !.role.followers[m.from].matchIndex = m.index])
 
-\* If the follower confirms fewer entries than before, it has restarted and may have lost some. Then the leader can reset
-\* `matchIndex`.
+\* If a follower confirms fewer entries than before, it has restarted and may have lost some of
+\* them. The leader may then reset its `matchIndex`.
 OnHeartbeatResponse(s, m, resetsProgress) ==
     LET progress == s.role.followers[m.from]
         resets == resetsProgress /\ m.round = s.role.round /\ m.matchIndex < progress.matchIndex
@@ -297,7 +307,7 @@ OnHeartbeatResponse(s, m, resetsProgress) ==
                  acknowledgedRound |-> Max(progress.acknowledgedRound, m.round)]
     IN IF ~IsFromFollower(s, m) THEN s ELSE ConfirmReadsOnQuorum([s EXCEPT !.role.followers[m.from] = next])
 
-\* The disk has the log up to `last`. If that entry was replaced in the meantime, nothing changes.
+\* Records that the log is durable up to `last`. Does nothing if that entry has since been replaced.
 OnDurable(s, last) ==
     IF ~HasEntry(s, last) THEN s
     ELSE AdvanceCommitIndex([s EXCEPT !.durableIndex = Max(@, last.index)])
@@ -305,18 +315,18 @@ OnDurable(s, last) ==
 -----------------------------------------------------------------------------
 (* Reads (src/raft/reads.ts, follower-reads.ts; dissertation 6.4)          *)
 (*                                                                         *)
-(* `committedBefore` is the number of committed entries when the read      *)
-(* arrived. It exists only for the invariant: the index at which the read  *)
-(* is answered must not be lower.                                          *)
+(* `committedBefore` is the number of entries that were committed when the *)
+(* read arrived. It is only used by the invariant, which requires the read *)
+(* to be served at that index or later.                                    *)
 
-\* The latest request of a follower replaces an earlier one.
+\* A new request from a follower replaces its previous one.
 OnReadIndexRequest(s, m) ==
     IF ~IsFromFollower(s, m) THEN s
     ELSE [s EXCEPT !.role.pending =
               {read \in @ : read.from # m.from} \cup {[from |-> m.from, id |-> m.id, committedBefore |-> 0]}]
 
-\* `s.followerReads` are the reads of clients of a follower. A response completes those that its request or an earlier one
-\* covers.
+\* `s.followerReads` holds the client reads waiting on a follower. A response completes the reads
+\* covered by its own request or by an earlier one.
 OnReadIndexResponse(s, m) ==
     LET covered == {read \in s.followerReads : read.requestId <= m.id /\ read.term = m.term}
     IN [s EXCEPT !.followerReads = @ \ covered,
@@ -325,8 +335,8 @@ OnReadIndexResponse(s, m) ==
 -----------------------------------------------------------------------------
 (* Snapshots (src/raft/snapshot.ts; paper section 7)                       *)
 (*                                                                         *)
-(* A snapshot is the committed log up to its last entry, and the           *)
-(* configuration in force there. The model sends it as one message.        *)
+(* A snapshot consists of the committed log up to its last entry, and the  *)
+(* configuration at that entry. The model sends it as a single message.    *)
 
 OnSnapshotRequest(s, m) ==
     IF m.term < s.term
@@ -335,7 +345,8 @@ OnSnapshotRequest(s, m) ==
          IN IF Len(m.snapshot.log) > s.commitIndex THEN follower
             ELSE AppendResponse(follower, m, "accepted", s.commitIndex)
 
-\* Paper Fig. 13, receiver 6 to 8. The log after the snapshot stays if it contains the last entry of the snapshot.
+\* Paper Fig. 13, receiver steps 6 to 8. If the log contains the snapshot's last entry, the entries
+\* after it are kept.
 InstallSnapshot(s, snapshot) ==
     LET index == Len(snapshot.log)
         last == [index |-> index, term |-> TermOf(snapshot.log, index)]
@@ -348,7 +359,7 @@ InstallSnapshot(s, snapshot) ==
        ELSE IF leader = None THEN installed
        ELSE AppendResponse(installed, [from |-> leader], "accepted", index)
 
-\* A snapshot on disk contains the entries up to `index`.
+\* Compacts the log once a snapshot on disk covers the entries up to `index`.
 CompactLog(s, index) ==
     LET IsOld(at) == at < Len(s.membership) /\ s.membership[at + 1].index <= index
         first == CHOOSE at \in 1..Len(s.membership) : ~IsOld(at) /\ \A k \in 1..(at - 1) : IsOld(k)
@@ -370,15 +381,16 @@ CanChangeMembership(s) ==
     /\ ~IsJoint(Current(s))
     /\ s.commitIndex >= s.role.firstIndexOfTerm
 
-\* Only a change of the voters needs a joint configuration.
+\* A joint configuration is needed only if the set of voters changes.
 StartMembershipChange(s, target) ==
     LET current == Current(s)
         next == IF current.voters = target.voters THEN target
                 ELSE NewConfiguration(target.voters, current.voters, target.learners)
     IN AppendAsLeader(s, ConfigurationEntry(s.term, next))
 
-\* Appends C-new after the joint configuration is committed. A leader that is no voter in C-new steps down after C-new is
-\* committed. `successor` is the server that it asks to campaign, or None.
+\* Appends C-new once the joint configuration is committed. If the leader is not a voter in C-new,
+\* it steps down once C-new is committed. `successor` is the server that it asks to campaign, or
+\* None.
 ContinueMembershipChange(s, successor) ==
     LET current == Current(s)
         timeoutNow == {[kind |-> "timeout-now", from |-> s.me, to |-> j, term |-> s.term] : j \in {successor} \ {None}}
@@ -420,24 +432,26 @@ OnMessage(state, m, hasRecentLeader, resetsProgress) ==
 Persistent(s) ==
     [term |-> s.term, votedFor |-> s.votedFor, log |-> s.log, baseIndex |-> s.baseIndex, membership |-> s.membership]
 
-\* Nothing that a restart needs is missing on the disk.
+\* TRUE if the server's term, vote and log are all on disk.
 IsPersisted(onDisk, s) == onDisk.term = s.term /\ onDisk.votedFor = s.votedFor /\ onDisk.log = s.log
 
 \* Votes and acknowledgements wait for the disk, and every message waits until its term is on disk.
 MustWait(onDisk, m) ==
     m.kind \in {"vote-request", "vote-response", "append-response"} \/ m.term > onDisk.term
 
-\* model.tla and trace.tla replace the following operators.
-\* Whether the step is considered at all.
+\* model.tla and trace.tla override the following operators.
+\*
+\* Whether TLC should explore the step that led to `s`.
 IsRelevant(s) == TRUE
-\* What the network can still deliver after `m` was received.
+\* The messages that remain deliverable after `m` has been received.
 AfterReceipt(m) == messages
-\* The messages of a step that the network can deliver.
+\* The messages sent in a step that the network can deliver.
 Sent(s) == s.sent
-\* Whether the disk has the new state, and the server knows it, as soon as the step ends.
+\* Whether the new state becomes durable, and the server learns of that, within the same step.
 PersistsAtOnce(s) == FALSE
 
-\* The end of every step of server `i`: `new` is its new state, `network` what the network had before.
+\* Finishes a step of server `i`. `new` is its new state, and `network` is the set of messages that
+\* were already in flight.
 Complete(i, new, network) ==
     LET persists == PersistsAtOnce(new)
         s == TLCEval(IF persists THEN OnDurable(new, LastEntry(new)) ELSE new)
@@ -472,7 +486,8 @@ StartedServer(i, persistent, commitIndex) ==
      sent |-> {},
      readsReady |-> {}]
 
-\* Servers that are not initial voters know no members. They wait for a message from the leader.
+\* A server that is not an initial voter starts with no members, and waits for a leader to contact
+\* it.
 EmptyDisk(i) ==
     [term |-> 0, votedFor |-> None, log |-> <<>>, baseIndex |-> 0,
      membership |-> <<[index |-> 0,
@@ -498,18 +513,19 @@ ElectionTimeout(i, preVote) ==
     /\ server[i].role.kind # "leader"
     /\ Complete(i, OnElectionTimeout(server[i], preVote), messages)
 
-\* The port of the leader is reported as closed (src/raft/closed-port.ts), a pre-candidate gives way, or the disk is full. Anyone
-\* can forge that report, so the action does not depend on the state of the leader. The server then has no recent leader.
+\* The server forgets its leader. This happens when the leader's port is reported as closed
+\* (src/raft/closed-port.ts), when a pre-candidate backs off, or when the disk is full. A
+\* closed-port report can be forged, so this action does not depend on the leader's state.
 ForgetLeader(i) ==
     /\ server[i].role.kind # "leader"
     /\ Complete(i, BecomeFollower(server[i], None), messages)
 
-\* Check-quorum (dissertation 6.2), or a disk that does not respond.
+\* The leader steps down because of check-quorum (dissertation 6.2) or an unresponsive disk.
 StepDown(i) ==
     /\ server[i].role.kind = "leader"
     /\ Complete(i, BecomeFollower(server[i], None), messages)
 
-\* Commands of clients.
+\* The leader appends `count` client commands.
 Propose(i, count) ==
     LET s == server[i]
         entries == [at \in 1..count |-> PlainEntry(s.term)]
@@ -517,7 +533,8 @@ Propose(i, count) ==
        /\ s.role.transfer = None
        /\ Complete(i, ReplaceLog(s, LastIndex(s) + 1, s.log \o entries), messages)
 
-\* The entries `from`..`to` for server `j`. If `to` is `from` - 1, it is a probe without entries.
+\* A request that sends the entries `from`..`to` to server `j`. If `to` is `from` - 1, it is an
+\* empty probe.
 AppendRequest(s, j, from, to) ==
     [kind |-> "append-request", from |-> s.me, to |-> j, term |-> s.term, previous |-> EntryId(s, from - 1),
      entries |-> SubSeq(s.log, from, to), commitIndex |-> Min(s.commitIndex, to)]
@@ -527,15 +544,16 @@ CanSendAppend(s, j, from, to) ==
     /\ from > Max(s.baseIndex, s.role.followers[j].matchIndex)
     /\ to \in (from - 1)..LastIndex(s)
 
-\* The leader sends several appends: `ranges` is a set of tuples <<j, from, to>>.
+\* The leader sends several append requests. `ranges` is a set of <<j, from, to>> tuples.
 SendAppends(i, ranges) ==
     LET s == server[i]
     IN /\ s.role.kind = "leader"
        /\ \A range \in ranges : CanSendAppend(s, range[1], range[2], range[3])
        /\ Complete(i, Send(s, {AppendRequest(s, range[1], range[2], range[3]) : range \in ranges}), messages)
 
-\* Begins a heartbeat round. If `attachesReads`, the pending reads are confirmed by it. A new leader does not know the
-\* commit index of the cluster before it has committed an entry of its term (paper section 8).
+\* Starts a heartbeat round. If `attachesReads` is TRUE, the round is used to confirm the pending
+\* reads. A new leader cannot do that until it has committed an entry from its own term, because it
+\* does not know the cluster's commit index before then (paper section 8).
 SendHeartbeats(i, attachesReads) ==
     LET s == server[i]
         round == s.role.round + 1
@@ -564,7 +582,8 @@ RequestReadIndex(i, requestId, ids) ==
        /\ s.role.leader # None
        /\ Complete(i, Send([s EXCEPT !.followerReads = @ \cup reads], {request}), messages)
 
-\* The leader has changed or does not respond. The reads fail, and the clients can retry.
+\* A follower's reads fail because the leader has changed or is not responding. Clients can retry
+\* them.
 FailReads(i) == Complete(i, [server[i] EXCEPT !.followerReads = {}], messages)
 
 ChangeMembership(i, target) ==
@@ -577,8 +596,8 @@ ContinueChange(i, successor) ==
     /\ successor \in {None} \cup (DOMAIN server[i].role.followers \cap Current(server[i]).voters)
     /\ Complete(i, ContinueMembershipChange(server[i], successor), messages)
 
-\* Dissertation 3.10. The leader accepts no commands while it transfers its leadership. A planned stop is a transfer, which
-\* can fail, and then a `Restart`.
+\* Dissertation 3.10. The leader accepts no commands during a leadership transfer. A graceful
+\* shutdown is modeled as a transfer, which may fail, followed by a `Restart`.
 StartTransfer(i, target) ==
     /\ server[i].role.kind = "leader"
     /\ server[i].role.transfer = None
@@ -597,7 +616,8 @@ CancelTransfer(i) ==
     /\ server[i].role.transfer # None
     /\ Complete(i, [server[i] EXCEPT !.role.transfer = None], messages)
 
-\* The leader sends a snapshot that ends at `index`. It has one for every index that it can compact.
+\* The leader sends a snapshot that ends at `index`. It is assumed to have a snapshot for every
+\* index that it could compact to.
 SendSnapshot(i, j, index) ==
     LET s == server[i]
     IN /\ s.role.kind = "leader"
@@ -606,7 +626,7 @@ SendSnapshot(i, j, index) ==
        /\ Complete(i, Send(s, {[kind |-> "snapshot-request", from |-> i, to |-> j, term |-> s.term,
               snapshot |-> [log |-> SubSeq(s.log, 1, index), configuration |-> ConfigurationAt(s, index)]]}), messages)
 
-\* Server `i` has received a whole snapshot, from a leader of any term.
+\* Server `i` installs a snapshot that it has fully received from a leader of any term.
 Install(i, snapshot) ==
     /\ \E m \in messages : m.kind = "snapshot-request" /\ m.to = i /\ m.snapshot = snapshot
     /\ Complete(i, InstallSnapshot(server[i], snapshot), messages)
@@ -615,8 +635,10 @@ Compact(i, index) ==
     /\ index \in 1..server[i].commitIndex
     /\ Complete(i, CompactLog(server[i], index), messages)
 
-\* A write to the disk of server `i` completes: the disk has `written`, and the messages `earlier` have waited for it.
-\* Later messages that waited only for their term can be sent too: the code decides at the end of a turn what must wait.
+\* A disk write on server `i` completes. `written` is the new durable state, and `earlier` is the
+\* set of messages that were waiting for this write. Later messages that were only waiting for their
+\* term are released too, because the implementation decides which messages must wait at the end of
+\* a replica turn.
 Persisted(i, written, earlier) ==
     LET released == earlier \cup {m \in waiting[i] : ~MustWait(written, m)}
     IN /\ disk' = [disk EXCEPT ![i] = written]
@@ -629,8 +651,9 @@ Durable(i, last) ==
     /\ HasEntry([log |-> disk[i].log, baseIndex |-> 0], last)
     /\ Complete(i, OnDurable(server[i], last), messages)
 
-\* A crash and a restart. The server loses its memory and the messages that waited for its disk. `recovered` is what the
-\* disk has. At least the entries up to `commitIndex` are known to be committed.
+\* The server crashes and restarts, losing its memory and any messages that were waiting for its
+\* disk. `recovered` is the state found on disk. The entries up to `commitIndex` are known to be
+\* committed.
 Restart(i, recovered, commitIndex) ==
     /\ commitIndex \in recovered.baseIndex..Min(Len(recovered.log), Len(committed))
     /\ SubSeq(recovered.log, 1, commitIndex) = SubSeq(committed, 1, commitIndex)
@@ -639,7 +662,7 @@ Restart(i, recovered, commitIndex) ==
     /\ waiting' = [waiting EXCEPT ![i] = {}]
     /\ UNCHANGED <<messages, leaders, committed, staleReads>>
 
-\* Everything that can happen to server `i`. model.tla limits it to a finite number of states.
+\* All possible steps of server `i`. model.tla restricts them so that the state space is finite.
 Step(i) ==
     \/ \E m \in messages, hasRecentLeader, resetsProgress \in BOOLEAN :
            ReceiveMessage(i, m, hasRecentLeader, resetsProgress)
@@ -677,13 +700,14 @@ LogMatching ==
     \A i, j \in Servers : \A k \in 1..Min(LastIndex(server[i]), LastIndex(server[j])) :
         server[i].log[k].term = server[j].log[k].term => SubSeq(server[i].log, 1, k) = SubSeq(server[j].log, 1, k)
 
-\* Paper Fig. 3: the newest leader has all committed entries, although servers have lost their memory.
+\* Paper Fig. 3: the newest leader has all committed entries, even after servers have crashed.
 LeaderCompleteness ==
     \A i \in Servers :
         (server[i].role.kind = "leader" /\ \A other \in leaders : other.term <= server[i].term)
             => IsPrefix(committed, server[i].log)
 
-\* Every server that a quorum would elect now has all committed entries. This finds a lost entry before the election.
+\* Every server that could win an election now has all committed entries. This detects a lost entry
+\* before the election takes place.
 NoCommittedEntryLost ==
     \A i \in Servers :
         LET s == server[i]
@@ -695,7 +719,7 @@ StateMachineSafety ==
     \A i \in Servers : server[i].commitIndex <= Len(committed) /\
         SubSeq(server[i].log, 1, server[i].commitIndex) = SubSeq(committed, 1, server[i].commitIndex)
 
-\* At most one configuration in the log of a leader is not committed.
+\* A leader's log contains at most one uncommitted configuration.
 OneMembershipChange ==
     \A i \in Servers : server[i].role.kind = "leader" =>
         Cardinality({at \in 1..Len(server[i].membership) : server[i].membership[at].index > Len(committed)}) <= 1

@@ -1,20 +1,20 @@
 ------------------------------- MODULE trace --------------------------------
 (***************************************************************************)
-(* Decides whether recorded runs of src/raft are behaviours of raft.tla.   *)
+(* Checks that recorded runs of src/raft are valid behaviors of raft.tla.  *)
 (*                                                                         *)
-(* The module `recorded` is written for each check. It extends `raft` and  *)
-(* defines `Traces`: the runs that tests/spec/raft-recorder.ts has       *)
-(* recorded. Each line of a run names an action of raft.tla, its           *)
-(* arguments, the messages that the server sent, and its state afterwards. *)
-(* The action must be possible, and must have exactly this result.         *)
-(* Otherwise TLC prints the difference, and the run ends there.            *)
+(* The `recorded` module is generated for each check. It extends `raft`    *)
+(* and defines `Traces`, the runs captured by tests/spec/raft-recorder.ts. *)
+(* Each line of a run contains an action from raft.tla, its arguments, the *)
+(* messages that the server sent, and the server's resulting state. The    *)
+(* action must be enabled, and must produce exactly that result. Otherwise *)
+(* TLC prints the difference and stops checking that run.                  *)
 (***************************************************************************)
 EXTENDS recorded
 
 VARIABLES
-    trace,   \* The number of the run.
-    at,      \* The number of the next line.
-    written  \* What each server has written but not synced, oldest first: [state, waiting].
+    trace,   \* Index of the current run.
+    at,      \* Index of the next line in that run.
+    written  \* Each server's unsynced writes, oldest first, as [state, waiting].
 
 Run == Traces[trace]
 Line == Run.lines[at]
@@ -22,7 +22,7 @@ Server == Line[1]
 Action == Line[2]
 Arguments == Line[3]
 SentMessages == Line[4]  \* Each is <<summary, whether a server will receive it>>.
-After == Line[5]         \* <<>> if the step has further lines.
+After == Line[5]         \* The resulting state, or <<>> if the step continues on the next line.
 
 \* The fields of a message that the recorder writes.
 Summary(m) ==
@@ -38,7 +38,7 @@ Summary(m) ==
       [] m.kind = "read-index-request" -> <<m.kind, m.to, m.term, m.id>>
       [] m.kind = "read-index-response" -> <<m.kind, m.to, m.term, m.id, m.index>>
 
-\* Prints a difference.
+\* Compares a value from the specification with the recorded one, and prints both if they differ.
 IsEqual(name, specification, code) ==
     IF specification = code THEN TRUE ELSE PrintT(<<"difference", trace, at, name, specification, code>>) /\ FALSE
 
@@ -62,16 +62,17 @@ HasRecordedState(s) ==
     /\ IsEqual("followers", Followers(s), After[8])
     /\ IsEqual("configuration", <<Current(s).voters, Current(s).outgoing, Current(s).learners>>, After[9])
 
-\* Replaces IsRelevant of raft.tla.
+\* Overrides IsRelevant in raft.tla, so that a step is allowed only if it matches the recording.
 IsRecorded(s) ==
     /\ IsEqual("messages", {Summary(m) : m \in s.sent}, {sent[1] : sent \in SentMessages})
     /\ IF After = <<>> THEN TRUE ELSE HasRecordedState(s)
     /\ IsEqual("reads", {<<r.read.id, r.index>> : r \in s.readsReady}, Line[6])
 
-\* Replaces Sent of raft.tla. Messages that no server will receive are forgotten at once.
+\* Overrides Sent in raft.tla. Messages that no server will receive are dropped immediately.
 ReceivedLater(s) == {m \in s.sent : <<Summary(m), TRUE>> \in SentMessages}
 
-\* The message that a line describes. The replica sends snapshots without Raft, so those messages are not recorded.
+\* These operators reconstruct the snapshot message that a line describes. The replica sends
+\* snapshots outside of src/raft, so sending them is not recorded.
 Snapshot(index) == SubSeq(committed, 1, index)
 IsSnapshotMessage == Arguments.message[1] \in {"snapshot-request", "snapshot-response"}
 SnapshotMessage ==
@@ -79,7 +80,7 @@ SnapshotMessage ==
      snapshot |-> IF Arguments.message[1] = "snapshot-response" THEN None
                   ELSE [log |-> Snapshot(Arguments.message[4]), configuration |-> None]]
 
-\* Replaces AfterReceipt of raft.tla.
+\* Overrides AfterReceipt in raft.tla. A message is dropped after its last delivery.
 StillReceivedLater(m) == IF Arguments.isLast THEN messages \ {m} ELSE messages
 
 \* The steps of a wiped server are not recorded, so the line contains the whole message.
@@ -100,7 +101,8 @@ Receive(i) ==
                          {Summary(m) : m \in {one \in messages : one.from = Arguments.from /\ one.to = i}},
                          {Arguments.message})
 
-\* What a crash can leave of a write that changes the disk from `old` to `new`: the term and vote, then entries in order.
+\* The states that a crash can leave during a write that changes the disk from `old` to `new`. The
+\* term and vote are written first, followed by the entries in order.
 PartlyWritten(old, new, lastIndex) ==
     LET first == IF IsPrefix(old.log, new.log) THEN Len(old.log) + 1
                  ELSE CHOOSE k \in 1..Len(new.log) : ~IsPrefix(SubSeq(new.log, 1, k), old.log) /\
@@ -120,14 +122,16 @@ IsRecovered(state) ==
     /\ Len(state.log) = Arguments.last.index
     /\ TermOf(state.log, Len(state.log)) = Arguments.last.term
 
-\* A server starts. If its disk was replaced or has lost synced data, any state is possible.
+\* A server starts from a state that a crash could have left. `Replace` covers a disk that was
+\* replaced or has lost synced data.
 Start(i) ==
     LET candidates == {state \in Recoverable(i, Arguments.last.index) : IsRecovered(state)}
     IN IF candidates = {} THEN IsEqual("recovered state", {disk[i]}, {Arguments})
        ELSE Restart(i, [(CHOOSE state \in candidates : TRUE) EXCEPT !.baseIndex = Arguments.baseIndex],
                     Arguments.commitIndex)
 
-\* The disk was repaired from other servers, or it has lost synced data. The specification does not say what it has then.
+\* The disk was repaired from other servers, or has lost synced data. The specification does not
+\* constrain its contents in that case, so the recorded state is used.
 Replace(i) ==
     LET Groups(g) == NewConfiguration(g[1], g[2], g[3])
         Entry(e) == IF e[2] = <<>> THEN PlainEntry(e[1]) ELSE ConfigurationEntry(e[1], Groups(e[2]))
@@ -137,7 +141,7 @@ Replace(i) ==
     IN Restart(i, [term |-> Arguments.term, votedFor |-> Arguments.votedFor, log |-> log, baseIndex |-> base,
                    membership |-> membership \o ConfigurationsIn(log, base + 1, Len(log))], Arguments.commitIndex)
 
-\* The newest write that matches what the disk has now.
+\* Completes the newest pending write that matches the disk's recorded state.
 Synced(i) ==
     LET matching == {k \in 1..Len(written[i]) : IsRecovered(written[i][k].state)}
         k == MaxOf(matching)
@@ -165,7 +169,8 @@ RaftStep(i) ==
       [] Action = "CancelTransfer" -> CancelTransfer(i)
       [] Action = "Compact" -> Compact(i, Arguments)
       [] Action = "Durable" -> Durable(i, Arguments)
-      \* The recorder knows no action for these effects. They differ from those of a step that does nothing.
+      \* The recorder could not map these effects to an action. Comparing them with a no-op reports
+      \* them as a difference.
       [] Action = "NoAction" -> Complete(i, server[i], messages)
       [] Action = "Install" ->
              Complete(i, InstallSnapshot(server[i], [log |-> Snapshot(Arguments.index),
@@ -202,14 +207,14 @@ NextLine ==
     /\ TLCSet(trace, at)
     /\ at = Len(Run.lines) => PrintT(<<"accepted", trace>>)
 
-\* TLC evaluates this after NextLine, which has stored the number of the line if it was possible.
+\* TLC evaluates this after NextLine, which stores the line number only if the line was valid.
 IsRejected == TLCGet(trace) < at /\ PrintT(<<"rejected", trace, at>>)
 
 TraceNext == at <= Len(Run.lines) /\ (NextLine \/ (IsRejected /\ FALSE /\ UNCHANGED <<vars, trace, at, written>>))
 
 TraceSpec == TraceInit /\ [][TraceNext]_<<vars, trace, at, written>>
 
-\* Every line has at most one result, so its number identifies the state.
+\* Each line has at most one successor state, so the position identifies the state.
 Position == <<trace, at>>
 
 =============================================================================
