@@ -1,4 +1,7 @@
-/** `open` with `backup` and `restoreIfEmpty`. embedded-backup.test.ts has the package on Node.js, and kills. */
+/**
+ * Tests `open` with `backup` and `restoreIfEmpty`. embedded-backup.test.ts covers the built package
+ * on Node.js, and killed processes.
+ */
 import { afterAll, afterEach, expect, spyOn, test } from "bun:test";
 import {
   cpSync,
@@ -29,7 +32,10 @@ afterEach(() => {
   for (const spy of spies.splice(0)) spy.mockRestore();
 });
 
-/** An application whose `start` gets a new disk, unless it is given one. */
+/**
+ * Creates a test application. Each call to its `start` uses a new, empty disk unless `disk` names
+ * an existing one.
+ */
 function application(name: string) {
   const backup = join(root, name, "backup");
   const problems: string[] = [];
@@ -47,7 +53,7 @@ function application(name: string) {
       log,
       ...options,
     });
-  /** A build step or a script, which knows nothing of the backup. */
+  /** Opens the folder without the backup options, as a build step or a script would. */
   const startPlain = (disk: string, options: Partial<OpenOptions> = {}) =>
     start({ disk, backup: undefined, restoreIfEmpty: false, ...options });
   return { backup, problems, start, startPlain, pathOf: (disk: string) => join(root, name, disk) };
@@ -67,7 +73,7 @@ const untilStored = (boat: Boat, revision: number) =>
     async () => (await boat.status()).backup!.revision >= revision || null,
   );
 
-test("an application comes back on each new disk with its last writes, and with higher revisions", async () => {
+test("on each new disk, an application gets its latest writes back, with higher revisions", async () => {
   const { start, problems, backup } = application("lost");
   const revisions: number[] = [];
   for (const count of [1, 2, 3]) {
@@ -86,7 +92,7 @@ test("an application comes back on each new disk with its last writes, and with 
   ]);
 });
 
-test("a store whose keys were deleted is not restored, and starts without its target", async () => {
+test("a store whose keys were deleted is not restored, and opens even if its backup target is unavailable", async () => {
   const { start, problems, backup } = application("emptied");
   const first = await start({ disk: "same" });
   await first.put("a", "1");
@@ -117,7 +123,7 @@ test("a store whose keys were deleted is not restored, and starts without its ta
   ]);
 });
 
-test("an empty store does not open while its target cannot be read", async () => {
+test("an empty store does not open while its backup target is unreadable", async () => {
   const { start, backup } = application("unreachable");
   await using _ = await start({ disk: "other", backup: undefined, restoreIfEmpty: false });
   writeFileSync(backup, "");
@@ -129,7 +135,7 @@ test("an empty store does not open while its target cannot be read", async () =>
   await (await start({ disk: "same" })).dispose();
 });
 
-/** An application that has one key in its backup, and has lost its disk. */
+/** Creates an application that has one key in its backup and has lost its disk. */
 async function afterLoss(name: string) {
   const app = application(name);
   await using first = await app.start({ disk: "lost" });
@@ -153,7 +159,7 @@ test.each([
   expect(problems).toEqual([expect.stringContaining(warning)]);
 });
 
-test("a script that opens the folder during the restore waits for it", async () => {
+test("a script that opens the folder during a restore waits for the restore to finish", async () => {
   const { start, startPlain } = await afterLoss("script");
   let script: Promise<string> | undefined;
   const { stores } = BackupTarget.prototype;
@@ -163,7 +169,7 @@ test("a script that opens the folder during the restore waits for it", async () 
     spyOn(Frames.prototype, "nextMessage").mockImplementation(function () {
       return nextMessage.call(this).finally(hasEntered.resolve);
     }),
-    // The script comes before the holder knows the backup, and gets the time for a write.
+    // The script connects before the owner has read the backup, and is given enough time to write.
     spyOn(BackupTarget.prototype, "stores").mockImplementationOnce(async function () {
       script = startPlain("new", { shared: true }).then(async (boat) => {
         await using _ = boat;
@@ -179,7 +185,7 @@ test("a script that opens the folder during the restore waits for it", async () 
   expect(await script).toBe("order=paid report=sent");
 });
 
-test("after a build step that has left a key, `open` fails, and its advice keeps both stores", async () => {
+test("if a build step left a key behind, `open` fails, and following the error's advice preserves both stores", async () => {
   const { start, startPlain, pathOf, backup } = await afterLoss("stray");
   const build = await startPlain("new", { shared: true });
   await build.increment("visits");
@@ -192,7 +198,7 @@ test("after a build step that has left a key, `open` fails, and its advice keeps
   await expect(start({ disk: "new", shared: true })).rejects.toMatchObject(refusal);
   await build.dispose();
   await expect(start({ disk: "new" })).rejects.toMatchObject(refusal);
-  // It has the data of another target, and that of the backup is down.
+  // The folder has been checked against a different target, and the real backup target is down.
   await (await start({ disk: "new", backup: `${backup}-other` })).dispose();
   renameSync(backup, `${backup}-away`);
   writeFileSync(backup, "");
@@ -208,7 +214,7 @@ test("after a build step that has left a key, `open` fails, and its advice keeps
   expect([await contentOf(boat), await contentOf(aside)]).toEqual(["order=paid", "visits=1"]);
 });
 
-test("a disk that returns after a restore, or as an older copy, is refused", async () => {
+test("a lost disk that reappears after a restore is rejected, and so is an outdated copy", async () => {
   const { start, pathOf } = await afterLoss("returned");
   await writeAndEnd(start({ disk: "new" }));
   await expect(start({ disk: "lost" })).rejects.toMatchObject({
@@ -223,7 +229,7 @@ test("a disk that returns after a restore, or as an older copy, is refused", asy
   await expect(start({ disk: "copy" })).rejects.toMatchObject(lacksData);
 });
 
-test("a restored store without files of its own is refused after a later restore", async () => {
+test("a restored store with no backup files of its own is rejected after a later restore", async () => {
   const { start, backup } = await afterLoss("siblings");
   const files = readdirSync(backup);
   const restoreWithoutFiles = async (disk: string): Promise<void> => {
@@ -236,7 +242,7 @@ test("a restored store without files of its own is refused after a later restore
   await expect(start({ disk: "first" })).rejects.toMatchObject(lacksData);
 });
 
-test("trials of the backup neither lock the application out, nor hide its later writes", async () => {
+test("trial restores neither lock the application out nor hide its later writes", async () => {
   const { start } = application("trials");
   {
     await using boat = await start({ disk: "app" });
@@ -254,7 +260,7 @@ test("trials of the backup neither lock the application out, nor hide its later 
   expect((await recovered.get("writes"))?.text()).toBe("1");
 });
 
-test("the folder of an earlier release opens while its target is down", async () => {
+test("a folder from an earlier release opens while its backup target is down", async () => {
   const { start, pathOf, backup } = application("updated");
   await writeAndEnd(start({ disk: "app", backup: undefined, restoreIfEmpty: false }));
   writeFileSync(backup, "not a folder");
@@ -266,7 +272,7 @@ test("the folder of an earlier release opens while its target is down", async ()
   expect(readdirSync(pathOf("app"))).not.toContain("backup.earlier.checked");
 });
 
-test("a new store without `restoreIfEmpty` leaves the target alone, and says so", async () => {
+test("a new store without `restoreIfEmpty` leaves another store's backup untouched and logs an error", async () => {
   const { start, problems, backup } = application("foreign");
   const first = await start({ restoreIfEmpty: false });
   await first.put("a", "1");
@@ -283,7 +289,7 @@ test("a new store without `restoreIfEmpty` leaves the target alone, and says so"
   expect(readdirSync(backup)).toEqual(files);
 });
 
-test("a restore that was interrupted is finished by the next start", async () => {
+test("the next start finishes an interrupted restore", async () => {
   const { start, backup } = application("interrupted");
   const first = await start();
   await Promise.all(Array.from({ length: 1500 }, (_, at) => first.put(`k${at}`, "v")));
@@ -306,7 +312,7 @@ test("a restore that was interrupted is finished by the next start", async () =>
   expect(await second.count()).toBe(1500);
 });
 
-test("three instances restore once, and the backup moves with the leadership", async () => {
+test("three instances restore only once, and the backup follows the leader", async () => {
   const { start, problems, backup } = application("three");
   const basePort = await freePorts();
   const peers = [1, 2, 3].map((id) => `${id}=127.0.0.1:${basePort + id}`).join();
@@ -322,7 +328,7 @@ test("three instances restore once, and the backup moves with the leadership", a
   for (const boat of first) await untilStored(boat, revision);
   await first[0]!.put("c", "3");
   await Promise.all(first.map((boat) => boat.dispose()));
-  // An instance that has its data does not wait for a leader.
+  // An instance that already has its data does not wait for a leader.
   await (await start({ disk: "1", id: 1, peers, insecure: true })).dispose();
   const second = await startAll();
   expect(await Promise.all(second.map(contentOf))).toEqual(Array(3).fill("a=1 b=2 c=3"));
@@ -334,7 +340,7 @@ test("three instances restore once, and the backup moves with the leadership", a
   expect(await new BackupTarget(backup).stores()).toHaveLength(2);
 });
 
-// `70:1`: 70 s after the start of the instance, its node has a report that is 1 s old.
+// `70:1` means that 70 s after the instance started, the node's latest backup report is 1 s old.
 test.each([
   ["a start after downtime", "0: 1:180 2:1", ""],
   ["a restart of the node", "100:1 101: 102:3600 103:1", ""],
@@ -360,7 +366,7 @@ test.each([
   ],
   [{ restoreIfEmpty: "yes" }, "`restoreIfEmpty` must be true or false"],
   [{ backupKeepMs: 7 }, "`backupKeepMs` must be"],
-])("%j is refused before a file is created", async (options, message) => {
+])("%j is rejected before any file is created", async (options, message) => {
   await expect(application("refused").start(options)).rejects.toThrow(message);
   expect(existsSync(join(root, "refused"))).toBe(false);
 });

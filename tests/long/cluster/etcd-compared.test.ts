@@ -1,4 +1,7 @@
-/** The server for etcd clients responds as etcd does: to random requests, and to the command lines of `etcdctl`. */
+/**
+ * Checks that the etcd gateway responds like etcd, both to random requests and to `etcdctl`
+ * commands.
+ */
 import { afterEach, beforeAll, beforeEach, expect, test } from "bun:test";
 import { dirname, join } from "node:path";
 import { withEtcd } from "../../../scripts/shared/etcd-servers.ts";
@@ -33,7 +36,7 @@ beforeEach(async () => {
 });
 afterEach(() => cluster.destroy());
 
-test("random requests get the responses that etcd has given (bun run verify etcd-random shows a difference)", async () => {
+test("random requests get the responses recorded from etcd (`bun run verify etcd-random` shows any difference)", async () => {
   const client = new EtcdClient(etcd);
   const session = new EtcdSession(client, recordedSeed);
   await session.restart();
@@ -47,14 +50,14 @@ test("random requests get the responses that etcd has given (bun run verify etcd
 const script = join(import.meta.dir, "../../../scripts/verify/etcd-commands.ts");
 const isEtcdMissing = lacksEtcd();
 
-test.skipIf(isEtcdMissing)("etcdctl prints the same as with etcd", async () => {
+test.skipIf(isEtcdMissing)("etcdctl prints the same output as it does against etcd", async () => {
   const child = Bun.spawn([process.execPath, script, "--format", "json"], { stdout: "pipe" });
   const output = await child.stdout.text();
   expect({ exit: await child.exited, output }).toMatchObject({ exit: 0 });
 });
 
 test.skipIf(isEtcdMissing || lacksProgram("jq"))(
-  "docs/guides/etcd.md moves the keys of etcd",
+  "the commands in docs/guides/etcd.md migrate the keys from etcd",
   async () => {
     const document = await Bun.file(join(import.meta.dir, "../../../docs/guides/etcd.md")).text();
     const [, commands = ""] = /^```bash\n([\s\S]*?)^```/m.exec(document)!;
@@ -97,7 +100,7 @@ test.skipIf(isEtcdMissing || lacksProgram("jq"))(
 );
 
 test.skipIf(isEtcdMissing)(
-  "client import restores the keys and leases from etcdctl snapshot save",
+  "`client import` restores the keys and leases saved by `etcdctl snapshot save`",
   async () => {
     const programs = await prepareEtcd();
     if (programs.kind === "unavailable") throw new Error(programs.reason);
@@ -106,7 +109,7 @@ test.skipIf(isEtcdMissing)(
     const client = new EtcdClient(etcd);
     const put = (key: string, fields: object) =>
       client.send({ method: "Put", fields: { key: btoa(`saved/${key}`), ...fields } });
-    // Several pages, each larger than the window of HTTP/2.
+    // These values fill several pages, each larger than the HTTP/2 flow-control window.
     for (const byte of "\0a\xff") await put(byte, { value: btoa(byte.repeat(1 << 20)) });
     const read = async () => Bun.hash(await etcdctl("get", "--prefix", "saved/", "--hex"));
     await client.send({ method: "LeaseGrant", fields: { ID: "4711", TTL: "1000" } });

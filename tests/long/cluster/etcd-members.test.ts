@@ -1,4 +1,7 @@
-/** Members, probes and metrics of etcd's API. The same expectations run against etcd, if it is built. */
+/**
+ * Tests the members, probes and metrics of the etcd API. If etcd has been built, the same
+ * expectations also run against etcd itself.
+ */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { hostname } from "node:os";
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
@@ -16,8 +19,8 @@ type Named = { readonly header: { readonly member_id: string; readonly cluster_i
 type Listed = Named & { readonly members: { readonly ID: string; readonly name: string }[] };
 
 /**
- * The alerts of etcd's monitoring mixin (contrib/mixin/alerts), with the series that their expressions select. `up` comes from
- * Prometheus itself.
+ * The alerts in etcd's monitoring mixin (contrib/mixin/alerts), with the series that their
+ * expressions select. The `up` series is left out because Prometheus itself generates it.
  */
 const alerts: Readonly<Record<string, readonly RegExp[]>> = {
   etcdMembersDown: [/^etcd_network_peer_sent_failures_total\{To="\w+"\} [1-9]/m],
@@ -54,7 +57,10 @@ test("docs/reference/etcd-api.md names every alert", async () => {
     expect(document).toContain(`\`${name}\``);
 });
 
-/** Calls a method of grpc.health.v1. Returns its first response in hexadecimal, or the code and text of the error. */
+/**
+ * Calls a method of grpc.health.v1. Returns the first response in hexadecimal, or the error's code
+ * and message.
+ */
 function askHealth(address: string, method: string, service = ""): Promise<string> {
   const client = new Client(address, credentials.createInsecure());
   const request = Buffer.from(
@@ -86,20 +92,23 @@ describe.each([...systems])("three members of %s", (system) => {
   const allUrls = () =>
     Object.fromEntries(members.numbers.map((n) => [`node${n}`, [members.url(n)]]));
 
-  /** The status and the sorted lines, because etcd runs its checks in any order. */
+  /**
+   * Returns the HTTP status and the response lines. The lines are sorted because etcd runs its
+   * checks in no fixed order.
+   */
   const probe = async (path: string, method = "GET") => {
     const response = await fetch(`${members.url(1)}${path}`, { method });
     return [response.status, ...(await response.text()).trimEnd().split("\n").sort()].join(" | ");
   };
   const healthy = '200 | {"health":"true","reason":""}';
 
-  test("each lists the client URLs of all", async () => {
+  test("each member lists the client URLs of all members", async () => {
     for (const n of members.numbers)
       for (const linearizable of [true, false])
         expect(await members.clientUrls(n, { linearizable })).toEqual(allUrls());
   });
 
-  test("each answers as itself, and one as the leader", async () => {
+  test("each member reports its own ID, and exactly one is the leader", async () => {
     const listed = await json<Listed>(1, "cluster/member/list");
     const { cluster_id } = listed.header;
     expect(cluster_id).toMatch(/^[1-9]/);
@@ -138,7 +147,7 @@ describe.each([...systems])("three members of %s", (system) => {
     expect(await probe(path)).toBe(expected);
   });
 
-  test("probes refuse unknown checks and other methods", async () => {
+  test("probes reject unknown checks and other HTTP methods", async () => {
     for (const path of ["/livez/", "/livez/non_learner", "/readyz/constructor", "/health/x"])
       expect(await probe(path)).toStartWith("404");
     expect(await probe("/readyz", "POST")).toBe("405 | Method Not Allowed");
@@ -150,11 +159,11 @@ describe.each([...systems])("three members of %s", (system) => {
     ["Watch", "", serving],
     ["Watch", "other", "0803"],
     ["List", "", expect.stringMatching(/^0a0(60a00|4)12020801$/)],
-  ])("grpc.health.v1: %s of the service %j", async (method, service, expected) => {
+  ])("grpc.health.v1: %s for the service %j", async (method, service, expected) => {
     expect(await askHealth(members.address(1), method, service)).toEqual(expected);
   });
 
-  test("the size of the database grows with the keys, and is below the quota", async () => {
+  test("the database size grows with the keys and stays below the quota", async () => {
     const before = (await members.status(1)).dbSize;
     await members.post(1, "kv/put", { key: "YQ==", value: btoa("x".repeat(500_000)) });
     const { dbSize, dbSizeQuota } = await eventually("the size grows", async () => {
@@ -164,7 +173,7 @@ describe.each([...systems])("three members of %s", (system) => {
     expect(dbSize).toBeLessThan(dbSizeQuota);
   });
 
-  test("a member counts its calls, loses its quorum, and is restarted", async () => {
+  test("a member counts its calls, reports the loss of quorum, and remembers URLs after a restart", async () => {
     await step("a call is counted once, also if its client leaves", async () => {
       for (let call = 0; call < 3; call++)
         await members.post(1, "lease/grant", { ID: 7, TTL: 600 });
@@ -218,7 +227,7 @@ describe.each([...systems])("three members of %s", (system) => {
       ])
         expect(await probe(path)).toBe("200 | ok");
       expect(await askHealth(members.address(1), "Check")).toBe(serving);
-      // etcd says the same after its timeout of 7 s.
+      // etcd gives the same response, but only after its 7 s timeout.
       if (system !== "etcd")
         expect(await probe("/readyz")).toMatch(/^503 .*\[-\]linearizable_read failed/);
     });
@@ -246,7 +255,7 @@ describe.each([...systems])("three members of %s", (system) => {
 });
 
 test.skipIf(lacksRelease("f6f3598a"))(
-  "beside a node of f6f3598a, the others list each other, and the URLs of --etcd-advertise",
+  "alongside a node of release f6f3598a, the other members list each other's URLs, including those from --etcd-advertise",
   async () => {
     const members = new EtcdMembers(await freePorts());
     try {
@@ -268,7 +277,7 @@ test.skipIf(lacksRelease("f6f3598a"))(
 );
 
 test.skipIf(lacksProgram("openssl"))(
-  "the default URL has a host that the certificate names",
+  "the default URL uses a host that the certificate is valid for",
   () => {
     const urlFor = (host: string, names: string) => {
       const key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout /dev/null";

@@ -1,4 +1,7 @@
-/** The server for etcd clients: certificates, flags and transfers, which need a real cluster. tests/unit/gateway has the rest. */
+/**
+ * Tests the parts of the etcd gateway that need a real cluster, namely certificates, flags and
+ * leadership transfers. tests/unit/gateway covers the rest.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:http2";
@@ -29,7 +32,7 @@ const base64 = (text: string): string => Buffer.from(text).toString("base64");
 const post = (path: string, request: object, signal: AbortSignal | null = null) =>
   fetch(`http://${etcd}/v3/${path}`, { method: "POST", body: JSON.stringify(request), signal });
 
-/** Creates a certificate authority, a certificate for the server, and one for clients. */
+/** Creates a certificate authority, a server certificate and a client certificate. */
 function createCertificates(folder: string): void {
   const run = (...words: string[]) =>
     expect(Bun.spawnSync(["openssl", ...words], { cwd: folder }).exitCode).toBe(0);
@@ -45,7 +48,7 @@ function createCertificates(folder: string): void {
 }
 
 test.skipIf(lacksProgram("openssl"))(
-  "with a certificate authority, only clients with a certificate get an answer, as the user in its name",
+  "with a certificate authority, clients need a certificate and are authenticated by its common name",
   async () => {
     const folder = temporaryFolder();
     createCertificates(folder);
@@ -88,7 +91,7 @@ test.skipIf(lacksProgram("openssl"))(
   },
 );
 
-test("other machines need certificates", async () => {
+test("serving other machines requires a certificate", async () => {
   const words = [
     "node",
     "--id=1",
@@ -101,7 +104,7 @@ test("other machines need certificates", async () => {
   expect(await node.exited).toBe(2);
 });
 
-test("MoveLeader transfers the leadership", async () => {
+test("MoveLeader transfers leadership", async () => {
   const old = await cluster.leader();
   const targetID = (old % 3) + 1;
   expect((await post("maintenance/transfer-leadership", { targetID })).status).toBe(200);

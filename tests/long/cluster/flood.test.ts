@@ -1,6 +1,6 @@
 /**
- * Sends random, recorded and mutated datagrams to every node of a cluster under load. No node crashes, no term
- * changes, no value is wrong.
+ * Sends random, replayed and mutated datagrams to every node of a cluster under load. No node may
+ * crash, the term must not change, and every read must return the right value.
  */
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
@@ -33,7 +33,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster?.destroy());
 
-/** The datagrams that a client with the right key sends: a handshake and requests. */
+/** Records the handshake and request datagrams that a client with a valid key sends. */
 async function recordedDatagrams(): Promise<readonly Uint8Array[]> {
   const recorded: Uint8Array[] = [];
   const to = { host: "127.0.0.1", port: cluster.basePort };
@@ -62,7 +62,10 @@ async function recordedDatagrams(): Promise<readonly Uint8Array[]> {
   return recorded;
 }
 
-/** Changes up to four bytes of a recorded datagram, or none. */
+/**
+ * Returns a copy of a recorded datagram with zero to four bytes changed. One copy in ten is also
+ * truncated.
+ */
 function mutated(originals: readonly Uint8Array[], random: Random): Uint8Array {
   const original = originals[random.below(originals.length)]!;
   let bytes = new Uint8Array(original);
@@ -99,7 +102,7 @@ test(`the cluster survives ${datagramsEach} random and ${datagramsEach} recorded
     }
   })();
   const originals = await recordedDatagrams();
-  // On a busy machine, the writes need a longer flood.
+  // On a busy machine, the flood must last longer for enough writes to complete.
   const needsWrites = (sent: number) => acknowledged <= 100 && sent < 10 * datagramsEach;
   for (let sent = 0; sent < datagramsEach || needsWrites(sent); sent += burst) {
     for (let node = 0; node < cluster.size; node++) {
@@ -111,7 +114,7 @@ test(`the cluster survives ${datagramsEach} random and ${datagramsEach} recorded
         ]);
       }
     }
-    // Give the nodes time to read: datagrams that the kernel drops test nothing.
+    // Give the nodes time to read, because datagrams that the kernel drops test nothing.
     await Bun.sleep(1);
   }
   isAttacking = false;

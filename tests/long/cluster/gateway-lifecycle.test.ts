@@ -1,4 +1,7 @@
-/** The gateways of real processes from start to stop: certificates, a gateway that is down, plain HTTP, and SIGTERM. */
+/**
+ * Tests the lifecycle of gateways in real processes, covering certificates, a gateway that is down,
+ * plain HTTP and SIGTERM.
+ */
 import { afterEach, beforeAll, expect, test } from "bun:test";
 import { once } from "node:events";
 import { copyFileSync, readFileSync, rmSync } from "node:fs";
@@ -52,7 +55,10 @@ const untilOk = (url: string) =>
 const post = (address: string, path: string, body: object) =>
   ask(`http://${address}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
 
-/** Sends a request over HTTP/1.1 without the last byte of its body. The function sends that, and returns the response. */
+/**
+ * Sends an HTTP/1.1 request, except for the last byte of its body. Returns a function that sends
+ * that byte and returns the response.
+ */
 async function beginRequest(
   port: number,
   head: string,
@@ -67,7 +73,7 @@ async function beginRequest(
     let response = "";
     for await (const chunk of socket) {
       response += chunk;
-      // Each body is a JSON object.
+      // Every response body is a JSON object, so a closing brace marks its end.
       if (response.includes("}")) break;
     }
     return response;
@@ -78,7 +84,7 @@ test.each([
   ["node", nodeWords],
   ["cluster up", upWords],
 ])(
-  "on SIGTERM, `%s` finishes the open calls of both gateways before the node stops",
+  "on SIGTERM, `%s` finishes the in-flight calls of both gateways before the node stops",
   async (name, words) => {
     const child = start(...words, `--http=${http}`, `--etcd=${etcd}`);
     await untilOk(`http://${etcd}/health`);
@@ -119,7 +125,7 @@ test.each([
     await peer.closed;
     if (finishControl !== null) expect(await finishControl()).toStartWith("HTTP/1.1 200");
     expect(await finishPut()).toMatch(/^HTTP\/1.1 200.*connection: close/is);
-    // Only the holder of the lock is left in its queue.
+    // Only the lock holder is left in the lock's queue.
     expect(await finishRange()).toContain('"count":"1"');
     await child.exited;
   },
@@ -129,7 +135,7 @@ test.each([
   ["node", nodeWords],
   ["cluster up", upWords],
 ])(
-  "under `%s`, a gateway that is down shows in /readyz and doctor until it is back",
+  "under `%s`, /readyz and doctor report a gateway that is down until it recovers",
   async (_, words) => {
     const { pid } = start(...words, `--http=${http}`, `--etcd=${etcd}`);
     await untilOk(`http://${etcd}/version`);
@@ -153,7 +159,10 @@ test.each([
   },
 );
 
-/** Resolves with null if the server refuses the connection. */
+/**
+ * Opens a TLS connection with a client certificate. Resolves to null if the server rejects the
+ * connection.
+ */
 const connectTls = (port: number, own: CertificatePaths) =>
   new Promise<tls.TLSSocket | null>((resolve) => {
     const files = { cert: readFileSync(own.certificate), key: readFileSync(own.key) };
@@ -164,7 +173,7 @@ const connectTls = (port: number, own: CertificatePaths) =>
   });
 
 test.skipIf(lacksProgram("openssl"))(
-  "both gateways check their certificates, and follow the files",
+  "both gateways validate their certificates and reload them when the files change",
   async () => {
     const [first, second] = [
       createCertificate(folder, "first"),
@@ -213,7 +222,7 @@ test.skipIf(lacksProgram("openssl"))(
   },
 );
 
-test("with --etcd-insecure, plain HTTP is served on a network, with a warning; JSON calls stream and have deadlines", async () => {
+test("--etcd-insecure serves plain HTTP to the network with a warning, and JSON calls support streaming and deadlines", async () => {
   const child = start(...nodeWords, `--etcd=0.0.0.0:${ports.etcd}`, "--etcd-insecure");
   await untilOk(`http://${etcd}/health`);
   const put = (headers: Record<string, string>) =>
@@ -221,7 +230,7 @@ test("with --etcd-insecure, plain HTTP is served on a network, with a warning; J
   expect((await put({ host: "etcd:2379" }))?.status).toBe(200);
   expect((await put({ host: "other.example", origin: "http://other.example" }))?.status).toBe(403);
   expect((await put({ "grpc-timeout": "1n" }))?.status).toBe(504);
-  // etcd accepts only POST. The first release took any method.
+  // etcd accepts only POST here, but our first release accepted any method.
   expect((await ask(`http://${etcd}/v3/maintenance/status`))?.status).toBe(200);
   const body = '{"create_request":{"key":"YQ=="}}\n'.repeat(2);
   const watch = await ask(`http://${etcd}/v3/watch`, { method: "POST", body });

@@ -23,10 +23,16 @@ import { linesOf } from "../../unit/gateway/served-etcd.ts";
 
 const roundsPerWindow = 20;
 
-/** Objects that the JIT compiler creates as it warms up, and the references in `collections`. */
+/**
+ * Object types that are not counted: those that the JIT compiler creates as it warms up, and the
+ * references in `collections`.
+ */
 const ignoredTypes = /Structure|CodeBlock|Executable|SymbolTable|PropertyTable|RareData|WeakRef/;
 
-/** A number in a map or a set is not an object, so the entries of these are counted separately. */
+/**
+ * Every Map and Set. Their entries are counted separately, because an entry that is a number does
+ * not show up as a heap object.
+ */
 const collections: WeakRef<{ size: number }>[] = [];
 const runtimeClasses = { Map, Set };
 const tracked = (Base) =>
@@ -39,7 +45,7 @@ const tracked = (Base) =>
   };
 
 async function countLive(): Promise<number> {
-  // A WeakRef keeps its target until the next turn of the event loop.
+  // A WeakRef keeps its target alive until the next event loop iteration.
   await new Promise(setImmediate);
   Bun.gc(true);
   let count = 0;
@@ -50,9 +56,13 @@ async function countLive(): Promise<number> {
 }
 
 /**
- * A leak adds at least one object or entry per round, in every window. Warm-up and bounded caches
- * stop adding. So the heap has leveled off once two consecutive windows add less than half of that.
- * A heap that shrinks is not level either: the garbage of an earlier test file could hide a leak.
+ * Runs `round` repeatedly. Returns true if the heap levels off, and otherwise a message with the
+ * object counts.
+ *
+ * A leak adds at least one object or entry per round in every window, whereas warm-up and bounded
+ * caches eventually stop growing. The heap has therefore leveled off once two consecutive windows
+ * add less than half of what a leak would. A shrinking heap does not count as level, because
+ * garbage from an earlier test file could hide a leak.
  */
 async function levelsOff(round: (number: number) => unknown, windowsMax = 30) {
   const counts = [];
@@ -77,7 +87,7 @@ function callbackWaiter() {
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
 const anyPort = { host: "127.0.0.1", port: 0 };
 const timeoutMs = 60_000;
-/** Passed to every call, as an application does with its shutdown signal. */
+/** Passed to every call, the way an application passes its shutdown signal. */
 const { signal } = new AbortController();
 let address: typeof anyPort;
 let embedded: Boat;
@@ -100,17 +110,17 @@ afterAll(async () => {
   rmSync(folder, { recursive: true });
 });
 
-describe("the check itself", () => {
+describe("the leak check itself", () => {
   beforeEach(async () => {
     expect(await levelsOff(() => {})).toBe(true);
   });
 
-  test("finds a race against a promise that never settles", async () => {
+  test("detects a race against a promise that never settles", async () => {
     const never = new Promise(() => {});
     expect(await levelsOff(() => Promise.race([Promise.resolve(), never]), 4)).toBeString();
   });
 
-  test("finds a set that keeps a number per round", async () => {
+  test("detects a set that grows by one number per round", async () => {
     const numbers = new Set();
     expect(await levelsOff((number) => numbers.add(number), 4)).toBeString();
   });
@@ -155,7 +165,7 @@ describe("the heap levels off with", () => {
     expect(await levelsOff(round)).toBe(true);
   });
 
-  test("a mirror whose keys come and go", async () => {
+  test("a mirror whose keys are created and deleted", async () => {
     await using mirror = await boat.mirror({ prefix: "mirrored/", signal });
     const changed = callbackWaiter();
     mirror.onChange(changed.notify);
@@ -203,14 +213,14 @@ describe("the heap levels off with", () => {
     await leaders.return();
   });
 
-  test("transactions that conflict", async () => {
+  test("conflicting transactions", async () => {
     const raise = (key) =>
       boat.transact(async (tx) => tx.put(key, `${(await tx.get(key))?.revision}`), { signal });
     const round = (number) => Promise.all([raise(`tx/${number}`), raise(`tx/${number}`)]);
     expect(await levelsOff(round)).toBe(true);
   });
 
-  test("a watch of the unstorage driver", async () => {
+  test("a watch through the unstorage driver", async () => {
     const driver = boatDriver({ boat });
     const changed = callbackWaiter();
     await driver.watch(changed.notify);
@@ -223,7 +233,7 @@ describe("the heap levels off with", () => {
     expect(await levelsOff(round)).toBe(true);
   });
 
-  test("both openers of a shared folder", async () => {
+  test("the owner and a client of a shared folder", async () => {
     const options = { data: join(folder, "shared"), shared: true, timeoutMs };
     await using owner = await open(options);
     await using guest = await open(options);
@@ -276,7 +286,7 @@ describe("the heap of a gateway levels off with", () => {
     await gateway.drain();
   });
 
-  test("etcd's calls, watches, keep-alives, locks and elections", async () => {
+  test("etcd calls, watches, keep-alives, locks and elections", async () => {
     const observer = new ClusterObserver({ ...access(), clusterId: 0, timeoutMs });
     const server = await EtcdServer.listen({
       ...{ listen: anyPort, tls: null, target: { ...access(), cluster: 0 } },
@@ -298,7 +308,7 @@ describe("the heap of a gateway levels off with", () => {
     const { leader } = await json("election/campaign", { name: key, lease: leases[0].ID });
     const proclaimed = linesOf(await post("election/observe", { name: key }));
     await proclaimed.next();
-    // One keep-alive stream for all rounds. Its request is a gRPC frame that asks for lease 1.
+    // All rounds share one keep-alive stream. The request is a gRPC frame that renews lease 1.
     const session = connectHttp2(`http://${host}`);
     const keepAlives = session.request({
       ...{ ":method": "POST", ":path": "/etcdserverpb.Lease/LeaseKeepAlive" },

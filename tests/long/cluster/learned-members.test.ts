@@ -1,4 +1,7 @@
-/** Processes that were given one node: all their parts continue after that node has died. */
+/**
+ * Starts clients and gateways with the address of only one node, and checks that all their features
+ * keep working after that node has died.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { type Boat, connect } from "../../../src/index.ts";
@@ -28,7 +31,10 @@ function start(...words: readonly string[]) {
   return child;
 }
 
-/** Returns a function that reads the stream until a text has arrived, and returns all that was read. */
+/**
+ * Returns a function that reads the stream until the given string appears, and then returns
+ * everything read so far.
+ */
 function reader(stream: ReadableStream<Uint8Array>) {
   const chunks = stream.values();
   let all = "";
@@ -58,7 +64,7 @@ beforeAll(async () => {
   prompt = start("client");
   promptOutput = reader(prompt.stdout);
   boat = await connect({ nodes: first, secretFile: cluster.secretFile });
-  // These requests do not reach the nodes.
+  // The gateways answer these requests without contacting the nodes.
   for (const url of [`http://${http}/`, `http://${etcd}/version`])
     await eventually(url, () => fetch(url).catch(() => null));
   await boat.put("started", "yes, it has");
@@ -79,17 +85,17 @@ afterAll(async () => {
 type Listed = { readonly nodes: readonly { readonly role?: string | null }[] };
 const rolesOf = ({ nodes }: Listed) => nodes.flatMap(({ role }) => role ?? []).sort();
 
-test("`status` of the library", async () => {
+test("the library's `status` reports the surviving nodes", async () => {
   expect(rolesOf(await boat.status({ timeoutMs: 500 }))).toEqual(["follower", "leader"]);
 });
 
-test("the status and the metrics of the HTTP server", async () => {
+test("the HTTP gateway's status and metrics report the surviving nodes", async () => {
   const status = (await (await fetch(`http://${http}/status`)).json()) as Listed;
   expect(rolesOf(status)).toEqual(["follower", "leader"]);
   expect(await (await fetch(`http://${http}/metrics`)).text()).toContain('node="3"');
 });
 
-test("the relay, for the library and for the command line", async () => {
+test("the WebSocket relay keeps serving the library and the CLI", async () => {
   const nodes = `ws://127.0.0.1:${basePort + 11}, ws://${http}`;
   await using relayed = await connect({ nodes, secretFile: cluster.secretFile });
   await relayed.put("relayed", "1");
@@ -99,24 +105,24 @@ test("the relay, for the library and for the command line", async () => {
   expect(rolesOf(JSON.parse(stdout))).toEqual(["follower", "leader"]);
 });
 
-test("the requests of etcd's API, and a watch that began before", async () => {
+test("the etcd API keeps serving requests, and an existing watch continues", async () => {
   const value = btoa("after the death");
   expect((await post("kv/put", { key: btoa("etcd"), value })).status).toBe(200);
   expect(await etcdWatch(value)).not.toContain("canceled");
 });
 
-test("the requests of the prompt", async () => {
+test("the interactive prompt keeps serving requests", async () => {
   await boat.put("later", "after the death");
   prompt.stdin.write("get later\n");
   expect(await promptOutput("after the death")).toEndWith("after the death\n");
 });
 
-test("`status` at the prompt", async () => {
+test("`status` at the interactive prompt reports the surviving nodes", async () => {
   prompt.stdin.write("status\n");
   expect(await promptOutput("follower")).toContain(`127.0.0.1:${basePort + 2}`);
 });
 
-test("the gateways manage the members", async () => {
+test("the gateways can still transfer leadership and remove a member", async () => {
   await step("the members and a leadership transfer in etcd's API", async () => {
     const { members } = (await (await post("cluster/member/list", {})).json()) as { members: [] };
     expect(members).toHaveLength(3);

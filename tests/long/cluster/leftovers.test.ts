@@ -1,4 +1,6 @@
-/** A test that fails, and a script that is interrupted, leave no process and no temporary folder behind. */
+/**
+ * Checks that a failing test or an interrupted script leaves no process or temporary folder behind.
+ */
 import { beforeAll, expect, test } from "bun:test";
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -9,7 +11,7 @@ import { buildExecutable, temporaryFolder } from "../../harness/real-cluster.ts"
 
 beforeAll(buildExecutable);
 
-/** Starts a detached cluster and a shell with a child, and prints their process ids. */
+/** Starts a detached cluster and a shell with a child process, and prints their process IDs. */
 const program = `
   const harness = await import(${JSON.stringify(join(root, "tests/harness/real-cluster.ts"))});
   const folder = harness.temporaryFolder();
@@ -23,7 +25,7 @@ const program = `
 test.each([
   ["a test that fails", ["test"], null],
   ["a script that gets SIGTERM", ["run"], "SIGTERM"],
-] as const)("after %s", async (_, words, signal) => {
+] as const)("no process or folder is left behind by %s", async (_, words, signal) => {
   const file = join(temporaryFolder(), "failing.test.ts");
   const failing = `import { test } from "bun:test"; test("fails", async () => { ${program}; throw new Error(); });`;
   writeFileSync(file, signal === null ? failing : program);

@@ -1,4 +1,7 @@
-/** `client lock` with a command that ignores SIGTERM: it never runs beside the next holder. */
+/**
+ * Tests `client lock` with a command that ignores SIGTERM. The command must never run concurrently
+ * with the next lock holder.
+ */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
 import { freePorts } from "../../harness/ports.ts";
 import { isProcessAlive } from "../../harness/processes.ts";
@@ -19,7 +22,10 @@ const startClient = (...args: readonly string[]) =>
     env: { ...process.env, NO_COLOR: "1", RUSTY_BOAT_DATA: cluster.folder },
   });
 
-/** Holds the lock with a command that prints its pid, and then "term" for each SIGTERM. SIGUSR1 ends it. */
+/**
+ * Holds the lock with a command that prints its PID, and then "term" for each SIGTERM. The command
+ * exits on SIGUSR1.
+ */
 async function hold(name: string) {
   const script = `trap 'echo term' TERM; trap 'exit 9' USR1; echo $$; while kill -0 ${process.pid}; do sleep 0.02; done`;
   const holder = startClient("lock", name, "--ttl", "2s", "--", "sh", "-c", script);
@@ -29,7 +35,7 @@ async function hold(name: string) {
   return { holder, nextLine, pid: Number(await nextLine()) };
 }
 
-test("after a forwarded SIGTERM, the lock is renewed until the command ends", async () => {
+test("after a forwarded SIGTERM, the lock keeps being renewed until the command exits", async () => {
   const { holder, nextLine, pid } = await hold("forwarded");
   holder.kill("SIGTERM");
   expect(await nextLine()).toBe("term");

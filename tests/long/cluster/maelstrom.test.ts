@@ -1,6 +1,6 @@
 /**
- * Nodes with the Maelstrom adapter, as processes: their responses, and linearizability of the lin-kv
- * workload.
+ * Runs nodes as processes behind the Maelstrom adapter. Checks their responses, and that the lin-kv
+ * workload is linearizable.
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
@@ -29,7 +29,10 @@ async function askOnce(
   return answer.kind === "answer" ? answer.body : { type: "silence" };
 }
 
-/** Repeats the request after error 11, which says that it had no effect. Any other answer counts. */
+/**
+ * Retries the request after error 11, which means that it had no effect. Returns any other
+ * response.
+ */
 const askUntilAvailable = (network: MaelstromNetwork, node: string, body: JsonObject) =>
   eventually(`${node} is available`, async () => {
     const answer = await askOnce(network, node, body);
@@ -52,7 +55,7 @@ describe("a single node", () => {
 
   const ask = (body: JsonObject) => askUntilAvailable(network, "n0", body);
 
-  test("responds to reads and compare-and-set of a missing key with error 20", async () => {
+  test("responds to a read or compare-and-set of a missing key with error 20", async () => {
     expect(await ask({ type: "read", key: "none" })).toMatchObject({ type: "error", code: 20 });
     const cas = { type: "cas", key: "none", from: 1, to: 2 };
     expect(await ask(cas)).toMatchObject({ type: "error", code: 20 });
@@ -65,7 +68,7 @@ describe("a single node", () => {
     }
   });
 
-  test("responds to a failed compare-and-set with error 22; the order of JSON fields does not matter", async () => {
+  test("responds to a failed compare-and-set with error 22, and ignores the order of JSON fields", async () => {
     await ask({ type: "write", key: "k", value: { a: 1, b: 2 } });
     const wrong = await ask({ type: "cas", key: "k", from: { a: 1 }, to: 9 });
     expect(wrong).toMatchObject({ type: "error", code: 22 });
@@ -74,7 +77,7 @@ describe("a single node", () => {
     expect(await ask({ type: "read", key: "k" })).toMatchObject({ value: 9 });
   });
 
-  test("responds to unknown requests with error 10, to malformed ones with 12, and ignores invalid lines", async () => {
+  test("responds to unknown requests with error 10 and to malformed requests with error 12, and ignores invalid lines", async () => {
     expect(await ask({ type: "dance" })).toMatchObject({ type: "error", code: 10 });
     expect(await ask({ type: "write", key: 1 })).toMatchObject({ type: "error", code: 12 });
     expect(await ask({ type: "read", key: "x".repeat(2 << 20) })).toMatchObject({ code: 12 });

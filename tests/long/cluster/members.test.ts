@@ -1,7 +1,9 @@
 /**
- * Membership changes under load with real nodes: three nodes become five, two are lost and replaced, the
- * leader is removed, the leadership is transferred. No acknowledged write is lost, no read returns an older
- * value than before, and the history of keys shared by many clients is linearizable.
+ * Tests membership changes on real nodes under load. The cluster grows from three nodes to five,
+ * two nodes are lost and replaced, the leader is removed, and leadership is transferred.
+ *
+ * No acknowledged write may be lost, no read may return an older value than an earlier read, and
+ * the history of the keys that many clients share must be linearizable.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -24,7 +26,7 @@ let cluster: RealCluster;
 
 beforeAll(async () => {
   await buildExecutable();
-  // With the datagrams of a real network, the status of a leader does not fit into one.
+  // With the MTU of a real network, a leader's status does not fit in one datagram.
   cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off", "--mtu", "1200"] });
 });
 
@@ -45,7 +47,7 @@ async function change(...args: readonly string[]): Promise<Outcome> {
   return JSON.parse(stdout);
 }
 
-test("a cluster grows, shrinks and moves", async () => {
+test("a cluster survives adding, replacing, removing and moving nodes", async () => {
   await step("the members change under load", async () => {
     const [client, sharedKeysClient] = [await cluster.client(), await cluster.client()];
     const counters = new CounterWorkload(client, { writers: 6, readers: 3 });
@@ -54,7 +56,10 @@ test("a cluster grows, shrinks and moves", async () => {
       ...{ withinMs: 400, restMsMax: isSoak ? 30 : 100 },
     });
     const gaps: string[] = [];
-    /** Runs a change, waits until writes succeed again, and records the longest time without a write. */
+    /**
+     * Runs a change, waits until writes succeed again, and records the longest time without a
+     * write.
+     */
     const step = async <T>(name: string, action: () => Promise<T>): Promise<T> => {
       counters.longestGapMs = 0;
       const result = await action();
@@ -164,7 +169,7 @@ test("a cluster grows, shrinks and moves", async () => {
   );
 });
 
-test("`cluster remove` stops a node that an interrupted `cluster replace` has left", async () => {
+test("`cluster remove` stops a node that an interrupted `cluster replace` left running", async () => {
   const small = await RealCluster.up({
     size: 2,
     basePort: await freePorts(),
@@ -185,7 +190,7 @@ test("`cluster remove` stops a node that an interrupted `cluster replace` has le
   }
 });
 
-test("a node that has replaced the only initial member starts again", async () => {
+test("a node that replaced the only initial member can be restarted", async () => {
   const single = await RealCluster.up({
     size: 1,
     basePort: await freePorts(),

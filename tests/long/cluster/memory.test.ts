@@ -1,4 +1,7 @@
-/** A node frees what it needed only for its start. Otherwise each full garbage collection would have to visit it. */
+/**
+ * Checks that a node frees the data that it needs only during startup. Otherwise every full garbage
+ * collection would have to scan that data.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +16,10 @@ import {
 } from "../../harness/real-cluster.ts";
 
 const entries = 60_000;
-/** An entry that was read from the journal consists of two objects. A node without entries has about 80,000. */
+/**
+ * Each entry read from the journal takes two objects. A node without entries has about 80,000
+ * objects.
+ */
 const objectsMax = 2 * entries;
 const basePort = await freePorts();
 
@@ -41,7 +47,10 @@ const hasAppliedAll = () =>
     120_000,
   );
 
-/** Runs node 1 from its source, until it has too few objects to still hold the log entries. */
+/**
+ * Runs node 1 from source, and waits until it has too few objects to still be holding the log
+ * entries.
+ */
 async function expectEntriesFreed(): Promise<void> {
   const peers = [1, 2].map((id) => `${id}=127.0.0.1:${basePort + id - 1}`);
   let objects = Number.POSITIVE_INFINITY;
@@ -72,7 +81,7 @@ async function expectEntriesFreed(): Promise<void> {
 
 test("a node frees the entries that it has read from its journal", expectEntriesFreed);
 
-test("a node frees the entries that it has read for a repair", async () => {
+test("a node frees the entries that it read during a repair", async () => {
   const bytes = readFileSync(cluster.file(1));
   bytes[bytes.length >> 1]! ^= 1;
   writeFileSync(cluster.file(1), bytes);

@@ -1,4 +1,7 @@
-/** Clients that run for long: all nodes that they were opened with leave the cluster, or get another store. */
+/**
+ * Tests long-running clients whose original nodes all leave the cluster or start serving a
+ * different store.
+ */
 import { beforeAll, expect, test } from "bun:test";
 import { clientTiming } from "../../../src/client/timing.ts";
 import { freePorts } from "../../harness/ports.ts";
@@ -14,7 +17,9 @@ import {
 
 beforeAll(buildExecutable);
 
-/** Starts a command that prints lines until it is stopped. `text` is all of its output so far. */
+/**
+ * Starts a command that prints lines until it is stopped. `text` holds all of its output so far.
+ */
 function startCommand(...args: readonly string[]) {
   const child = Bun.spawn([executable, ...args], {
     ...{ stdin: "ignore", stdout: "pipe", stderr: "pipe" },
@@ -32,7 +37,7 @@ function startCommand(...args: readonly string[]) {
 const waitForText = (command: { readonly text: string }, text: string): Promise<string> =>
   eventually(text, () => (command.text.includes(text) ? text : null), 30_000);
 
-test("a watch and an observer continue after all nodes were replaced", async () => {
+test("a watch and an election observer keep working after every node is replaced", async () => {
   const basePort = await freePorts();
   const cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
   const writer = await cluster.client();
@@ -46,7 +51,8 @@ test("a watch and an observer continue after all nodes were replaced", async () 
     await waitForText(observer, "no leader");
     for (const id of ["1", "2", "3"]) {
       expect((await cluster.runClusterCommand("replace", id)).exit).toBe(0);
-      // Clients ask for the members at an interval. If all nodes are replaced within it, they find none of the new ones.
+      // Clients refresh the member list periodically. If all nodes were replaced within one
+      // interval, the clients would not find any of the new nodes.
       const learnedAt = performance.now() + 2 * clientTiming.membersMs;
       for (let count = 1; performance.now() < learnedAt; count++) {
         await put(`${id}-${count}`);
@@ -67,7 +73,7 @@ test("a watch and an observer continue after all nodes were replaced", async () 
   }
 });
 
-test("a leader can be removed through its own address, without an effect on the cluster in the data folder", async () => {
+test("a leader can be removed through its own address, without affecting a different cluster in the data folder", async () => {
   const basePort = await freePorts();
   const cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
   const other = await RealCluster.up({ size: 3, basePort: basePort + 3, flags: ["--http=off"] });
@@ -90,7 +96,7 @@ test("a leader can be removed through its own address, without an effect on the 
 test.each([
   ["a new store", [], "theirs is "],
   ["another cluster", ["--cluster-id", "00000000cafe"], "cluster 00000000cafe answers"],
-])("a watch ends if %s runs at the same address", async (_, flags, reason) => {
+])("a watch fails if %s appears at the same address", async (_, flags, reason) => {
   const address = `127.0.0.1:${await freePorts()}`;
   const startNode = (folder, ...more) =>
     startCommand(
@@ -102,7 +108,7 @@ test.each([
       ...more,
     );
   const put = () => runExecutable(["client", "put", "a", "1", "--nodes", address]);
-  // A new node can answer before its store has an id, so the second store is created in advance.
+  // A new node can respond before its store has an ID, so create the second store in advance.
   const secondFolder = temporaryFolder();
   const creator = startNode(secondFolder, ...flags);
   expect((await put()).exit).toBe(0);

@@ -1,6 +1,7 @@
 /**
- * Nodes that are known by name only, as in containers: the names get other addresses, and the nodes restart with the
- * same flags. The names are those of a private `/etc/hosts`, and the addresses those of a private network.
+ * Tests nodes that are known only by host name, as in containers. The names are pointed at new
+ * addresses, and the nodes restart with the same flags. The test uses a private `/etc/hosts` and a
+ * private network.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
@@ -31,7 +32,7 @@ const addresses = new Map<number, string>();
 const nodes = new Map<number, Bun.Subprocess>();
 let network: Bun.Subprocess | null = null;
 
-/** Runs in the private network. */
+/** Spawns a process in the private network namespace. */
 function spawn(...words: readonly string[]): Bun.Subprocess<"ignore", "pipe", "inherit"> {
   const { pid } = must(network, "the private network exists");
   const enter = ["nsenter", "-t", `${pid}`, "-U", "-m", "-n", "--preserve-credentials"];
@@ -60,7 +61,7 @@ async function kill(id: number): Promise<void> {
 const run = (...words: readonly string[]): Promise<string> =>
   spawn(executable, ...words, `--nodes=${names}`, `--secret-file=${secretFile}`).stdout.text();
 
-/** Waits until the cluster accepts a write, and all nodes have applied it. */
+/** Waits until the cluster accepts a write and all nodes have applied it. */
 async function waitForWrite(): Promise<void> {
   await eventually(
     "a write",
@@ -99,7 +100,7 @@ afterAll(async () => {
 });
 
 test.skipIf(isSkipped)(
-  "nodes that are known by name move, one by one and all at once, and need nothing but a restart",
+  "nodes known by host name need only a restart when their addresses change, one at a time or all together",
   async () => {
     const moveAndRestart = async (moved: readonly number[], addressOf: (id: number) => string) => {
       for (const id of moved) await kill(id);
@@ -110,7 +111,7 @@ test.skipIf(isSkipped)(
     await moveAndRestart(ids, (id) => `10.77.0.${id}`);
     for (const one of ids) await moveAndRestart([one], (id) => `10.77.1.${id}`);
     await moveAndRestart(ids, (id) => `10.77.2.${id}`);
-    // Each node gets the earlier address of another one.
+    // Each node takes over the previous address of another node.
     await moveAndRestart(ids, (id) => `10.77.2.${(id % ids.length) + 1}`);
   },
 );

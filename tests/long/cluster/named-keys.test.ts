@@ -1,4 +1,7 @@
-/** Named keys on a real cluster: over UDP, the WebSocket and the HTTP routes, and with the commands of an operator. */
+/**
+ * Tests named keys on a real cluster, over UDP, the WebSocket and the HTTP routes, and with the
+ * operator's commands.
+ */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -38,13 +41,13 @@ async function keyFile(name: string, ...words: string[]): Promise<string> {
 }
 
 test.each([`127.0.0.1:${basePort}`, `ws://${gateway}`])(
-  "through %s, a key for a/ sees and changes nothing of b/",
+  "through %s, a key for a/ cannot see or change anything under b/",
   async (nodes) => {
     await checkAllKinds((await findTarget({ nodes, secretFile: cluster.secretFile })).target);
   },
 );
 
-test("the HTTP routes show a named key no more than they show without a key", async () => {
+test("the HTTP routes reveal no more to a named key than to an anonymous request", async () => {
   await run("client", "put", "b/HIDDEN", "HIDDEN");
   onTestFinished(async () => {
     await run("client", "del", "b/HIDDEN");
@@ -68,7 +71,7 @@ test("the HTTP routes show a named key no more than they show without a key", as
   );
 });
 
-test("a key is created, used, reissued for a new secret, and revoked", async () => {
+test("a named key can be created, used, reissued after a secret rotation, and revoked", async () => {
   const rights = ["--write", "billing/", "--write", "tax/", "--read", "config/", "--ttl", "90d"];
   const file = await keyFile("billing", "create", "billing", ...rights);
   const asKey = (...words: string[]) => run("client", ...words, "--secret-file", file);
@@ -126,7 +129,7 @@ test("a key is created, used, reissued for a new secret, and revoked", async () 
   expect(await listed()).toBeUndefined();
 });
 
-test("a prefix with a star or a comma is a warning, and is listed in quotes", async () => {
+test("a prefix that contains an asterisk or a comma triggers a warning and is listed in quotes", async () => {
   const rights = ["--write", "a/*", "--write", "a/,b/", "--read", "*", "--read", '#x"2a"'];
   const { stderr } = await run("cluster", "key", "create", "glob", ...rights);
   expect(stderr.match(/(?<=^warning: key "glob": the prefix )\S+/gm)).toEqual([

@@ -1,4 +1,7 @@
-/** Secrets, certificates and values from pipes and descriptors, also in child processes and threads. */
+/**
+ * Tests reading secrets, certificates and values from pipes and file descriptors, including in
+ * child processes and threads.
+ */
 import { beforeAll, expect, test } from "bun:test";
 import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -19,12 +22,12 @@ const secret = `peer:${"ab".repeat(32)}\n`;
 writeFileSync(join(folder, "secret"), secret, { mode: 0o600 });
 beforeAll(buildExecutable);
 
-/** In the script, `$RB` is the executable. */
+/** Returns the arguments that run a bash script, in which `$RB` is the executable. */
 const bash = (script: string) => ["bash", "-c", `cd ${folder}; RB=${executable}; ${script}`];
 const run = (script: string) => runProgram("bash", bash(script).slice(1));
 
 test.skipIf(lacksProgram("openssl"))(
-  "a node and its gateway start from pipes, and so does a restarted gateway",
+  "a node and its gateway start with piped credentials, and so does a restarted gateway",
   async () => {
     const { certificate, key } = createCertificate(folder, "http");
     await using node = Bun.spawn(
@@ -49,7 +52,7 @@ test.skipIf(lacksProgram("openssl"))(
   },
 );
 
-test("`cluster up --detach` passes a piped secret to its processes, and never stores it", async () => {
+test("`cluster up --detach` passes a piped secret to its processes and never writes it to disk", async () => {
   const data = "--data up";
   const up = await run(
     `$RB cluster up 1 --detach ${data} --base-port ${port + 2} --secret-file <(cat secret)`,
@@ -60,7 +63,7 @@ test("`cluster up --detach` passes a piped secret to its processes, and never st
     const put = `$RB client put a b ${data} --timeout 60s`;
     expect((await run(`cat secret | ${put} --secret-file /dev/stdin`)).exit).toBe(0);
     expect((await run(put)).stderr).toContain("it was passed through a pipe");
-    // It queries the cluster several times.
+    // This command connects to the cluster several times, but the pipe can be read only once.
     expect((await run(`$RB cluster transfer 1 ${data} --secret-file <(cat secret)`)).exit).toBe(0);
     expect((await run(`grep -rl ${"ab".repeat(32)} up`)).stdout).toBe("");
   } finally {
@@ -76,7 +79,7 @@ test("`rotate-secret` does not replace a named pipe", async () => {
   expect(statSync(join(folder, "rotated")).isFIFO()).toBe(true);
 });
 
-test("the openers of a shared folder each use their own pipe, also after a takeover", async () => {
+test("each process that opens a shared folder uses its own pipe, even after a takeover", async () => {
   const embedded = JSON.stringify(join(import.meta.dir, "../../../src/embedded.ts"));
   writeFileSync(
     join(folder, "app.ts"),

@@ -1,4 +1,7 @@
-/** A real node with little memory: what its clients, old and new, and its operator see at the quota. */
+/**
+ * Tests what old clients, new clients and the operator see when a real node with little memory
+ * reaches its quota.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
@@ -38,11 +41,12 @@ const getText = async (url: string): Promise<string> => (await fetch(url)).text(
 
 const largePut = ["client", "put", "large", "x".repeat(2000)];
 
-test("a store fills up, reports it, and has space again after a delete", async () => {
+test("a store fills up, reports that it is full, and accepts writes again after a delete", async () => {
   await step(
     "a client that writes without end gets the error, and can still take and release a lock",
     async () => {
-      // If the lock expired on a busy machine, the writes would use up the room that its release frees.
+      // The TTL is long because, if the lock expired on a busy machine, the writes would use up the
+      // space that releasing it is meant to free.
       const lock = await boat.lock("report", { ttlMs: 600_000 });
       for (let at = 0; at < 10; at++) await boat.put(`k/${at}`, value);
       await Promise.allSettled(Array.from({ length: 1000 }, (_, at) => boat.put(`k/${at}`, value)));

@@ -1,4 +1,7 @@
-/** The library through the WebSocket of the gateway: all calls work as over UDP, also if the gateway crashes during them. */
+/**
+ * Tests the library through the gateway's WebSocket. All calls work as they do over UDP, even if
+ * the gateway crashes while they are in flight.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { type Boat, connect } from "../../../src/index.ts";
 import { freePorts } from "../../harness/ports.ts";
@@ -26,7 +29,7 @@ afterAll(async () => {
   await cluster.destroy();
 });
 
-test("reads, writes, large values, watches and locks", async () => {
+test("reads, writes, large values, watches and locks work over the WebSocket", async () => {
   const large = "x".repeat(300_000);
   const { revision } = await boat.put("w/1", "one");
   await boat.put("w/2", large);
@@ -40,7 +43,7 @@ test("reads, writes, large values, watches and locks", async () => {
   expect(await boat.lock("deploy", async ({ signal }) => signal.aborted)).toBe(false);
 });
 
-test("if the gateway is killed, every increment still takes effect once, and a watch misses nothing", async () => {
+test("if the gateway is killed, every increment still takes effect exactly once, and a watch misses nothing", async () => {
   const count = 60;
   const seen: (string | undefined)[] = [];
   const { revision } = await boat.put("n", "0");
@@ -58,12 +61,12 @@ test("if the gateway is killed, every increment still takes effect once, and a w
   expect(seen).toEqual(Array.from({ length: count }, (_, at) => `${at + 1}`));
 });
 
-test("a gateway that does not exist is an error", async () => {
+test("connecting to a gateway that does not exist fails with `unreachable`", async () => {
   const failed = await connect({ nodes: "ws://127.0.0.1:1" }).catch((error: unknown) => error);
   expect(failed).toMatchObject({ code: "unreachable", applied: "no" });
 });
 
-test("nodes that are known by host names serve clients, also pages of the sites in --http-origin", async () => {
+test("nodes known by host name serve WebSocket clients, including pages from the origins in --http-origin", async () => {
   const { folder, secretFile } = cluster;
   const ids = [1, 2, 3];
   const portOf = (id: number): number => basePort + 3 + id;
@@ -105,7 +108,7 @@ test("nodes that are known by host names serve clients, also pages of the sites 
   }
 });
 
-test("1,000 clients with a watch each receive every change", async () => {
+test("1,000 clients with one watch each all receive every change", async () => {
   const { revision } = await boat.put("many", "0");
   const options = { nodes: `ws://${server}`, secretFile: cluster.secretFile };
   const clients: Boat[] = [];

@@ -1,4 +1,7 @@
-/** Real nodes that start with a log damaged in the middle: they fetch the lost entries from other nodes. */
+/**
+ * Tests real nodes that start with damage in the middle of their log, and must fetch the lost
+ * entries from other nodes.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { must } from "../../../src/base/assert.ts";
@@ -31,7 +34,10 @@ afterAll(async () => {
   await cluster?.destroy();
 });
 
-/** Flips a bit in the record that contains the value, in the middle of the log. Returns the damaged file. */
+/**
+ * Flips a bit in the record that contains `value`, in the middle of the log. Returns the contents
+ * of the damaged file.
+ */
 function damage(node: number, value: string): Uint8Array {
   const path = cluster.file(node);
   const bytes = readFileSync(path);
@@ -58,7 +64,7 @@ async function expectEqualLogs(): Promise<void> {
   expect((await runExecutable(["inspect", "--verify", ...files])).exit).toBe(0);
 }
 
-test("the logs of one, two and then all three nodes are damaged", async () => {
+test("nodes repair their damaged logs from each other, unless every copy of an entry is damaged", async () => {
   await step(
     "a node with a flipped bit in its log reports the damage, fetches the entry and keeps the damaged file",
     async () => {
@@ -82,7 +88,7 @@ test("the logs of one, two and then all three nodes are damaged", async () => {
       for (const node of ["1", "2", "3"]) await cluster.runClusterCommand("stop", node);
       damage(1, "value-11");
       damage(3, "value-12");
-      // Node 2 stays down, so that only the other damaged node has each lost entry.
+      // Node 2 stays down, so each lost entry exists only on the other damaged node.
       const starting = [
         cluster.runClusterCommand("restart", "1"),
         cluster.runClusterCommand("restart", "3"),

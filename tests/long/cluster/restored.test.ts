@@ -1,6 +1,6 @@
 /**
- * Real nodes whose files were restored from a backup, moved or copied. A node does not start if its files
- * may lack votes or entries that it has acknowledged.
+ * Tests real nodes whose files were restored from a backup, moved or copied. A node must not start
+ * if its files might be missing votes or entries that it has acknowledged.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cpSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
@@ -45,7 +45,7 @@ function copyFiles(from: string, to: string): void {
   for (const name of filesOf(from)) cpSync(join(from, name), join(to, name));
 }
 
-/** Starts node 1 without the supervisor, on its own address and data. */
+/** Starts node 1 without the supervisor, with its usual address and data folder. */
 function startNode1(...flags: readonly string[]): Promise<ExecutableResult> {
   const peers = [1, 2, 3].map((id) => `${id}=127.0.0.1:${basePort + id - 1}`).join(",");
   const clusterId = cluster.clusterId.toString(16).padStart(12, "0");
@@ -55,17 +55,18 @@ function startNode1(...flags: readonly string[]): Promise<ExecutableResult> {
   ]);
 }
 
-test("the files of a node are restored from a copy, and then the whole folder is moved", async () => {
+test("a node refuses to start from copied files, but a whole cluster folder can be moved", async () => {
   await step(
     "a node whose files were overwritten by an older copy does not start, exit 6",
     async () => {
       await cluster.runClusterCommand("stop", "1");
-      // The other nodes are running, and replace their location files.
+      // Skip the location files of the other nodes, which are running and may replace those files
+      // during the copy.
       const filter = (path: string) => !/node[23]\.location/.test(path);
       cpSync(cluster.folder, backup, { recursive: true, filter });
       expect((await cluster.runClusterCommand("restart", "1")).exit).toBe(0);
       for (let at = 0; at < 20; at++) await putText(client, `later-${at}`, `value-${at}`);
-      // The copy is outdated only if node 1 has acknowledged entries since.
+      // The copy is outdated only if node 1 has acknowledged entries since it was made.
       await cluster.caughtUp();
       await cluster.runClusterCommand("stop", "1");
       copyFiles(backup, cluster.folder);

@@ -1,4 +1,4 @@
-/** The command lines of the programs in scripts/, run as a user runs them. */
+/** Tests the command lines of the programs in scripts/ by running them as a user would. */
 import { describe, expect, test } from "bun:test";
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ function run(program: string, ...words: string[]): { exit: number; out: string; 
 }
 
 describe.each(["build", "measure", "verify"])("%s", (program) => {
-  test("each subcommand that the help lists has a help of its own", () => {
+  test("every subcommand listed in the help has its own help", () => {
     const names = [...run(program, "--help").out.matchAll(/^ {2}(\S+)/gm)].map(([, name]) => name!);
     expect(names.length).toBeGreaterThan(5);
     for (const name of names) {
@@ -38,14 +38,14 @@ test.each([
   ["measure bench --loopback --delay 2", "--loopback excludes --mtu, --delay and --loss"],
   ["measure network --only (", '--only must be a regular expression, not "("'],
   ["measure etcd-perf --load xs", '--load must be one of s, m, l, xl, not "xs"'],
-])("`%s` is refused with the usage: %s", (line, reason) => {
+])("`%s` is rejected with the usage text and the reason: %s", (line, reason) => {
   const [program = "", ...words] = line.split(" ");
   const { exit, out, err } = run(program, ...words);
   expect({ exit, out }).toEqual({ exit: 2, out: "" });
   expect(err).toStartWith(`${reason}\n\nusage: bun run ${program} `);
 });
 
-test("tests import scripts, so no script imports from tests/", () => {
+test("no script imports from tests/, because tests import scripts", () => {
   const files = globSync(join(root, "scripts", "**", "*.{ts,js}"));
   expect(files).not.toBeEmpty();
   expect(

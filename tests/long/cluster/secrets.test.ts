@@ -1,4 +1,7 @@
-/** What the keys of a cluster permit on the command line, and the replacement of the secret while the cluster is in use. */
+/**
+ * Tests what each role key permits on the command line, and rotating the secret while the cluster
+ * is in use.
+ */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import {
   copyFileSync,
@@ -34,7 +37,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster?.destroy());
 
-/** Writes a file with the key of this role. */
+/** Writes the key for `role` to a file and returns the file's path. */
 async function keyFile(role: string): Promise<string> {
   const { stdout } = await cluster.runClusterCommand("client-secret", `--role=${role}`);
   const path = join(folder, role);
@@ -42,7 +45,10 @@ async function keyFile(role: string): Promise<string> {
   return path;
 }
 
-/** Runs a command as a user who has only this key file, and returns the error code; null: it succeeds. */
+/**
+ * Runs a command as a user who has only this key file. Returns the error code, or null if the
+ * command succeeds.
+ */
 async function run(secretFile: string, ...words: readonly string[]): Promise<string | null> {
   const nodes = [0, 1, 2].map((at) => `127.0.0.1:${cluster.basePort + at}`).join();
   const flags = ["--json", `--data=${folder}`, `--nodes=${nodes}`, `--secret-file=${secretFile}`];
@@ -50,7 +56,7 @@ async function run(secretFile: string, ...words: readonly string[]): Promise<str
   return exit === 0 ? null : JSON.parse(stderr.trim().split("\n").at(-1)!).error.code;
 }
 
-test("the secret is in one file that only its owner can read, and in no output, argument or variable", async () => {
+test("the secret is stored in one owner-only file, and never appears in output, arguments or environment variables", async () => {
   expect(statSync(cluster.secretFile).mode & 0o777).toBe(0o600);
   const [, digits = ""] = readFileSync(cluster.secretFile, "utf8").trim().split(":");
   const files = readdirSync(cluster.folder, { recursive: true, withFileTypes: true })
@@ -73,8 +79,8 @@ test("the secret is in one file that only its owner can read, and in no output, 
   ).not.toContain(digits);
 });
 
-describe("the key of", () => {
-  test("a reader permits reads, but no writes and no changes of the cluster", async () => {
+describe("role keys", () => {
+  test("a reader key permits reads, but not writes or cluster changes", async () => {
     const reader = await keyFile("reader");
     expect(await run(reader, "client", "ls")).toBeNull();
     expect(await run(reader, "client", "put", "color", "red")).toBe("not-permitted");
@@ -82,7 +88,7 @@ describe("the key of", () => {
     expect(await run(reader, "cluster", "transfer", "2")).toBe("not-permitted");
   });
 
-  test("a client permits writes, but no changes of members, leader or secret", async () => {
+  test("a client key permits writes, but not changing the members, the leader or the secret", async () => {
     const client = await keyFile("client");
     expect(await run(client, "client", "put", "color", "red")).toBeNull();
     for (const words of [
@@ -94,14 +100,14 @@ describe("the key of", () => {
     expect(await run(client, "cluster", "rotate-secret")).toBe("wrong-secret");
   });
 
-  test("an operator permits changes of the leader", async () => {
+  test("an operator key permits leadership transfers", async () => {
     const { leader } = await cluster.status();
     const successor = leader === 1 ? "2" : "1";
     expect(await run(await keyFile("operator"), "cluster", "transfer", successor)).toBeNull();
   });
 });
 
-test("the secret is replaced under load, also after an interruption, without an election", async () => {
+test("the secret can be rotated under load without an election, even if the rotation stops halfway", async () => {
   const oldKey = await keyFile("client");
   const client = await cluster.client();
   await putText(client, "color", "red");
@@ -122,7 +128,7 @@ test("the secret is replaced under load, also after an interruption, without an 
   expect(await run(oldKey, "client", "get", "color", "--timeout=1s")).toBe("no-cluster");
   expect(await run(await keyFile("client"), "client", "get", "color")).toBeNull();
 
-  // The client follows the file.
+  // The client reloads the secret file when it changes.
   const { writes } = counters;
   await eventually("writes succeed with the new secret", () =>
     counters.writes > writes + 100 ? "yes" : null,
@@ -133,7 +139,7 @@ test("the secret is replaced under load, also after an interruption, without an 
   expect([after.leader, after.term]).toEqual([before.leader, before.term]);
 });
 
-test("nodes on several hosts get the new secret when their files are copied, twice", async () => {
+test("nodes on separate hosts switch to a new secret after the secret file is copied to them twice", async () => {
   const addresses = [basePort + 11, basePort + 12].map((port) => `127.0.0.1:${port}`);
   const peers = addresses.map((address, at) => `${at + 1}=${address}`).join();
   const files = addresses.map((_, at) => join(folder, `host${at + 1}`));
@@ -146,14 +152,14 @@ test("nodes on several hosts get the new secret when their files are copied, twi
       { stdio: ["ignore", "ignore", "ignore"] },
     );
   });
-  /** Returns what the command has waited for. */
+  /** Runs `rotate-secret` until it times out, and returns what it was waiting for. */
   const rotate = async () => {
     const flags = ["--json", `--data=${folder}`, `--nodes=${addresses}`, "--timeout=2s"];
     const words = ["cluster", "rotate-secret", `--secret-file=${files[0]}`, ...flags];
     const { stderr } = await runExecutable(words);
     return JSON.parse(stderr.trim().split("\n").at(-1)!).error.reason;
   };
-  /** As an operator does, in one step. */
+  /** Replaces the second host's file atomically, as an operator would. */
   const copy = () => {
     copyFileSync(files[0]!, `${files[1]}.new`);
     renameSync(`${files[1]}.new`, files[1]!);
@@ -182,7 +188,7 @@ test("nodes on several hosts get the new secret when their files are copied, twi
   }
 });
 
-test("a local cluster also waits for a member that has its own copy of the secret", async () => {
+test("rotating a local cluster's secret also waits for a member that has its own copy of the secret", async () => {
   await using local = await RealCluster.up({
     size: 1,
     basePort: basePort + 20,

@@ -1,4 +1,7 @@
-/** The operator's commands over a link with a long round trip, and over one that carries nothing. */
+/**
+ * Tests the operator's commands over a link with a long round-trip time, and over a link that drops
+ * everything.
+ */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { freePorts } from "../../harness/ports.ts";
@@ -28,7 +31,7 @@ function sendLater(socket, bytes: Uint8Array, port: number): void {
     try {
       socket.send(copy, port, host);
     } catch {
-      // The receiver has ended.
+      // The receiver has exited.
     }
   }, roundTripMs / 2);
 }
@@ -66,7 +69,7 @@ afterAll(async () => {
 const run = (port: number, ...words: string[]) =>
   runExecutable(["cluster", ...words, `--nodes=${host}:${port}`]);
 
-test("membership commands reach a cluster that is far away", async () => {
+test("membership commands work over a high-latency link", async () => {
   const results = await Promise.all([
     run(relayPort, "transfer", "1", "--timeout=60s"),
     run(relayPort, "remove", "1", "--timeout=60s", "--json"),
@@ -78,7 +81,7 @@ test("membership commands reach a cluster that is far away", async () => {
   expect(results[1].stderr).toContain("last-voter");
 });
 
-test("a command waits for silent nodes as long as --timeout says, and by default for 5 s", async () => {
+test("a command waits for unresponsive nodes until --timeout, which defaults to 5 s", async () => {
   const ended = [];
   const commands = [["upgrade", "--timeout=7s"], ["upgrade"], ["transfer", "1", "--timeout=100ms"]];
   await Promise.all(

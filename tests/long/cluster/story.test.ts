@@ -1,6 +1,6 @@
 /**
- * The example of the README with the real executable: five nodes, a key, a killed leader, the log, a
- * restart.
+ * Runs the README's example with the real executable. It starts five nodes, writes a key, kills the
+ * leader, inspects the log and restarts the cluster.
  */
 import { beforeAll, expect, onTestFinished, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -20,7 +20,7 @@ const options = { size: 5, basePort: await freePorts(), flags: ["--http=off"] };
 
 beforeAll(buildExecutable);
 
-test("the commands of the README print what it shows", async () => {
+test("the commands in the README print the output that it shows", async () => {
   const user = new UserFolder(temporaryFolder(), {
     ...process.env,
     RUSTY_BOAT_BASE_PORT: `${await freePorts()}`,
@@ -28,7 +28,7 @@ test("the commands of the README print what it shows", async () => {
   expect(await user.followCommands("README.md", [executable])).toBe(5);
 });
 
-test("five nodes keep a key through a failover, a restart and the loss of their quorum", async () => {
+test("five nodes keep a key through a failover, a restart and a loss of quorum", async () => {
   let cluster = await RealCluster.up(options);
   onTestFinished(() => cluster.destroy());
   const client = (...args: readonly string[]) =>

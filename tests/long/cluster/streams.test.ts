@@ -1,4 +1,4 @@
-/** A node whose stderr cannot be written, and commands whose stdout cannot be written. */
+/** Tests a node that cannot write to stderr, and commands that cannot write to stdout. */
 import { beforeAll, expect, test } from "bun:test";
 import { openSync } from "node:fs";
 import { freePorts } from "../../harness/ports.ts";
@@ -30,7 +30,10 @@ const startNode = (port: number, stderr: "pipe" | number) =>
     { stdin: "ignore", stdout: "ignore", stderr },
   );
 
-/** SIGUSR1 makes the node write its state on stderr. The writes are accepted only by a running node. */
+/**
+ * Sends SIGUSR1, which makes the node print its state to stderr, and uses puts to check that the
+ * node is still running.
+ */
 async function checkNodeSurvives(node: Bun.Subprocess, port: number): Promise<void> {
   for (const value of ["1", "2", "3"]) {
     const put = ["client", "put", "k", value, "--nodes", `127.0.0.1:${port}`, "--timeout", "15s"];
@@ -41,7 +44,7 @@ async function checkNodeSurvives(node: Bun.Subprocess, port: number): Promise<vo
   expect(await node.exited).toBe(0);
 }
 
-test("a node continues if the reader of its stderr exits", async () => {
+test("a node keeps running if the process that reads its stderr exits", async () => {
   const node = startNode(basePort, "pipe");
   const reader = (node.stderr as ReadableStream<Uint8Array>).getReader();
   await reader.read();
@@ -49,17 +52,18 @@ test("a node continues if the reader of its stderr exits", async () => {
   await checkNodeSurvives(node, basePort);
 });
 
-test.skipIf(lacksLinux())("a node continues if the disk of its log is full", () =>
+test.skipIf(lacksLinux())("a node keeps running if its stderr goes to a full disk", () =>
   checkNodeSurvives(startNode(basePort + 1, openSync("/dev/full", "w")), basePort + 1),
 );
 
-test.skipIf(lacksLinux())("a command whose result cannot be written exits with 7", async () => {
+test.skipIf(lacksLinux())("a command that cannot write its output exits with code 7", async () => {
   const port = basePort + 2;
   const node = startNode(port, "pipe");
   const target = ["--nodes", `127.0.0.1:${port}`, "--timeout", "15s"];
   const pairs = Array.from({ length: 1500 }, (_, at) => [`key${at}`, "value"]).flat();
   expect((await runExecutable(["client", "mput", ...pairs, ...target])).exit).toBe(0);
-  // An export of several pages: Bun's writer reports no error for bytes that it sends by itself between two pages.
+  // The export spans several pages, because Bun's writer reports no error for bytes that it flushes
+  // automatically between two pages.
   for (const command of [["export"], ["elect", "jobs"]]) {
     const full = openSync("/dev/full", "w");
     const child = Bun.spawn([executable, "client", ...command, ...target], {

@@ -1,5 +1,6 @@
 /**
- * `cluster up` with real processes: in the background, on a terminal, and after its supervisor was killed.
+ * Tests `cluster up` with real processes, in the background, on a terminal, and after its
+ * supervisor has been killed.
  */
 import { beforeAll, expect, test } from "bun:test";
 import { rmSync, writeFileSync } from "node:fs";
@@ -21,7 +22,7 @@ beforeAll(buildExecutable);
 
 const inFolder = (folder: string, port: number) => ["--data", folder, "--base-port", `${port}`];
 
-test("if the supervisor is killed, all nodes end, even paused ones, and a new supervisor can start", async () => {
+test("if the supervisor is killed, all nodes exit, even paused ones, and a new supervisor can start", async () => {
   const folder = temporaryFolder();
   const up = ["cluster", "up", "3", ...inFolder(folder, basePort), "--detach"];
   const first = await runExecutable(up);
@@ -49,7 +50,7 @@ test("if the supervisor is killed, all nodes end, even paused ones, and a new su
   rmSync(folder, { recursive: true });
 });
 
-test("with --detach, a node that does not start is reported with the reason and its exit code", async () => {
+test("with --detach, a node that fails to start is reported with the reason and its exit code", async () => {
   const folder = temporaryFolder();
   const up = ["cluster", "up", "3", ...inFolder(folder, basePort + 24), "--detach", "--http=off"];
   expect((await runExecutable(up)).exit).toBe(0);
@@ -66,7 +67,7 @@ test("with --detach, a node that does not start is reported with the reason and 
   rmSync(folder, { recursive: true });
 });
 
-test("on a terminal, keys pause and kill nodes and partition the network, and Ctrl-C exits with 0", async () => {
+test("on a terminal, keystrokes pause and kill nodes and partition the network, and Ctrl-C exits with code 0", async () => {
   const folder = temporaryFolder();
   let screen = "";
   const decoder = new TextDecoder();
@@ -105,7 +106,7 @@ test("on a terminal, keys pause and kill nodes and partition the network, and Ct
   rmSync(folder, { recursive: true });
 });
 
-test("if stdout is closed, the cluster stops and exits with 0", async () => {
+test("if stdout is closed, the cluster stops and exits with code 0", async () => {
   const folder = temporaryFolder();
   const args = ["cluster", "up", "1", ...inFolder(folder, basePort + 20)];
   const supervisor = Bun.spawn([executable, ...args], { stdout: "pipe", stderr: "pipe" });

@@ -1,6 +1,7 @@
 /**
- * Watches with real nodes under load, while leaders are killed and logs are compacted. A watch in this
- * process and one of the executable get each change exactly once and in order.
+ * Tests watches on real nodes under load, while leaders are killed and logs are compacted. One
+ * watch runs in this process and another in the executable. Both must receive every change exactly
+ * once and in order.
  */
 
 import { afterAll, beforeAll, expect, test } from "bun:test";
@@ -41,17 +42,20 @@ afterAll(() => cluster?.destroy());
 
 type Written = { readonly key: string; readonly value: string };
 
-/** Acknowledged writes by their revision. */
+/** Acknowledged writes, keyed by revision. */
 type AcknowledgedWrites = Map<Revision, Written>;
 
-/** Writes one value after the other. Retries each with the same request id until its revision is known. */
+/**
+ * Writes values one at a time. Retries each write with the same request ID until its revision is
+ * known.
+ */
 async function write(
   client: Client,
   next: () => number | null,
   acknowledged: AcknowledgedWrites,
 ): Promise<void> {
   for (let number = next(); number !== null; number = next()) {
-    // The writes must last through all kills.
+    // Slow the writes down so that they last through all the kills.
     if (!isSoak) await Bun.sleep(50);
     const written = { key: `w-${number % 500}`, value: `${number}` };
     const operation = putOperation(keyOf(written.key), encodeUtf8(written.value));
@@ -78,7 +82,7 @@ async function collect(stream: WatchStream, changes: Change[]): Promise<void> {
   }
 }
 
-test(`watches get each of ${writes} writes once and in order, while the leader is killed ${kills} times`, async () => {
+test(`watches receive all ${writes} writes exactly once and in order while the leader is killed ${kills} times`, async () => {
   const client = await cluster.client();
   const nodes = Array.from({ length: size }, (_, at) => ({
     id: nodeId(at + 1),
@@ -144,7 +148,7 @@ test(`watches get each of ${writes} writes once and in order, while the leader i
   const compactTo = `${Math.floor(writes / 2)}`;
   const compacted = await runExecutable(["client", "compact", compactTo, "--data", cluster.folder]);
   expect(compacted.exit, compacted.stderr).toBe(0);
-  // A new watch from a compacted revision fails and prints the first available one.
+  // A new watch from a compacted revision fails and prints the first available revision.
   const lateWatch = ["watch", "w-", "--from", "1", "--count", "1"];
   const late = await runExecutable(["client", ...lateWatch, "--data", cluster.folder]);
   expect(late.exit).toBe(1);

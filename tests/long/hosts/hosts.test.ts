@@ -1,11 +1,17 @@
-/** Nodes on separate hosts, with network faults and recorded datagrams (harness/hosts/run.ts). */
+/**
+ * Tests nodes on separate hosts, with network faults and replayed datagrams (see
+ * harness/hosts/run.ts).
+ */
 import { expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { buildExecutable, temporaryFolder } from "../../harness/real-cluster.ts";
 import { lacks } from "../../harness/skip.ts";
 
-/** Runs a command in new namespaces. Its processes end with it. */
+/**
+ * The command prefix that runs a program in new namespaces. All of its processes are killed when it
+ * exits.
+ */
 const inNamespaces = [
   ...["unshare", ...(process.getuid?.() === 0 ? [] : ["--map-root-user"])],
   ...["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child=KILL"],
@@ -23,7 +29,7 @@ function run(...words: readonly string[]) {
 const trial = run("ip", "link", "add", "dev", "one", "type", "veth", "peer", "name", "two");
 
 test.skipIf(lacks(`network namespaces (${trial.stderr})`, trial.isOk))(
-  "three nodes on three hosts stay linearizable, and have a leader within 5 s after all have moved",
+  "three nodes on three hosts stay linearizable, and elect a leader within 5 s after all of them move",
   async () => {
     await buildExecutable();
     const folder = temporaryFolder();

@@ -1,6 +1,8 @@
 /**
- * Runs the commands of the guides for operators as they are written. The machines db-1 to db-4 are folders, and their addresses are
- * 127.0.0.1 to 127.0.0.4. `ssh` and `systemctl` are replaced by small programs that run the node with its unit and settings.
+ * Runs the commands in the operator guides as written.
+ *
+ * The machines db-1 to db-4 are folders, with the addresses 127.0.0.1 to 127.0.0.4. `ssh` and
+ * `systemctl` are replaced by small scripts that run the node from its unit file and settings.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { chmodSync, copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
@@ -14,19 +16,19 @@ const folder = temporaryFolder();
 
 const portOffsets = { 7101: 0, 7100: -1, 7099: -2, 2379: 1 };
 
-/** Replaces the ports and host names of the guides. */
+/** Replaces the ports and host names in the guides with the ones that this test uses. */
 const adapted = (text: string): string =>
   text
     .replaceAll(/7101|7100|7099|2379/g, (port) => `${basePort + portOffsets[port]}`)
     .replaceAll(/\bdb-(\d):/g, "127.0.0.$1:");
 
 const programs: Readonly<Record<string, string>> = {
-  // Paths of the machine are in its folder, and its loopback address is its own.
+  // Maps the machine's paths into its folder, and 127.0.0.1 to the machine's own loopback address.
   ssh: `host=$1; shift; export MACHINE=$TEST_FOLDER/$host
     command=$(echo "$*" | sed "s# /etc/# $MACHINE/etc/#g; s# /usr/# $MACHINE/usr/#g; s# /var/# $MACHINE/var/#g; s#127.0.0.1#127.0.0.\${host#db-}#g")
     mkdir -p $MACHINE/etc/systemd/system $MACHINE/usr/local/bin $MACHINE/var/lib/rusty-boat
     exec sh -c "$command"`,
-  // \`enable --now\`, \`restart\`, \`stop\` and \`disable --now\`
+  // Supports `enable --now`, `restart`, `stop` and `disable --now`.
   systemctl: `[ "$1" = daemon-reload ] && exit
     pid=$(cat $MACHINE/pid 2>/dev/null) && kill $pid && while kill -0 $pid 2>/dev/null; do sleep 0.05; done
     rm -f $MACHINE/pid
@@ -58,7 +60,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-/** The sections whose commands operate one cluster, in the order of its life. */
+/** The guide sections to run against one cluster, in the order of its lifecycle. */
 const steps = [
   "guides/deploying.md#Install",
   "guides/etcd.md#Move from etcd",
@@ -82,7 +84,7 @@ async function sectionOf(step: string): Promise<string> {
   return section;
 }
 
-test("every step can be run as written", async () => {
+test("every step in the operator guides runs as written", async () => {
   const document = (await Promise.all(steps.map(sectionOf))).join("\n");
   const blocks = [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text = ""]) => text);
   const script = blocks.map(

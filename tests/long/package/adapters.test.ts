@@ -1,6 +1,9 @@
 /**
- * The adapters with real nodes and the packages that they are for. The packages are installed into an empty folder. Keyv
- * has a test suite for stores, which runs here. unstorage does not publish its tests; those here make the same claims.
+ * Tests the adapters against real nodes and the third-party packages that they plug into, which are
+ * installed into an empty folder.
+ *
+ * Keyv publishes a test suite for stores, and it runs here. unstorage does not publish its tests,
+ * so the tests here check the same behavior.
  */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "bun:test";
 import { cpSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -52,7 +55,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-describe.skipIf(isSkipped)("keyv: its test suite", async () => {
+describe.skipIf(isSkipped)("Keyv's own test suite", async () => {
   if (isSkipped) return;
   const { default: keyvTestSuite, keyvIteratorTests } = await load("@keyv/test-suite");
   const { default: Keyv } = await load("keyv");
@@ -64,7 +67,7 @@ describe.skipIf(isSkipped)("keyv: its test suite", async () => {
 });
 
 describe.skipIf(isSkipped)("node-cron", () => {
-  test("of two instances, one executes each run", async () => {
+  test("only one of two instances executes each scheduled run", async () => {
     const { schedule } = await load("node-cron");
     const other = await connect({
       nodes: `127.0.0.1:${basePort + 1}`,
@@ -90,7 +93,7 @@ describe.skipIf(isSkipped)("node-cron", () => {
     expect(new Set(executed).size).toBe(executed.length);
   });
 
-  test("without the cluster, no instance executes the job", async () => {
+  test("no instance executes the job while the cluster is unreachable", async () => {
     const alone = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
     expect(runCoordinator(alone).shouldRun("job:now", 1000)).rejects.toThrow("no node answered");
     alone.close();
@@ -103,7 +106,7 @@ describe.skipIf(isSkipped)("unstorage", () => {
     return createStorage({ driver: boatDriver({ boat, prefix }) });
   };
 
-  test("items are stored, listed by their base, and removed", async () => {
+  test("items can be stored, listed by base and removed", async () => {
     const storage = await open("items/");
     await storage.setItem("a:text", "one");
     await storage.setItem("a:b:json", { two: [2] });
@@ -122,7 +125,7 @@ describe.skipIf(isSkipped)("unstorage", () => {
     expect(await storage.getKeys()).toEqual([]);
   });
 
-  test("an item with a TTL is removed by the cluster, and a watch reports it", async () => {
+  test("the cluster removes an item when its TTL expires, and a watch reports the removal", async () => {
     const storage = await open("watched/");
     const events: string[] = [];
     const unwatch = await storage.watch((event: string, key: string) => {
@@ -136,7 +139,9 @@ describe.skipIf(isSkipped)("unstorage", () => {
   });
 });
 
-/** Fails the type check if an adapter does not have the interface of its package. */
+/**
+ * Source code that fails the type check if an adapter does not implement its package's interface.
+ */
 const interfaces = `
   import type { KeyvStoreAdapter } from "keyv";
   import type { RunCoordinator } from "node-cron";
@@ -149,7 +154,7 @@ const interfaces = `
   export const cron = (boat: Boat): RunCoordinator => runCoordinator(boat);
   export const unstorage = (boat: Boat): Driver => boatDriver({ boat });`;
 
-test.skipIf(isSkipped)("the adapters in docs/reference/adapters.md run", async () => {
+test.skipIf(isSkipped)("the examples in docs/reference/adapters.md run", async () => {
   const run = async (...words: string[]): Promise<string> => {
     const env = {
       ...process.env,
@@ -166,7 +171,7 @@ test.skipIf(isSkipped)("the adapters in docs/reference/adapters.md run", async (
   const examples = await examplesIn("reference/adapters.md");
   const files = examples.map((_, at) => `example${at}.ts`);
   for (const [at, code] of examples.entries()) {
-    // The clients stay open, so the programs would not end.
+    // The examples leave their clients open, so they would never exit on their own.
     writeFileSync(join(folder, files[at]!), `${code}\nprocess.exit();\n`);
   }
   writeFileSync(join(folder, "interfaces.ts"), interfaces);
@@ -184,43 +189,46 @@ test.skipIf(isSkipped)("the adapters in docs/reference/adapters.md run", async (
   expect(keyv).toContain('user: "Ada"');
 });
 
-test.skipIf(isSkipped)("the adapters work with the lowest version in each peer range", async () => {
-  await buildLibrary();
-  const library = join(import.meta.dir, "../../../dist/library");
-  const { peerDependencies } = await Bun.file(join(library, "package.json")).json();
-  const lowest = Object.entries(peerDependencies).map(([name, range]) => {
-    const [major, minor = 0, patch = 0] = range.match(/\d+/g);
-    return `${name}@${major}.${minor}.${patch}`;
-  });
-  const user = new UserFolder(temporaryFolder(), {
-    ...process.env,
-    RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,
-    RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
-  });
-  await user.call(process.execPath, "add", "--ignore-scripts", ...lowest);
-  cpSync(library, join(user.path, "node_modules", "rusty-boat"), { recursive: true });
-  const [cron, storage, keyv, tracing] = await examplesIn("reference/adapters.md");
-  const run = async (code: string): Promise<string> => {
-    writeFileSync(join(user.path, "example.ts"), `${code}\nprocess.exit();\n`);
-    return user.call(process.execPath, "example.ts");
-  };
-  const everySecond = cron.replace("0 3 * * *", "* * * * * *");
-  const untilRun = `const [task] = cron.getTasks().values();
+test.skipIf(isSkipped)(
+  "the adapters work with the lowest version in each peer dependency range",
+  async () => {
+    await buildLibrary();
+    const library = join(import.meta.dir, "../../../dist/library");
+    const { peerDependencies } = await Bun.file(join(library, "package.json")).json();
+    const lowest = Object.entries(peerDependencies).map(([name, range]) => {
+      const [major, minor = 0, patch = 0] = range.match(/\d+/g);
+      return `${name}@${major}.${minor}.${patch}`;
+    });
+    const user = new UserFolder(temporaryFolder(), {
+      ...process.env,
+      RUSTY_BOAT_URL: `127.0.0.1:${basePort}`,
+      RUSTY_BOAT_SECRET_FILE: cluster.secretFile,
+    });
+    await user.call(process.execPath, "add", "--ignore-scripts", ...lowest);
+    cpSync(library, join(user.path, "node_modules", "rusty-boat"), { recursive: true });
+    const [cron, storage, keyv, tracing] = await examplesIn("reference/adapters.md");
+    const run = async (code: string): Promise<string> => {
+      writeFileSync(join(user.path, "example.ts"), `${code}\nprocess.exit();\n`);
+      return user.call(process.execPath, "example.ts");
+    };
+    const everySecond = cron.replace("0 3 * * *", "* * * * * *");
+    const untilRun = `const [task] = cron.getTasks().values();
       await new Promise((resolve) => task.once("execution:finished", resolve));`;
-  expect(await run(everySecond + untilRun)).toContain("only this instance");
-  expect(await run(storage)).toContain("blue");
-  // The ES module of Keyv 5.0.0 fails to load, with any store.
-  const requiresKeyv = keyv.replace('import Keyv from "keyv"', 'const Keyv = require("keyv")');
-  expect(await run(requiresKeyv)).toContain('user: "Ada"');
-  const tracedJob = `const boat = await (await import("rusty-boat")).connect();
+    expect(await run(everySecond + untilRun)).toContain("only this instance");
+    expect(await run(storage)).toContain("blue");
+    // Keyv 5.0.0's ES module fails to load regardless of the store, so use `require`.
+    const requiresKeyv = keyv.replace('import Keyv from "keyv"', 'const Keyv = require("keyv")');
+    expect(await run(requiresKeyv)).toContain('user: "Ada"');
+    const tracedJob = `const boat = await (await import("rusty-boat")).connect();
       await boat.put("traced", "call");
       const queue = boat.queue("lowest");
       await queue.add("traced job");
       console.log(await new Promise((resolve) => queue.work(({ data }) => resolve(data))));`;
-  expect(await run(tracing + tracedJob)).toContain("traced job");
-});
+    expect(await run(tracing + tracedJob)).toContain("traced job");
+  },
+);
 
-test("OpenTelemetry: a request and its job in another process are one trace, and the retry links to it", async () => {
+test("OpenTelemetry: a request and its job in another process share one trace, and the retry links to it", async () => {
   const spansOf = async (role: string) => {
     const program = join(import.meta.dir, "../../harness/traced-program.ts");
     const words = [program, role, `127.0.0.1:${basePort}`, cluster.secretFile];
