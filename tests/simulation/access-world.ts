@@ -1,7 +1,10 @@
 /**
- * Named keys in the simulator, with all its faults. An operator creates and revokes keys, also again under the same name and with other
- * rights. Their holders read, write and watch inside and outside of their rights. Each value names its true writer, and the model
- * decides from the committed log whether that writer was permitted.
+ * Simulates named keys under all faults.
+ *
+ * An operator creates and revokes keys, and sometimes recreates a key under the same name with
+ * different rights. The keys' holders read, write and watch both inside and outside their rights.
+ * Each value identifies its real writer, and the model uses the committed log to decide whether
+ * that write was permitted.
  */
 import { formatAddress } from "../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
@@ -37,14 +40,19 @@ type Life = {
   revokedTime: number;
 };
 
-/** A key expires by the time of day of the node that gets the request (docs/reference/security.md). */
+/**
+ * Returns whether the plan includes wrong clocks. This matters because a key expires by the wall
+ * clock of the node that receives the request (docs/reference/security.md).
+ */
 const hasWrongClocks = (plan): boolean => plan.faultRates["wrong-time"] > 0;
 
 class AccessModel {
   now = (): number => 0;
-  /** By the id of the key. */
+  /** The lifetime of each named key, by key ID. */
   readonly lives = new Map<string, Life>();
-  /** The values that may be in the store, with the first entry that may have written them. */
+  /**
+   * The values that may be in the store, each with the first log entry that may have written it.
+   */
   readonly permitted = new Map<string, { index: number; author: string }>();
   readonly counts = { created: 0, revoked: 0, writesBehindRevocation: 0 };
   readonly #requests = new Set<string>();
@@ -55,7 +63,7 @@ class AccessModel {
     const { operation, session, sequence } = command;
     const put = operation.kind === "txn" ? operation.success[0] : operation;
     if (put.kind === "put") return this.#onPut(put, index);
-    // Only the first entry of a request counts.
+    // A retried request can be in the log more than once, and only its first entry takes effect.
     if (this.#requests.has(`${session}-${sequence}`)) return;
     this.#requests.add(`${session}-${sequence}`);
     if (operation.kind !== "access") return;
@@ -250,7 +258,7 @@ class AccessClients implements SimulatedClients {
     });
   }
 
-  /** A denial must be true. */
+  /** Checks that the reason given for a denial is true. */
   #checkDenial(holder: Holder, key: string, { kind }): void {
     const isTrue = {
       keys: !key.startsWith(holder.prefix),
@@ -281,7 +289,7 @@ class AccessClients implements SimulatedClients {
       );
   }
 
-  // New holders replace the old ones, and no request is repeated.
+  // These hooks do nothing, because new holders replace the old ones and no request is retried.
   readonly canReach = () => true;
   readonly restartClient = () => {};
   readonly requestFromAll = () => () => null;
@@ -289,7 +297,7 @@ class AccessClients implements SimulatedClients {
 }
 
 export function runAccess(seed: number) {
-  // The model has no limits of sessions.
+  // Use the default store limits, because the model does not implement session limits.
   const plan = { ...drawPlan(seed), storeLimits, raisedLimits: {} };
   const world = new World(plan, { createModel: () => new AccessModel() });
   world.model.now = () => world.now;

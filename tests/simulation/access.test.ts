@@ -1,13 +1,16 @@
-/** Named keys under all faults. `ACCESS_SEEDS=1..500 bun test tests/simulation/access.test.ts` runs more seeds. */
+/**
+ * Tests named keys under all faults. `ACCESS_SEEDS=1..500 bun test tests/simulation/access.test.ts`
+ * runs more seeds.
+ */
 import { expect, test } from "bun:test";
 import { runAccess } from "./access-world.ts";
 
 const [first, last] = (process.env["ACCESS_SEEDS"] ?? "9..20").split("..").map(Number);
 
-test(`keys that are created and revoked under faults keep their rights, for the seeds ${first} to ${last}`, () => {
+test(`access rights are enforced while keys are created and revoked under faults, for seeds ${first} to ${last}`, () => {
   const totals: Record<string, number> = {};
   const failures: string[] = [];
-  // Any change of the code changes the runs, so further seeds are added until each case has occurred.
+  // Any code change alters the runs, so keep adding seeds until every case has occurred.
   const lacksCase = () => Object.values(totals).includes(0);
   for (let seed = first; seed <= last || (lacksCase() && seed <= last + 50); seed++) {
     const { failure, counts } = runAccess(seed);

@@ -1,4 +1,7 @@
-/** What the servers of a simulated cluster record about elections, writes, replaced entries and links. */
+/**
+ * Tests the activity that the servers of a simulated cluster record about elections, writes,
+ * replaced entries and links.
+ */
 import { expect, test } from "bun:test";
 import { formatAddress } from "../../src/base/address.ts";
 import { must } from "../../src/base/assert.ts";
@@ -29,7 +32,7 @@ const eventsOf = <Kind extends ActivityEvent["kind"]>(
 ): readonly EventOf<Kind>[] =>
   events.filter((event): event is EventOf<Kind> => event.kind === kind);
 
-/** All recorded events, requested like a client does. */
+/** Returns all recorded events, fetching them page by page as a client would. */
 function allEvents(server: SimServer): readonly ActivityEvent[] {
   const events: ActivityEvent[] = [];
   let activity = activityOf(server);
@@ -52,7 +55,7 @@ function startCluster(servers: number, seed = 1) {
   return { cluster, leader, followers };
 }
 
-test("the path of a write can be read from the recorded progress of the servers", () => {
+test("a write can be traced through the progress events that the servers record", () => {
   const { cluster, leader, followers } = startCluster(3);
   const request = cluster.client().submit(put("color"));
   expect(cluster.runUntil(() => request.result !== null, 1000)).toBe(true);
@@ -130,7 +133,7 @@ test("replaced entries are recorded", () => {
   expect(replaced?.entries?.from).toBe(indexAfter(lost));
 });
 
-test("a link that is cut in one direction is silent at its end, also between followers", () => {
+test("a link that is cut in one direction shows as silent at the receiving end, even between followers", () => {
   const { cluster, leader, followers } = startCluster(3);
   const [from, to] = [must(followers[0], "two followers"), must(followers[1], "two followers")];
   cluster.clock.advance(3000);
@@ -149,7 +152,7 @@ test("a link that is cut in one direction is silent at its end, also between fol
   expect(linkOf(to, from)).toMatchObject({ lostProbes: 5 });
 });
 
-test("a busy server records a bounded number of events, and every step of sampled entries", () => {
+test("a busy server records a bounded number of events, but every step of the sampled entries", () => {
   const { cluster, leader } = startCluster(1);
   const client = cluster.client();
   const { sampledIndexes, burstMax, perSecond } = progressLimits;
@@ -170,7 +173,7 @@ test("a busy server records a bounded number of events, and every step of sample
   expect(steps(sampled)).toEqual([sampled, sampled, sampled]);
 });
 
-test("responses are bounded, and the next one continues where the last has ended", () => {
+test("responses are limited in size, and each one continues where the previous one ended", () => {
   const { cluster, leader } = startCluster(1);
   const client = cluster.client();
   for (let at = 0; at < 400; at++) {
@@ -186,7 +189,7 @@ test("responses are bounded, and the next one continues where the last has ended
   expect(events.map(({ at }) => at)).toEqual(events.map(({ at }) => at).sort((a, b) => a - b));
 });
 
-test("a client without a key gets the activity of a node", () => {
+test("a client without a key can read a node's activity", () => {
   const { cluster, leader } = startCluster(3);
   const { clock, network, random } = cluster;
   const nodes = [{ id: leader.id, address: cluster.addressOf(leader.id) }];

@@ -1,4 +1,4 @@
-/** The files of a backup belong to one store. */
+/** Checks that a backup never mixes the files of different stores. */
 import { afterEach, expect, setSystemTime, test } from "bun:test";
 import { chooseStore } from "../../src/backup/target.ts";
 import { formatStoreId, type Revision } from "../../src/base/ids.ts";
@@ -22,7 +22,10 @@ async function idOf({ store }: World): Promise<number> {
   return reply.kind === "identity" ? reply.identity.id : Number.NaN;
 }
 
-/** Makes the store a successor, as a restore does. Returns the function that ends the restore. */
+/**
+ * Starts a restore, which makes the store a successor of `parent` unless that is null. Returns a
+ * function that finishes the restore.
+ */
 async function beginRestore({ store }: World, parent: number | null) {
   const knownRevision = 100 as Revision;
   const successor =
@@ -34,7 +37,9 @@ async function beginRestore({ store }: World, parent: number | null) {
   return () => store.request({ kind: "restore-end", mark: "test" });
 }
 
-/** A store whose backup has a full copy with a=1, and a change to a=2. */
+/**
+ * Creates a store with a running backup, which contains a full copy with a=1 and a change to a=2.
+ */
 async function production({ hasNoId = false } = {}) {
   const world = await createWorld();
   world.faults.hasNoId = hasNoId;
@@ -51,7 +56,7 @@ const compact = async ({ store, put }: World): Promise<unknown> => {
   return store.request({ kind: "compact", revision: await put("z", "1") });
 };
 
-/** What another store can look like. */
+/** Functions that set up different kinds of unrelated store. */
 const strangers: Record<string, (world: World) => Promise<unknown>> = {
   "an empty store": async () => undefined,
   "a store with other values": async ({ put }) => {
@@ -72,7 +77,7 @@ const levels = [
 const cases = Object.keys(strangers).flatMap((name) => levels.map((one) => ({ name, ...one })));
 
 test.each(cases)(
-  "$name, with $ours, is refused on a target with $theirs",
+  "$name that has $ours is rejected by a target whose store has $theirs",
   async ({ name, theirs, ours }) => {
     const { running, files } = await production({ hasNoId: theirs === "no id" });
     await running.stop();
@@ -88,7 +93,7 @@ test.each(cases)(
 );
 
 test.each(Object.keys(strangers))(
-  "a running backup waits while %s has replaced its own, and follows the restored one",
+  "a running backup waits if %s replaces its store, and resumes after a restore",
   async (name) => {
     const world = await production();
     const [parent, before] = [await idOf(world), [...world.files.keys()]];
@@ -108,7 +113,7 @@ test.each(Object.keys(strangers))(
 );
 
 test.each(cases.filter((one) => one.theirs === "no id" && one.ours === "no id"))(
-  "$name, with $ours, ends a backup under which it replaces the store",
+  "a running backup fails if $name that has $ours replaces its store",
   async ({ name, theirs }) => {
     const world = await production({ hasNoId: theirs === "no id" });
     await world.running.stop();
@@ -124,7 +129,7 @@ test.each(cases.filter((one) => one.theirs === "no id" && one.ours === "no id"))
 );
 
 test.each([1, 2, 3, 4, 5, 6, 7, 8])(
-  "no file has keys of a store that comes before read %d",
+  "if the store is replaced just before read %d, none of the new store's keys reach the backup",
   async (count) => {
     for (const call of ["once", "catchUp"] as const) {
       const world = await production();
@@ -143,7 +148,7 @@ test.each([1, 2, 3, 4, 5, 6, 7, 8])(
   },
 );
 
-test("a store with the same keys at the same revisions is refused", async () => {
+test("a different store is rejected even if it has the same keys at the same revisions", async () => {
   const [first, twin] = [await production(), await production()];
   await first.running.stop();
   Object.assign(first.address, twin.address);
@@ -155,7 +160,7 @@ test("a store with the same keys at the same revisions is refused", async () => 
   );
 });
 
-test("the files of a store that has never had a key do not keep another one out", async () => {
+test("the backup of a store that never had a key does not block another store", async () => {
   const blank = await createWorld();
   await blank.create().backup.once();
   const world = await createWorld(blank.files);
@@ -165,12 +170,12 @@ test("the files of a store that has never had a key do not keep another one out"
 });
 
 test.each([false, true])(
-  "a running backup follows a successor, apart from its parent (no id: %p)",
+  "a running backup follows a successor store and keeps its files separate from the parent's (no ID: %p)",
   async (hasNoId) => {
     const world = await production({ hasNoId });
     const { files, target, load, faults, events } = world;
     const parent = hasNoId ? 0 : await idOf(world);
-    // The last change of the lost store is only in the memory of the backup.
+    // The lost store's last change exists only in the backup's memory.
     faults.room = 0;
     const last = await world.put("a", "3");
     await until("the change is fetched", () => events.includes("failed"));
@@ -200,14 +205,15 @@ test.each([false, true])(
     expect(await load(moment, await chooseStore(target, { moment }))).toBe("a=3 customer=Ann");
 
     setSystemTime(Date.now() + 61_000);
-    // The first of its two removals takes the parent, and the first copy of the successor.
+    // This run prunes twice. The first pass removes the parent's files and the successor's first
+    // copy.
     await successor.create({ keepMs: 60_000 }).backup.once();
     expect(successor.events.slice(2)).toEqual(["beside", "removed", "full"]);
     expect([parentFiles.filter((name) => files.has(name)), await load()]).toEqual([[], "b=1"]);
   },
 );
 
-test("no backup takes a store during a restore, and its revisions cannot be restored", async () => {
+test("no backup runs during a restore, and the revisions written midway are not restore points", async () => {
   const world = await production();
   const { running, files, load } = world;
   const endRestore = await beginRestore(world, null);
@@ -227,7 +233,7 @@ test("no backup takes a store during a restore, and its revisions cannot be rest
 });
 
 test.each(["runs", "is stopped"])(
-  "files without an id are continued after an upgrade while the backup %s",
+  "a backup without a store ID continues if the cluster is upgraded while the backup %s",
   async (when) => {
     const world = await production({ hasNoId: true });
     const { load, names, faults } = world;
@@ -251,7 +257,7 @@ test.each(["runs", "is stopped"])(
   },
 );
 
-test("a store without an id continues its files after a gap, because it still has one of their keys", async () => {
+test("a store without an ID continues its backup after a gap if it still has one of the backed-up keys", async () => {
   const world = await production({ hasNoId: true });
   await world.running.stop();
   await world.store.request({ kind: "delete", key: "a" });
@@ -264,21 +270,27 @@ test("a store without an id continues its files after a gap, because it still ha
 test.each([
   ["an upgraded store", 4, "continued"],
   ["a store that has always had an id", 0, "backup-of-other-store"],
-])("after a gap, %s with a key of files without an id: %p, %s", async (_, until, end) => {
-  const world = await production({ hasNoId: true });
-  await world.running.stop();
-  await compact(world);
-  Object.assign(world.faults, { hasNoId: false, unnamedUntil: until });
-  const once = world.create().backup.once();
-  expect(
-    await once.then(
-      () => "continued",
-      ({ details }) => details.code,
-    ),
-  ).toBe(end);
-});
+])(
+  "after a gap in a backup without an ID, %s that shares a key with it (no ID until revision %p) yields: %s",
+  async (_, until, end) => {
+    const world = await production({ hasNoId: true });
+    await world.running.stop();
+    await compact(world);
+    Object.assign(world.faults, { hasNoId: false, unnamedUntil: until });
+    const once = world.create().backup.once();
+    expect(
+      await once.then(
+        () => "continued",
+        ({ details }) => details.code,
+      ),
+    ).toBe(end);
+  },
+);
 
-/** The keys of the full copy are gone, and the last file has only deletes. */
+/**
+ * Creates a backup in which all keys of the full copy have been deleted, and whose last file
+ * contains only deletes.
+ */
 async function endingWithDelete(kept: readonly string[]) {
   const world = await production({ hasNoId: true });
   for (const key of kept) await world.running.save(key, "1");
@@ -296,7 +308,7 @@ test.each([
   { kept: [], isCompacted: false },
   { kept: [], isCompacted: true },
 ])(
-  "files that end with a delete are continued after an upgrade: %j",
+  "a backup that ends with a delete continues after an upgrade: %j",
   async ({ kept, isCompacted }) => {
     const world = await endingWithDelete(kept);
     if (isCompacted) await compact(world);
@@ -307,7 +319,7 @@ test.each([
 );
 
 test.each([false, true])(
-  "files that end with a delete refuse another store (compacted: %p)",
+  "a backup that ends with a delete rejects another store (compacted: %p)",
   async (isCompacted) => {
     const { files } = await endingWithDelete(["color"]);
     const other = await createWorld(files);

@@ -1,4 +1,4 @@
-/** Runs the service of docs/guides/http-service.md on Node.js, with the built library. */
+/** Runs the service from docs/guides/http-service.md on Node.js, with the built library. */
 import { afterEach, beforeAll, describe, expect, test } from "bun:test";
 import { once } from "node:events";
 import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -23,7 +23,10 @@ function createProject() {
   return folder;
 }
 
-/** A webhook that records each delivery, and responds with the status that `respond` returns. */
+/**
+ * Starts a webhook receiver that records each delivery and responds with the status that `respond`
+ * returns.
+ */
 function startReceiver(respond) {
   const deliveries = [];
   const server = Bun.serve({
@@ -71,7 +74,7 @@ async function startService(folder, receiver) {
   return { child, port, request, waitFor, finalStateOf };
 }
 
-describe.skipIf(lacksProgram("node"))("the HTTP service of the manual", () => {
+describe.skipIf(lacksProgram("node"))("the HTTP service from the guide", () => {
   beforeAll(buildLibrary);
 
   test("delivers each event once, retries errors, and rejects bad requests", async () => {
@@ -100,7 +103,7 @@ describe.skipIf(lacksProgram("node"))("the HTTP service of the manual", () => {
   });
 
   test.skipIf(process.platform === "win32")(
-    "finishes its open request and its running job after SIGTERM",
+    "finishes its in-flight request and its running job after SIGTERM",
     async () => {
       const started = Promise.withResolvers();
       const mayFinish = Promise.withResolvers();
@@ -113,7 +116,7 @@ describe.skipIf(lacksProgram("node"))("the HTTP service of the manual", () => {
       await service.request("/events/running", "first");
       await started.promise;
 
-      // "100 Continue" proves that the server has begun the request, whose body is still missing.
+      // "100 Continue" shows that the server has started the request and is waiting for its body.
       const socket = connect(service.port, "127.0.0.1");
       const headers = "Host: localhost\r\nExpect: 100-continue\r\nContent-Length: 6";
       socket.write(`PUT /events/open HTTP/1.1\r\n${headers}\r\n\r\n`);

@@ -1,6 +1,6 @@
 /**
- * The installation from a git URL, with the real package managers. The repository is a copy of the working tree. The
- * dependencies come from the registry that the machine is configured for.
+ * Tests installation from a git URL with the real package managers. The repository is a copy of the
+ * working tree, and the dependencies come from the machine's configured registry.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cpSync, existsSync, readdirSync, rmSync } from "node:fs";
@@ -25,7 +25,10 @@ const isSkipped =
   lacks("a git checkout", existsSync(join(root, ".git")));
 const testInstallation = test.concurrent.skipIf(isSkipped);
 
-/** A user's shell has neither the settings of `npm test` nor the tools of this checkout. */
+/**
+ * The environment of a user's shell, without the variables that `npm test` sets or this checkout's
+ * tools on the PATH.
+ */
 const env = {
   ...Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !/^npm_(?!config_registry)/.test(name)),
@@ -44,7 +47,7 @@ beforeAll(async () => {
       cpSync(join(root, file), join(repository, file));
   }
   const author = ["-c", "user.name=test", "-c", "user.email=test@localhost"];
-  // Without compression and deltas, each clone saves seconds.
+  // Turning off compression and deltas saves seconds on each clone.
   await Bun.$`git init -q && git config core.compression 0 && git config pack.window 0 && git add . && git ${author} commit -q --no-gpg-sign -m copy`
     .cwd(repository)
     .quiet();
@@ -52,14 +55,15 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-// That entry point needs its optional peer. adapters.test.ts loads both.
+// The OpenTelemetry entry point needs its optional peer dependency, so adapters.test.ts loads it
+// instead.
 const specifiers = Object.keys(entryPoints)
   .filter((entry) => entry !== "./opentelemetry")
   .map((entry) => `rusty-boat${entry.slice(1)}`);
 const loadAll = `for (const name of ${JSON.stringify(specifiers)}) { require(name); import(name); }`;
 
-test("the lockfile has a checksum of each package, and no address of a registry", () => {
-  // The root and the workspace are folders of the repository.
+test("the lockfile has a checksum for every package and no registry URLs", () => {
+  // Skip the root and the workspace, which are folders in the repository.
   const packages = Object.entries(lockfile.packages).filter(
     ([path, entry]) => path.startsWith("node_modules/") && !("link" in entry),
   );
@@ -68,7 +72,7 @@ test("the lockfile has a checksum of each package, and no address of a registry"
   expect(wrong.map(([path]) => path)).toEqual([]);
 });
 
-test("the root of the repository has each entry point of the library", () => {
+test("the root package.json exports every entry point of the library", () => {
   const entries = Object.keys(entryPoints);
   expect(Object.keys(manifest.exports)).toEqual([...entries, "./package.json"]);
   expect(Object.keys(manifest.typesVersions["*"])).toEqual(
@@ -76,7 +80,7 @@ test("the root of the repository has each entry point of the library", () => {
   );
 });
 
-testInstallation("npm installs the command and the library from git", async () => {
+testInstallation("npm installs the CLI and the library from git", async () => {
   const user = new UserFolder(join(folder, "npm"), env);
   await user.call("npm", "install", "--allow-git=root", url);
   await user.call(node, "-e", loadAll);
@@ -88,9 +92,9 @@ testInstallation("npm installs the command and the library from git", async () =
   });
 });
 
-// It builds twice, and takes a minute of processor time.
+// This test builds twice and takes a minute of CPU time.
 if (isSoak)
-  testInstallation("npm installs the command globally from git", async () => {
+  testInstallation("npm installs the CLI globally from git", async () => {
     const user = new UserFolder(join(folder, "global"), env);
     const prefix = join(folder, "prefix");
     await user.call("npm", "install", "--allow-git=root", "--global", `--prefix=${prefix}`, url);
@@ -101,28 +105,31 @@ if (isSoak)
     await library.call(node, "-e", loadAll);
   });
 
-testInstallation("without a build script, the first command builds", async () => {
-  const user = new UserFolder(join(folder, "bun"), env);
-  await user.call(bun, "add", url);
-  const installed = join(user.path, "node_modules", "rusty-boat");
-  expect(existsSync(join(installed, "dist"))).toBe(false);
-  await user.call(bun, "-e", loadAll);
+testInstallation(
+  "if the installation skips the build script, the first command runs the build",
+  async () => {
+    const user = new UserFolder(join(folder, "bun"), env);
+    await user.call(bun, "add", url);
+    const installed = join(user.path, "node_modules", "rusty-boat");
+    expect(existsSync(join(installed, "dist"))).toBe(false);
+    await user.call(bun, "-e", loadAll);
 
-  const onlyNode = new UserFolder(join(folder, "only-node"), { PATH: join(folder, "only-node") });
-  const { exit, stderr } = await onlyNode.attempt(
-    node,
-    join(installed, manifest.bin["rusty-boat"]),
-  );
-  expect(exit).toBe(1);
-  expect(stderr).toContain(`npm install --no-save bun@${manifest.devDependencies.bun}`);
+    const onlyNode = new UserFolder(join(folder, "only-node"), { PATH: join(folder, "only-node") });
+    const { exit, stderr } = await onlyNode.attempt(
+      node,
+      join(installed, manifest.bin["rusty-boat"]),
+    );
+    expect(exit).toBe(1);
+    expect(stderr).toContain(`npm install --no-save bun@${manifest.devDependencies.bun}`);
 
-  const command = [bun, "x", "--bun", "rusty-boat"];
-  const versions = await Promise.all([1, 2].map(() => user.call(...command, "--version")));
-  expect(versions).toEqual([1, 2].map(() => `rusty-boat ${manifest.version}\n`));
-  await user.call(node, "-e", loadAll);
-  await user.followReadme({ command, runtime: bun, basePort: await freePorts() });
+    const command = [bun, "x", "--bun", "rusty-boat"];
+    const versions = await Promise.all([1, 2].map(() => user.call(...command, "--version")));
+    expect(versions).toEqual([1, 2].map(() => `rusty-boat ${manifest.version}\n`));
+    await user.call(node, "-e", loadAll);
+    await user.followReadme({ command, runtime: bun, basePort: await freePorts() });
 
-  // As after `npm pack` on another machine.
-  await Bun.write(join(installed, "dist", "platform"), "another-platform");
-  expect((await user.attempt(...command, "--version")).stderr).toContain("built dist/rusty-boat");
-});
+    // Simulate a package that `npm pack` built on another platform.
+    await Bun.write(join(installed, "dist", "platform"), "another-platform");
+    expect((await user.attempt(...command, "--version")).stderr).toContain("built dist/rusty-boat");
+  },
+);

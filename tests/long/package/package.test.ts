@@ -1,6 +1,6 @@
 /**
- * The npm package, installed into an empty folder: the documented examples on each runtime and with each test runner that is
- * installed.
+ * Installs the npm package into an empty folder, and runs the documented examples on every
+ * available runtime and test runner.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cpSync, existsSync, rmSync, writeFileSync } from "node:fs";
@@ -24,7 +24,7 @@ const root = join(import.meta.dir, "../../..");
 const folder = temporaryFolder();
 const basePort = await freePorts();
 
-/** Installs a program from npm; null if that is impossible. */
+/** Installs a program from npm. Returns its path, or null if the installation fails. */
 const install = (name: string, program = name.replace(/@.*/, "")): string | null => {
   const { success } = Bun.spawnSync([process.execPath, "add", "--trust", name], { cwd: folder });
   return lacks(`${name} from npm`, success) ? null : join(folder, "node_modules", ".bin", program);
@@ -53,7 +53,7 @@ async function run(command: readonly string[], env: Record<string, string> = {})
   return stdout + stderr;
 }
 
-/** Writes a program as JavaScript that Node.js 20 understands. */
+/** Compiles a TypeScript program to a JavaScript file that Node.js 20 can run. */
 async function writeProgram(file: string, typescript: string): Promise<void> {
   const source = join(folder, file.replace(/js$/, "ts"));
   writeFileSync(source, typescript);
@@ -75,7 +75,7 @@ beforeAll(async () => {
     join(root, "dist", "library"),
   ]);
   await run([process.execPath, "add", ...new Bun.Glob("*.tgz").scanSync(folder)]);
-  // The optional peer of rusty-boat/opentelemetry.
+  // Add the optional peer dependency of rusty-boat/opentelemetry.
   const peer = join("node_modules", "@opentelemetry", "api");
   cpSync(join(root, peer), join(folder, peer), { recursive: true });
   await writeProgram("library.js", await libraryProgram());
@@ -83,11 +83,11 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-test("docs/reference has all exports with their comments, all commands and all metrics", async () => {
+test("docs/reference lists every export with its comment, every command and every metric", async () => {
   await run([process.execPath, join(root, "scripts", "build", "reference.ts"), "--check"]);
 });
 
-test("the package has every page of the manual", () => {
+test("the package contains every page of the manual", () => {
   const pages = [...new Bun.Glob("docs/**/*.md").scanSync(root), "README.md", "CHANGELOG.md"];
   const installed = join(folder, "node_modules", "rusty-boat");
   expect(pages.filter((page) => !existsSync(join(installed, page)))).toEqual([]);
@@ -100,7 +100,7 @@ const runtimes = [
 ] as const;
 
 for (const [name, command] of runtimes) {
-  test.skipIf(command === null)(`the examples of the library run on ${name}`, async () => {
+  test.skipIf(command === null)(`the library examples run on ${name}`, async () => {
     const output = await run([...command!, "library.js"]);
     expect(output).toContain("only this process deploys now");
     expect(output).toContain("worker-1 false");
@@ -116,14 +116,14 @@ for (const [name, command] of runtimes) {
 
 test.skipIf(node === null)("the tutorial runs in an empty folder", async () => {
   await buildExecutable();
-  // The package is installed in the folder above.
+  // The package is installed in the parent folder.
   const env = { ...process.env, RUSTY_BOAT_BASE_PORT: `${basePort + 31}` };
   await new UserFolder(join(folder, "tutorial"), env).followTutorial([executable]);
 });
 
 const tarball = (): string => [...new Bun.Glob("*.tgz").scanSync(folder)][0]!;
 
-test.skipIf(publint === null)("publint finds no fault", async () => {
+test.skipIf(publint === null)("publint finds no problems", async () => {
   expect(await run([publint!, "--strict", tarball()])).toContain("All good");
 });
 
@@ -169,28 +169,34 @@ const sameClasses = `
   console.log(require("rusty-boat/package.json").name);`;
 
 for (const [name, command] of runtimes) {
-  test.skipIf(command === null)(`import and require give the same classes on ${name}`, async () => {
-    writeFileSync(join(folder, "same-classes.js"), sameClasses);
-    expect(await run([...command!, "same-classes.js"])).toBe("rusty-boat\n");
-  });
+  test.skipIf(command === null)(
+    `import and require return the same classes on ${name}`,
+    async () => {
+      writeFileSync(join(folder, "same-classes.js"), sameClasses);
+      expect(await run([...command!, "same-classes.js"])).toBe("rusty-boat\n");
+    },
+  );
 }
 
-test.skipIf(node === null)("require needs nothing that Node.js 20.15 lacks", async () => {
-  const program = `delete process.getBuiltinModule;
+test.skipIf(node === null)(
+  "require works without the features that Node.js 20.15 lacks",
+  async () => {
+    const program = `delete process.getBuiltinModule;
       require("rusty-boat/testing").testCluster().then((cluster) => console.log(cluster.now > 0));`;
-  const flag = "--no-experimental-require-module";
-  const hasFlag = Bun.spawnSync([node!, flag, "-e", "0"]).success;
-  expect(await run([node!, ...(hasFlag ? [flag] : []), "-e", program])).toBe("true\n");
-});
+    const flag = "--no-experimental-require-module";
+    const hasFlag = Bun.spawnSync([node!, flag, "-e", "0"]).success;
+    expect(await run([node!, ...(hasFlag ? [flag] : []), "-e", program])).toBe("true\n");
+  },
+);
 
-test.skipIf(esbuild === null)("an application that is bundled as an ES module runs", async () => {
+test.skipIf(esbuild === null)("an application bundled as an ES module runs", async () => {
   const flags = ["--bundle", "--platform=node", "--format=esm", "--outfile=bundled.js"];
   await run([esbuild!, ...flags, "library.js"]);
   expect(await run([node!, "bundled.js"])).toContain("only this process deploys now");
 });
 
 test.skipIf(esbuild === null)(
-  "an embedded node keeps its data between Node.js, Bun and a bundle",
+  "an embedded node keeps its data across Node.js, Bun and a bundle",
   async () => {
     const program = "embedded.js";
     writeFileSync(join(folder, program), embeddedExamples()[0]!);
@@ -224,14 +230,14 @@ test.skipIf(lacks("Node.js 24", node24 !== null))(
   },
 );
 
-test("on Bun, the application does not load the program of an embedded node as a string", async () => {
+test("on Bun, the application does not load the embedded worker's code as a string", async () => {
   const program = `const boat = await require("rusty-boat/embedded").open({ data: "from-file" });
     await boat.dispose();
     console.log(Object.keys(require.cache).filter((path) => path.includes("embedded-worker")).length);`;
   expect(await run([process.execPath, "-e", program])).toBe("0\n");
 });
 
-test("on Bun, two embedded nodes elect a leader while the port of the third is closed", async () => {
+test("on Bun, two embedded nodes elect a leader while the third node's port is closed", async () => {
   const program = `const { open } = require("rusty-boat/embedded");
     const peers = [1, 2, 3].map((id) => id + "=127.0.0.1:" + (${basePort + 20} + id)).join();
     const options = { data: "three", peers, insecure: true, heartbeatMs: 20, electionMs: 200, timeoutMs: 30000 };
@@ -292,7 +298,7 @@ test.skipIf(jest === null)("testCluster works under Jest without flags", async (
 });
 
 test.skipIf(node === null)(
-  "a datagram that is sent directly before the socket is closed arrives on Node.js",
+  "on Node.js, a datagram sent just before its socket is closed still arrives",
   async () => {
     await writeProgram(
       "datagram.js",

@@ -1,16 +1,18 @@
 /**
- * Programs of released commits keep working (docs/compatibility.md).
+ * Checks that programs written for released commits keep working (docs/compatibility.md).
  *
- * The command lines of tests/harness/command-lines.ts run with this executable, and the results are compared with those that
- * recent releases have recorded. A soak runs each released executable instead.
- * tests/long/releases/public-surface.txt lists the public surface, and no line may disappear from it.
+ * The command lines in tests/harness/command-lines.ts run with the current executable, and their
+ * results are compared with those recorded from recent releases. A soak run executes each released
+ * executable instead. tests/long/releases/public-surface.txt lists the public surface, and no line
+ * may ever be removed from it.
  *
  * After adding a command, flag, field, route, metric or export, add its lines to the listing:
  *
  *     UPDATE_SURFACE=1 bun test tests/long/releases/compatibility.test.ts
  *
- * That only adds lines; resolve a merge conflict in the listing by keeping the lines of both sides. A field is listed if a
- * command line prints it, so add a command line for a new command.
+ * The update only adds lines, so resolve a merge conflict in the listing by keeping the lines from
+ * both sides. A field is listed only if one of the command lines prints it, so add a command line
+ * for each new command.
  */
 import { beforeAll, describe, expect, test } from "bun:test";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -46,7 +48,11 @@ const readListing = () => readFileSync(listingPath, "utf8").split("\n").filter(B
 const document = readFileSync(join(root, "docs/compatibility.md"), "utf8");
 
 const isUpdate = process.env["UPDATE_SURFACE"] === "1";
-/** The first release with recorded results passed this comparison with the earlier ones. An update needs no release. */
+/**
+ * The releases to compare with. Outside a soak run, only those with recorded results are needed,
+ * because the first of them passed this comparison against the earlier ones. Updating the listing
+ * needs no release.
+ */
 const releases = isUpdate
   ? []
   : releaseNames.filter((name) => isSoak || existsSync(shapesPath(name)));
@@ -59,7 +65,7 @@ beforeAll(async () => {
   for (const release of isSoak ? releases.filter(hasRelease) : []) {
     const { executable: program } = await buildRelease(release);
     const running = runCommandLines({ program, release, basePort: await freePorts() });
-    // The tests of that release report a failure.
+    // That release's tests report the failure, so avoid an unhandled rejection here.
     running.catch(() => undefined);
     released.set(release, running);
   }
@@ -72,15 +78,18 @@ beforeAll(async () => {
   await Promise.allSettled(released.values());
 });
 
-test("each command line has the expected exit code and output", () => {
+test("every command line produces the expected exit code and output", () => {
   expect(unexpectedResults(results)).toEqual([]);
 });
 
-/** Fields that c388a25 printed with another type, or that cannot be derived. The document must name each. */
+/**
+ * Returns the fields that c388a25 printed with a different type, or that cannot be derived.
+ * docs/compatibility.md must mention each of them.
+ */
 const lostFieldsOf = (release: ReleaseName): readonly string[] =>
   release === "c388a25" ? ["condition"] : [];
 
-/** The old fields that are missing or have another type. */
+/** Returns the old fields that are missing or whose type has changed. */
 const changedFields = (old: ResultShape, current: ResultShape): readonly string[] =>
   Object.entries(old.fields).flatMap(([path, types]) => {
     const found = current.fields[path];
@@ -93,7 +102,9 @@ for (const release of releases)
     const withRelease = (name: string, run: () => Promise<void>) =>
       test.skipIf(isSoak && lacksRelease(release))(name, run);
 
-    /** The results of each line with the released executable and with this one. */
+    /**
+     * Returns each command line's results from the released executable and from the current one.
+     */
     async function pairs(): Promise<
       readonly (readonly [old: ResultShape, current: ResultShape])[]
     > {
@@ -138,7 +149,7 @@ for (const release of releases)
     });
   });
 
-/** The commands, flags and variables that are not in the help. */
+/** Lists the commands, flags and environment variables that the help does not show. */
 async function listAliases(): Promise<string[]> {
   const lines: string[] = [];
   const add = (name: string, flags: readonly string[], hasVariables = true): void => {
@@ -163,7 +174,7 @@ async function listAliases(): Promise<string[]> {
   return lines;
 }
 
-describe("the listing of the public surface", () => {
+describe("the public surface listing", () => {
   let surface: ReadonlySet<string>;
 
   beforeAll(async () => {
@@ -179,7 +190,7 @@ describe("the listing of the public surface", () => {
       ...methodsByGrpcPath.keys().map((path) => `grpc ${path}`),
       ...(await listPackage(join(root, "dist/library"))),
     ]);
-    // The lines of a failed command would stay in the listing.
+    // Do not update after a failed command, whose lines would stay in the listing permanently.
     if (isUpdate && unexpectedResults(results).length === 0)
       writeFileSync(
         listingPath,
@@ -187,12 +198,12 @@ describe("the listing of the public surface", () => {
       );
   });
 
-  test("has no line that the program has lost", () => {
+  test("contains only lines that the program still supports", () => {
     expect(readListing().filter((line) => !surface.has(line))).toEqual([]);
   });
 
   const last = releaseNames.at(-1)!;
-  test(`has each line that it had in ${last}`, () => {
+  test(`still contains every line that it had in ${last}`, () => {
     const lines = readFileSync(surfacePath(last), "utf8").trim().split("\n");
     expect(lines.length).toBeGreaterThan(1000);
     expect([...new Set(lines).difference(new Set(readListing()))]).toEqual([]);
@@ -207,7 +218,7 @@ describe("the listing of the public surface", () => {
         ...(library === null ? [] : await listPackage(library)),
       ];
       const missing = [...new Set(lines).difference(new Set(readListing()))];
-      // These commands work without the variables, which can be meant for another cluster.
+      // These commands ignore the environment variables, which may be meant for another cluster.
       const isIgnored = (line: string) =>
         /^variable rusty-boat cluster (add|replace) RUSTY_BOAT_(NODES|CLUSTER_ID|SECRET_FILE)$/.test(
           line,
@@ -216,7 +227,7 @@ describe("the listing of the public surface", () => {
     });
   }
 
-  test("is complete; the header of this file says how to update it", () => {
+  test("is complete (see the header of this file for how to update it)", () => {
     expect([...surface.difference(new Set(readListing()))]).toEqual([]);
   });
 });

@@ -1,4 +1,7 @@
-/** Programs of the last two releases give the same results with this checkout (tests/differential). */
+/**
+ * Checks that programs written for the last two releases produce the same results with this
+ * checkout (see tests/differential).
+ */
 import { expect, test } from "bun:test";
 import { releaseNames } from "../../../scripts/shared/releases.ts";
 import { compareReleases } from "../../differential/compare.ts";
@@ -7,32 +10,39 @@ import { lacksRelease } from "../../harness/skip.ts";
 const seeds = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10];
 
 for (const old of releaseNames.slice(-2)) {
-  test.skipIf(lacksRelease(old))(`the programs of ${old} keep their results`, async () => {
-    const { breaks, counts } = await compareReleases({ old, new: null, seeds });
-    expect(breaks).toEqual([]);
-    // A probe that the release refuses compares nothing.
-    const countsMin = {
-      examples: 35,
-      types: 500,
-      programs: 10,
-      options: 250,
-      cron: 100,
-      volume: 4,
-    };
-    for (const [kind, count] of Object.entries(countsMin))
-      expect(counts[kind]).toBeGreaterThanOrEqual(count);
-  });
+  test.skipIf(lacksRelease(old))(
+    `programs written for ${old} produce the same results`,
+    async () => {
+      const { breaks, counts } = await compareReleases({ old, new: null, seeds });
+      expect(breaks).toEqual([]);
+      // A probe that the release rejects compares nothing, so require a minimum number of
+      // comparisons.
+      const countsMin = {
+        examples: 35,
+        types: 500,
+        programs: 10,
+        options: 250,
+        cron: 100,
+        volume: 4,
+      };
+      for (const [kind, count] of Object.entries(countsMin))
+        expect(counts[kind]).toBeGreaterThanOrEqual(count);
+    },
+  );
 }
 
-test.skipIf(lacksRelease("8616dc7d"))("the check finds the breaks of 0.4.0", async () => {
-  const kinds = ["types", "options", "cron"];
-  const { breaks } = await compareReleases({ old: "8616dc7d", new: "33629a68", seeds, kinds });
-  const known = [
-    /^cron /,
-    /^option work.*backoffMs: a countdown from -1/,
-    /^type work of .*TS2322|TS2345/,
-  ];
-  expect(breaks).toEqual(
-    expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
-  );
-});
+test.skipIf(lacksRelease("8616dc7d"))(
+  "the comparison detects the breaking changes in 0.4.0",
+  async () => {
+    const kinds = ["types", "options", "cron"];
+    const { breaks } = await compareReleases({ old: "8616dc7d", new: "33629a68", seeds, kinds });
+    const known = [
+      /^cron /,
+      /^option work.*backoffMs: a countdown from -1/,
+      /^type work of .*TS2322|TS2345/,
+    ];
+    expect(breaks).toEqual(
+      expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
+    );
+  },
+);

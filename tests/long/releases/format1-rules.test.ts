@@ -1,4 +1,7 @@
-/** Random commands have the same effect in src/upgrade as in the source of the release that wrote format 1. */
+/**
+ * Checks that random commands have the same effect in src/upgrade as in the source code of the
+ * release that wrote format 1.
+ */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { buildRelease } from "../../../scripts/shared/releases.ts";
@@ -16,7 +19,10 @@ import {
 } from "../../../src/upgrade/format1-store.ts";
 import { lacksRelease } from "../../harness/skip.ts";
 
-/** Returns commands with the types of the release. `store` supplies revisions, leases and sessions that exist. */
+/**
+ * Returns a generator of random commands in that release's types. It picks existing revisions,
+ * leases and sessions from `store`.
+ */
 function commandGenerator(seed: number, store: Format1Store) {
   const random = seededRandom(seed);
   const any = <const T>(...items: readonly T[]): T => pick(random, items);
@@ -92,7 +98,7 @@ function commandGenerator(seed: number, store: Format1Store) {
   };
 }
 
-/** Without the fields that replies of format 1 do not have. */
+/** Zeroes the fields that format 1 replies do not have. */
 function comparable(reply: Reply): object {
   if (reply.kind === "written") return { ...reply, lease: 0 };
   return reply.kind === "lease-revoked" ? { ...reply, revision: 0 } : reply;
@@ -107,44 +113,51 @@ const contentsOf = ({ keys, leases, sessions }: Format1Store) => ({
   })),
 });
 
-test.skipIf(lacksRelease("c388a25"))("the store equals the snapshot of the release", async () => {
-  const { tree } = await buildRelease("c388a25");
-  const files = [
-    "kv/store",
-    "codec/command",
-    "codec/reply",
-    "codec/store-sections",
-    "journal/snapshot-format",
-  ];
-  const modules = await Promise.all(files.map((file) => import(join(tree, "src", `${file}.ts`))));
-  const old = Object.assign({}, ...modules);
-  const replyKinds = new Set<string>();
-  for (let seed = 1; seed <= 20; seed++) {
-    const [oldStore, store] = [old.emptyStore(), createFormat1Store()];
-    const next = commandGenerator(seed, store);
-    for (let index = logIndex(1); index <= 1000; index++) {
-      const { time, command } = next();
-      const bytes = old.encodeCommand(command);
-      const oldReply = old.apply(oldStore, { index, time }, old.decodeCommand(bytes));
-      const reply = applyFormat1Command(store, { index, time }, decodeFormat1Command(bytes)!);
-      const expected = decodeFormat1Reply(old.encodeReply(oldReply), revision(0));
-      if (expected !== null) expect(comparable(reply!)).toEqual(expected);
-      replyKinds.add(oldReply.kind);
-      if (index % 20 !== 0) continue;
+test.skipIf(lacksRelease("c388a25"))(
+  "after random commands, the format 1 store matches the snapshot that the release writes",
+  async () => {
+    const { tree } = await buildRelease("c388a25");
+    const files = [
+      "kv/store",
+      "codec/command",
+      "codec/reply",
+      "codec/store-sections",
+      "journal/snapshot-format",
+    ];
+    const modules = await Promise.all(files.map((file) => import(join(tree, "src", `${file}.ts`))));
+    const old = Object.assign({}, ...modules);
+    const replyKinds = new Set<string>();
+    for (let seed = 1; seed <= 20; seed++) {
+      const [oldStore, store] = [old.emptyStore(), createFormat1Store()];
+      const next = commandGenerator(seed, store);
+      for (let index = logIndex(1); index <= 1000; index++) {
+        const { time, command } = next();
+        const bytes = old.encodeCommand(command);
+        const oldReply = old.apply(oldStore, { index, time }, old.decodeCommand(bytes));
+        const reply = applyFormat1Command(store, { index, time }, decodeFormat1Command(bytes)!);
+        const expected = decodeFormat1Reply(old.encodeReply(oldReply), revision(0));
+        if (expected !== null) expect(comparable(reply!)).toEqual(expected);
+        replyKinds.add(oldReply.kind);
+        if (index % 20 !== 0) continue;
 
-      const configuration = { voters: [1], outgoing: [], learners: [] };
-      const head = { cluster: 1, last: { index, term: 1 }, time, configuration };
-      const [encoder, reader] = [new old.SnapshotEncoder(head), new old.StoreReader(oldStore, 64)];
-      encoder.header(head);
-      for (let block = reader.next(); block !== null; block = reader.next()) encoder.section(block);
-      encoder.end();
-      const file: Uint8Array = encoder.takeWritten();
-      const read = (offset: number, length: number) => file.slice(offset, offset + length);
-      const loaded = loadFormat1Snapshot({ size: file.length, read }, encoder.id());
-      if (loaded.kind === "invalid") throw new Error(`seed ${seed}: ${loaded.reason}`);
-      expect(contentsOf(store)).toEqual(contentsOf(loaded.format1Store));
+        const configuration = { voters: [1], outgoing: [], learners: [] };
+        const head = { cluster: 1, last: { index, term: 1 }, time, configuration };
+        const [encoder, reader] = [
+          new old.SnapshotEncoder(head),
+          new old.StoreReader(oldStore, 64),
+        ];
+        encoder.header(head);
+        for (let block = reader.next(); block !== null; block = reader.next())
+          encoder.section(block);
+        encoder.end();
+        const file: Uint8Array = encoder.takeWritten();
+        const read = (offset: number, length: number) => file.slice(offset, offset + length);
+        const loaded = loadFormat1Snapshot({ size: file.length, read }, encoder.id());
+        if (loaded.kind === "invalid") throw new Error(`seed ${seed}: ${loaded.reason}`);
+        expect(contentsOf(store)).toEqual(contentsOf(loaded.format1Store));
+      }
     }
-  }
-  // All but those for limits and for lists at an earlier index.
-  expect(replyKinds.size).toBe(21);
-});
+    // This is every kind of reply except those for limits and for lists at an earlier index.
+    expect(replyKinds.size).toBe(21);
+  },
+);

@@ -1,4 +1,7 @@
-/** The data folders of all releases open with this executable (docs/compatibility.md). */
+/**
+ * Checks that the current executable opens the data folders of every release
+ * (docs/compatibility.md).
+ */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -35,7 +38,7 @@ beforeAll(async () => {
 afterAll(() => ports[Symbol.dispose]());
 afterAll(() => rmSync(parent, { recursive: true, force: true }));
 
-/** Starts the cluster, compares its contents, and writes to it. */
+/** Starts the cluster, compares its contents with `description`, and writes to it. */
 async function expectToOpen(
   folder: string,
   description: FolderDescription,
@@ -53,7 +56,8 @@ async function expectToOpen(
     }
     expect(contents).toEqual(expected);
     const retry = json(`incr counter --request-id ${requestId}`);
-    // A recovered store is another one, without the sessions. The next revision shows that the retry has no effect.
+    // A recovered store is a new store without the old sessions. The revision check below shows
+    // that the retry had no effect.
     if (hasJumped) await expect(retry).rejects.toThrow("outcome-expired");
     else expect((await retry).value).toBe(3);
     const { revision } = expected.keys.find(({ key }) => key === "color")!;
@@ -73,7 +77,7 @@ async function expectToOpen(
 }
 
 for (const { name, release, hasSnapshots, basePort } of fixtures) {
-  test(`the fixture ${name} opens after it was accepted as a copy`, async () => {
+  test(`the fixture ${name} opens after --accept-copied-data`, async () => {
     const folder = newFolder();
     const description = copyFixture(name, folder);
     await commandRunner(executable, folder)("cluster up --accept-copied-data");
@@ -82,7 +86,7 @@ for (const { name, release, hasSnapshots, basePort } of fixtures) {
     expect(JSON.parse(output).converted).toEqual([]);
   });
 
-  // The same as the fixture, in files that are no copy.
+  // The next test uses the same data as the fixture, but in files that have not been copied.
   if (!isSoak && !hasSnapshots) continue;
   const title = `a folder that ${release} writes ${hasSnapshots ? "with" : "without"} snapshots opens`;
   test.skipIf(lacksRelease(release))(title, async () => {
@@ -97,7 +101,7 @@ for (const { name, release, hasSnapshots, basePort } of fixtures) {
 }
 
 test.skipIf(lacksRelease("c388a25"))(
-  "the files of a running cluster are not converted, and the originals run again",
+  "a running cluster's files are not converted, and the original files still run after a conversion",
   async () => {
     const folder = newFolder();
     const old = (await buildRelease("c388a25")).executable;
@@ -182,7 +186,7 @@ describe("format 1", () => {
     }
   });
 
-  test("`cluster recover` creates a cluster of format 2 from one log", async () => {
+  test("`cluster recover` creates a format 2 cluster from a single log", async () => {
     const [folder, out] = [newFolder(), join(newFolder(), "recovered")];
     const description = copyFixture("format-1-log", folder);
     for (const name of readdirSync(folder))

@@ -1,4 +1,7 @@
-/** The files that releases have written (tests/fixtures/level-N) open whole, and their application goes on. */
+/**
+ * Checks that the files written by each release (tests/fixtures/level-N) open with all their data,
+ * and that the application that wrote them can continue.
+ */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { cpSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -34,7 +37,7 @@ const etcdAddress = `127.0.0.1:${basePort + 7}`;
 
 beforeAll(buildExecutable);
 
-describe.each([...recordings])("the files of $release", (recording) => {
+describe.each([...recordings])("the files written by $release", (recording) => {
   const { level } = recording;
   const recorded = describeRecorded(recording, "cluster");
 
@@ -62,7 +65,7 @@ describe.each([...recordings])("the files of $release", (recording) => {
     });
     afterAll(() => cluster.destroy());
 
-    test("has everything that was recorded, and its application continues", async () => {
+    test("contains everything that was recorded, and its application can continue", async () => {
       await step("has all keys with their revisions, history, authors and leases", async () => {
         await using boat = await connect({ nodes, secretFile });
         await expectApplicationData(boat, recorded, { hasRevisions: true });
@@ -149,7 +152,7 @@ describe.each([...recordings])("the files of $release", (recording) => {
         await using boat = await connect({ nodes, secretFile });
         for (const part of parts) {
           const { runAt, addedAt } = (await boat.queue(`${part}-mail`).get("delayed"))!.times;
-          // From level 3 on, downtime counts.
+          // From level 3 on, downtime counts toward a job's delay.
           expect(runAt! - (level < 3 ? Date.now() : addedAt!) - 25 * yearMs).toBeWithin(
             -600_000,
             60_000,
@@ -159,7 +162,7 @@ describe.each([...recordings])("the files of $release", (recording) => {
     });
   });
 
-  test("the folder of an embedded node opens, and again after it was written", async () => {
+  test("an embedded node's folder opens, and reopens after new writes", async () => {
     const data = copyOf("embedded");
     await acceptCopiedData({ data });
     {
@@ -205,7 +208,7 @@ describe.each([...recordings])("the files of $release", (recording) => {
   });
 
   if (level >= 3)
-    test("the folder of a successor opens, and continues the backup of its parent", async () => {
+    test("a successor store's folder opens and continues its parent's backup", async () => {
       const folder = copyOf("successor");
       const target = copyOf("backup");
       const run = commandRunner(executable, folder);

@@ -1,6 +1,6 @@
 /**
- * The nodes, embedded nodes, library, workers and etcd server of a released commit beside
- * those of this tree (docs/compatibility.md). Nodes 1 and 2 are executables, and node 3 is embedded.
+ * Runs the nodes, embedded nodes, library, workers and etcd gateway of a released commit alongside
+ * the current ones (docs/compatibility.md). Nodes 1 and 2 are executables, and node 3 is embedded.
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { readdirSync } from "node:fs";
@@ -35,7 +35,7 @@ const releases = [
 ] as const;
 
 for (const { commit, version, level } of releases)
-  describe.skipIf(lacksRelease(commit))(`a cluster of ${commit}`, () => {
+  describe.skipIf(lacksRelease(commit))(`a cluster running ${commit}`, () => {
     const hasLowerLevel = level < latestLevel;
     const cluster = mixedCluster(basePort, ["--snapshot-every", "100"]);
     const { url, secretFile, run, status } = cluster;
@@ -49,7 +49,7 @@ for (const { commit, version, level } of releases)
     const openEmbedded = (release: Release): Promise<Boat> =>
       release.open({ data: cluster.dataOf(3), id: 3, peers: cluster.peers, secretFile, timeoutMs });
 
-    /** Restarts a node with a release, and makes it the leader. */
+    /** Restarts a node on the given release and makes it the leader. */
     async function replace(id: number, release: Release): Promise<void> {
       if (id < 3) await cluster.restart(id, release.executable);
       else {
@@ -77,7 +77,7 @@ for (const { commit, version, level } of releases)
       for (const id of [1, 2]) cluster.start(id, old.executable);
       embedded = await openEmbedded(old);
       await cluster.caughtUp(3);
-      // A node that is silent during the first election leaves the cluster at level 1.
+      // If a node did not respond during the first election, the cluster would stay at level 1.
       expect((await cluster.upgrade(old.executable)).exit).toBe(0);
       for (const { executable, etcdAddress } of [old, current]) {
         const flags = [`--etcd=${etcdAddress}`, `--nodes=${url}`, `--secret-file=${secretFile}`];
@@ -93,7 +93,10 @@ for (const { commit, version, level } of releases)
       await Promise.all([embedded?.dispose(), cluster.stopAll()]);
     });
 
-    /** An application of one release, with a named key. Each round uses a lock, a rate limit, a queue, and etcd's API as a user. */
+    /**
+     * Starts an application that uses the given release and a named key. Each round uses a lock, a
+     * rate limit and a queue, and calls the etcd API as an authenticated user.
+     */
     async function startApplication(release: Release, secret: string, etcd: EtcdJson) {
       const boat = await release.connect({ nodes: url, secret, timeoutMs });
       const queue = boat.queue<string>("app/jobs");
@@ -124,7 +127,10 @@ for (const { commit, version, level } of releases)
       const running = keepCalling(round, { isDone: () => isDone, isAwaited: () => isAwaited });
       return {
         ...{ boat, seen, worker, mirror },
-        /** Waits for more rounds, and until the worker has had a job. */
+        /**
+         * Waits until the application has run `rounds` more rounds and the worker has processed
+         * another job.
+         */
         async goOn(rounds: number): Promise<void> {
           const [target, jobs] = [seen.rounds + rounds, seen.jobs];
           const look = () => (seen.rounds >= target && seen.jobs > jobs) || null;
@@ -146,7 +152,7 @@ for (const { commit, version, level } of releases)
         ...readdirSync(cluster.dataOf(id)).map((name) => +(/\.(\d+)\.snap$/.exec(name)?.[1] ?? 0)),
       );
 
-    test("is upgraded under the applications of both releases", async () => {
+    test("can be upgraded while applications of both releases are running", async () => {
       await step(
         "is upgraded node by node, with a rollback, while applications of both releases share their work",
         async () => {
@@ -154,7 +160,7 @@ for (const { commit, version, level } of releases)
           const secret = await admin.createKey("app", { write: ["app/"] });
           const root = await new EtcdJson(old.etcdAddress).enableAuth();
           await root.addUser("user", "app");
-          // Each server gets a token of the other one.
+          // Each gateway is called with a token that the other gateway issued.
           const [first, second] = await Promise.all(
             [old, current].map(({ etcdAddress }) => new EtcdJson(etcdAddress).logIn("user")),
           );
@@ -174,7 +180,8 @@ for (const { commit, version, level } of releases)
               ]);
             }
             await replace(3, current);
-            // The old release starts from a snapshot and a log that the new one has written.
+            // Wait for a new snapshot, so that the old release starts from a snapshot and a log
+            // written by the new one.
             const before = lastSnapshot(2);
             do await goOn();
             while (lastSnapshot(2) === before);
@@ -265,7 +272,7 @@ for (const { commit, version, level } of releases)
             const tooOld = /release-too-old|snapshot-incompatible/;
             const { exit, stderr } = await runProgram(old.executable, cluster.nodeWords(2));
             expect([exit, stderr]).toEqual([6, expect.stringMatching(tooOld)]);
-            // If only the log has the new level, the node fails after `open` has returned.
+            // If the new level appears only in the log, the node fails after `open` has returned.
             const failure = await new Promise<Error>((onFailure) => {
               const options = { data: cluster.dataOf(3), id: 3, peers: cluster.peers, secretFile };
               old.open({ ...options, onFailure }).catch(onFailure);

@@ -1,4 +1,7 @@
-/** Nodes and clients of the released commit f6f3598a together with those of this tree (docs/compatibility.md). */
+/**
+ * Runs the nodes and clients of the released commit f6f3598a alongside the current ones
+ * (docs/compatibility.md).
+ */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { join } from "node:path";
 import { buildRelease, type Release } from "../../../scripts/shared/releases.ts";
@@ -18,7 +21,7 @@ import { step } from "../../harness/step.ts";
 
 const basePort = await freePorts();
 
-describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
+describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
   const cluster = mixedCluster(basePort, ["--snapshot-every", "200"]);
   const { ids, folder, secretFile, url, nodeWords, logOf } = cluster;
   const { run, status, start, stop, caughtUp, restart } = cluster;
@@ -35,7 +38,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
 
   afterAll(cluster.stopAll);
 
-  /** Calls of every kind that the released library has. */
+  /** Makes every kind of call that the released library supports. */
   async function expectAllCallsToWork(open: typeof connect, prefix: string): Promise<void> {
     await using boat = await open({ nodes: url, secretFile, timeoutMs: 30_000 });
     const { revision } = await boat.put(`${prefix}a`, "1");
@@ -68,7 +71,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
     expect([exit, stderr]).toEqual([4, expect.stringContaining("requires feature level 2")]);
   }
 
-  test("is upgraded, and then works with old clients but not with old nodes", async () => {
+  test("can be upgraded, and then works with old clients but not with old nodes", async () => {
     await step("serves the new library, which says if a call needs a higher level", async () => {
       await expectAllCallsToWork(connect, "new/");
       await expectLevelTooLow();
@@ -87,7 +90,10 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
             isAwaited: () => counts.length < target,
           });
         const counting = Promise.all([count(), count(), count(), count()]);
-        /** More entries than the log keeps, so that the next node needs a snapshot or starts from one. */
+        /**
+         * Waits for `by` more increments. With more entries than the log keeps, the next node must
+         * receive a snapshot or start from one.
+         */
         const countOn = async (by: number) => {
           target = counts.length + by;
           await Promise.race([
@@ -109,7 +115,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
           await restart(3, executable);
           await run(executable, "cluster", "transfer", "1");
           await expectLevelTooLow();
-          // The old executable reads the snapshots that the new one has written and sends.
+          // The old executable must read the snapshots that the new one writes and sends.
           await countOn(220);
           await stop(2);
           await countOn(440);
@@ -169,7 +175,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
         await expect(follow()).rejects.toMatchObject({ code: "compacted" });
         expect(seenByOld).toEqual(["big/small"]);
 
-        // The end of this lease is one revision of 2 MB.
+        // Revoking this lease produces a single revision of 2 MB.
         const lease = await boat.lease({ ttlMs: 60_000 });
         const keys = Array.from({ length: 12_000 }, (_, at) => `many/${at}`.padEnd(160, "-"));
         for (let at = 0; at < keys.length; at += 6000)
@@ -235,7 +241,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster of f6f3598a", () => {
     );
   });
 
-  test("that `cluster up` has started gets the new level from the new `cluster up`", async () => {
+  test("moves to the latest level when started by the old `cluster up` and restarted by the new one", async () => {
     const old = await RealCluster.up({
       size: 3,
       basePort: basePort + 11,

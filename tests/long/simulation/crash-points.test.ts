@@ -1,6 +1,6 @@
 /**
- * Interrupts a journal workload of 200 disk operations at every point, and opens every directory
- * that can result.
+ * Cuts the power before each of the 200 disk operations in a journal workload, and opens every
+ * directory state that could result.
  */
 import { expect, test } from "bun:test";
 import {
@@ -14,12 +14,12 @@ import {
 } from "../../simulation/crash-points.ts";
 
 /**
- * The workload rotates segments, truncates entries, takes snapshots, removes old segments and
- * reopens the journal.
+ * With this seed, the workload rotates segments, truncates entries, takes snapshots, removes old
+ * segments and reopens the journal.
  */
 const seed = 20;
 
-test(`before each of ${bounds.operations} operations, the journal recovers a prefix that has all durable records`, () => {
+test(`after a power cut before any of ${bounds.operations} operations, the journal recovers a prefix that includes every durable record`, () => {
   let moments = 0;
   let images = 0;
   let before: Interrupted | null = null;
@@ -42,15 +42,15 @@ test(`before each of ${bounds.operations} operations, the journal recovers a pre
   expect(before?.bench.removed).toBeGreaterThan(1);
 });
 
-test("the directories include no unsynced bytes, every prefix, every subset of sectors, and growth", () => {
+test("the generated directories cover losing all unsynced bytes, every prefix, every subset of sectors, and file growth", () => {
   const kept = new Uint8Array(100).fill(1);
   const visible = new Uint8Array(1100).fill(2);
   visible.set(kept);
   const tails = [...bytesLeft(kept, visible)].map((image) => image.subarray(100));
   const has = (what: (rest: Uint8Array) => boolean): void => expect(tails.some(what)).toBe(true);
   for (let length = 0; length < 256; length++) has((rest) => rest.length === length);
-  // Bytes 100 to 1099 are in three sectors: eight subsets, each with zeros and with random bytes in
-  // the others.
+  // Bytes 100 to 1099 span three sectors, which gives eight subsets. For each subset, the other
+  // sectors are filled once with zeros and once with random bytes.
   const pattern = (rest: Uint8Array): string => [0, 412, 924].map((at) => rest[at]).join();
   const fullLength = new Set(tails.filter((rest) => rest.length === 1000).map(pattern));
   for (const a of [0, 2]) {

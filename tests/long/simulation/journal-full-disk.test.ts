@@ -1,7 +1,7 @@
 /**
- * Every disk operation of a workload fails once: a partial write on a full disk, a sync that loses its bytes, or an
- * operation without any effect. The node stops. After a restart, with or without a power cut, all durable records are
- * recovered and no others.
+ * Makes each disk operation of a workload fail in turn, as a partial write on a full disk, a sync
+ * that loses its bytes, or an operation that has no effect. The failure stops the node. After a
+ * restart, with or without a power cut, the journal must recover all durable records and no others.
  */
 import { describe, expect, test } from "bun:test";
 import type { DiskFaultPlan, SimDisk } from "../../../src/simulator/disk.ts";
@@ -9,7 +9,10 @@ import { afterPowerCut, findProblem, runWorkload } from "../../unit/storage/rand
 import { contents, open } from "../../unit/storage/workbench.ts";
 
 const imagesPerFault = 2;
-/** Written bytes of a failed write: none, a part of a frame, a part of the batch header, and several records. */
+/**
+ * The number of bytes that a failed write leaves behind: nothing, part of a frame, part of the
+ * batch header, or several records.
+ */
 const partialBytes = [0, 3, 40, 300] as const;
 
 const failAtOperation =
@@ -22,7 +25,7 @@ const failAtOperation =
     return { kind: "refused", code: "io" };
   };
 
-/** The disk after the process has ended, without a power cut. */
+/** Returns a copy of the disk as it is after the process exits without a power cut. */
 function afterProcessExit(disk: SimDisk): SimDisk {
   const left = disk.copy();
   left.onProcessExit();
@@ -32,7 +35,9 @@ function afterProcessExit(disk: SimDisk): SimDisk {
 describe("after a disk error", () => {
   for (const seed of [1, 3, 6]) {
     test(`in any operation, all durable records are recovered (workload ${seed})`, () => {
-      /** Of each operation, whether it writes bytes, so that it can write a part of them. */
+      /**
+       * For each operation, whether it writes bytes and can therefore fail with a partial write.
+       */
       const writes: boolean[] = [];
       const uninterrupted = runWorkload(seed, ({ kind }) => {
         writes.push(kind === "create" || kind === "append" || kind === "extend");
@@ -54,7 +59,7 @@ describe("after a disk error", () => {
             const wrong = findProblem(bench, disk);
             expect({ failAt, bytes, image, wrong }).toEqual({ failAt, bytes, image, wrong: null });
           }
-          // A node that has started has made all recovered records durable.
+          // Once a node has started, all the records that it recovered must be durable.
           const found = contents(open(started).recovered);
           expect(contents(open(afterPowerCut(started, 0)).recovered)).toBe(found);
         }

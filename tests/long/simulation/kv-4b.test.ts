@@ -1,6 +1,7 @@
 /**
- * MIT 6.5840, lab 4B: the key-value service, with the test names of the course. Two of its tests
- * have "unreliable" in their names but use a reliable network; here they use an unreliable one.
+ * MIT 6.5840 lab 4B, the key-value service, with the course's test names. Two of the course's tests
+ * have "unreliable" in their names but use a reliable network. Here they use an unreliable one.
+ *
  * Every history is checked for linearizability. The clients are instances of the real ClientCore.
  */
 
@@ -63,8 +64,8 @@ test("Speed4B: a thousand sequential puts take less than 10 ms each", () => {
     expect(asked.result?.kind).toBe("committed");
   }
   expect((lab.cluster.clock.now() - began) / 1000).toBeLessThan(33.3);
-  // Puts do not wait for heartbeats: three network delays and one disk write take a few
-  // milliseconds.
+  // Puts do not wait for heartbeats, so each takes only the few milliseconds of three network
+  // delays and one disk write.
   expect((lab.cluster.clock.now() - began) / 1000).toBeLessThan(10);
 });
 

@@ -1,6 +1,6 @@
 /**
- * MIT 6.5840, lab 4C: the key-value service with snapshots, with the test names of the course. The
- * course limits the log to eight times 1,000 bytes; here the limit is a number of entries.
+ * MIT 6.5840 lab 4C, the key-value service with snapshots, with the course's test names. The course
+ * limits the log to 8 × 1,000 bytes, whereas the limit here is a number of entries.
  */
 
 import { expect, test } from "bun:test";

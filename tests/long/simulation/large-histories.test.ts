@@ -1,5 +1,6 @@
 /**
- * Long histories: linearizable ones are accepted and corrupted ones rejected, both after a few rounds of the search.
+ * Tests the linearizability checker on long histories. It must accept linearizable histories and
+ * reject corrupted ones within a few search rounds.
  */
 import { describe, expect, test } from "bun:test";
 import { checkHistory, isLinearizable } from "../../simulator/linearizability/check.ts";
@@ -29,10 +30,16 @@ const mixtures: readonly (Partial<Mixture> & { readonly name: string })[] = [
   },
 ];
 
-/** All of these histories are decided in the first round; each further one has four times the effort. */
+/**
+ * All of these histories are decided in the first round. Each further round takes four times the
+ * effort.
+ */
 const roundsMax = 2;
 
-/** At the end, two writes that return, and then a read of the first one. */
+/**
+ * Appends two completed writes to the history, followed by a read that returns the value of the
+ * first.
+ */
 function withStaleEnd(history: readonly HistoryOperation[]): readonly HistoryOperation[] {
   let now = 1 + Math.max(...history.map(({ called, returned }) => returned ?? called));
   const { key } = history[0]!.operation;

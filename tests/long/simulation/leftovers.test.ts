@@ -1,4 +1,7 @@
-/** At the end of a simulated run, the tables and buffers of the servers are empty. `LEFTOVER_SEEDS=100` runs that many seeds. */
+/**
+ * Checks that the servers' tables and buffers are empty at the end of a simulated run. Set
+ * `LEFTOVER_SEEDS=100` to run 100 seeds.
+ */
 import { expect, test } from "bun:test";
 import { fieldsOf, importWithFields } from "../../../scripts/shared/private-fields.ts";
 import { findLeftovers } from "../../simulation/leftovers/find.ts";
@@ -8,7 +11,10 @@ const { runSeed } = await importWithFields<typeof import("../../simulator/run.ts
   "../tests/simulator/run.ts",
 );
 
-/** Returns null if the faults of the seed allow no idle cluster. */
+/**
+ * Runs a seed and returns its world, or null if the seed's faults never let the cluster become
+ * idle.
+ */
 function idleWorld(seed: number): World | null {
   let world: World | null = null;
   const { failure, coverage } = runSeed(seed, { steps: 900, observe: (one) => (world = one) });
@@ -16,7 +22,7 @@ function idleWorld(seed: number): World | null {
   return coverage.get("stayed-idle") > 0 ? world : null;
 }
 
-/** The first seeds have reordered packets in streams that last to the end. */
+/** The seeds before this one leave reordered packets in streams that stay open until the end. */
 const firstSeed = 6;
 const count = Number(process.env.LEFTOVER_SEEDS ?? 3);
 
@@ -37,7 +43,7 @@ test(
   count * 30_000,
 );
 
-test("a table that is never emptied is found, and private fields are seen", () => {
+test("the check finds a table that is never emptied, and sees private fields", () => {
   const world = [12, 13, 14, 15]
     .values()
     .map(idleWorld)

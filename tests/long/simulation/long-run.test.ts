@@ -1,6 +1,6 @@
 /**
- * After clients have left, followers have lagged, and servers have restarted, nothing is held in memory for what has ended.
- * A restart changes nothing either.
+ * Checks that no memory stays in use for finished work after clients have left, followers have
+ * lagged and servers have restarted. Also checks that a restart does not change a server's state.
  */
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -11,8 +11,9 @@ import { SteadyCluster } from "../../harness/steady-cluster.ts";
 observeMaps();
 
 /**
- * Parts of the simulation, and what has a high fixed limit: the channels, and the events for the page. The spare blocks of a log are
- * replaced by each compaction.
+ * Returns true for objects that are not counted. These are the parts of the simulation itself,
+ * structures with a high fixed limit (the channels and the events for the web UI), and a log's
+ * spare blocks, which each compaction replaces.
  */
 const isIgnored = (path: string): boolean =>
   /\.(disk|localClock|#clock|#?network|#socket|events|hooks|#?random|channels|#recorder|#spareBlocks)$/.test(
@@ -21,14 +22,14 @@ const isIgnored = (path: string): boolean =>
 
 const steady = new SteadyCluster(1);
 
-/** What the servers and a client hold when nothing is in progress. */
+/** Returns the objects that the servers and a client hold while idle. */
 function heldAtRest(): HeldObjects {
   steady.cluster.clock.advance(40_000);
   const servers = [...steady.cluster.servers.values()];
   return heldObjects({ servers, client: steady.client }, isIgnored);
 }
 
-test("after many faults, servers and clients hold no more in memory than after a few", () => {
+test("servers and clients use no more memory after many faults than after a few", () => {
   let round = 0;
   for (; round < 2; round++) steady.disturb(round);
   const before = heldAtRest();
@@ -41,7 +42,10 @@ test("after many faults, servers and clients hold no more in memory than after a
   expect(growth).toEqual([]);
 });
 
-/** The status without what belongs to the process, and the names of the files. */
+/**
+ * Returns the server's status, without the fields that are specific to the process, followed by its
+ * file names.
+ */
 function stateOf({ replica, disk }: SimServer): readonly string[] {
   const status = must(replica, "the server runs").describe();
   const lasting = status.replace(/\(journal .*?\)\) /, "").replace(/\(channels .*/, "");

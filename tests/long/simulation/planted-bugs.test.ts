@@ -1,6 +1,6 @@
 /**
- * Tests of the checkers: each test adds a bug to a server, disk or network of the simulated cluster
- * and expects a certain invariant to fail.
+ * Tests the checkers. Each test plants a bug in a server, disk or network of the simulated cluster,
+ * and expects a specific invariant to fail.
  */
 
 import { describe, expect, spyOn, test } from "bun:test";
@@ -20,7 +20,10 @@ type Tamper = (world: World) => void;
 
 const steps = 1500;
 
-/** Runs seeds with the bug until one fails as expected; returns at most three failures. */
+/**
+ * Runs seeds with the bug and returns their failures. Stops when the `wanted` invariant fails, or
+ * after three failures if `wanted` is null.
+ */
 function failures(tamper: Tamper, wanted: string | null, seeds = 12): readonly SimulationFailure[] {
   const found: SimulationFailure[] = [];
   for (let seed = 1; seed <= seeds && (wanted !== null || found.length < 3); seed++) {
@@ -49,7 +52,7 @@ const invariantsOf = (found: readonly SimulationFailure[]): readonly string[] =>
   found.map(({ invariant }) => invariant);
 
 describe("the checkers detect", () => {
-  test("a leader that proposes a command of level 2 at level 1 (I28)", () => {
+  test("a leader that proposes a level 2 command at level 1 (I28)", () => {
     const { admitsCommand } = LevelKeeper.prototype;
     const admits = spyOn(LevelKeeper.prototype, "admitsCommand");
     admits.mockImplementation(function (level) {
@@ -62,7 +65,7 @@ describe("the checkers detect", () => {
     }
   });
 
-  test("a disk that acknowledges syncs and loses them (I12)", () => {
+  test("a disk that acknowledges syncs but loses the data (I12)", () => {
     const found = failures((world) => {
       for (const { disk } of world.servers) {
         const finish = disk.finishSync.bind(disk);
@@ -134,7 +137,7 @@ describe("the checkers detect", () => {
   test("sessions that forget their replies (I18)", () => {
     const found = failures(
       withEveryReplica((replica) => {
-        // Otherwise the snapshots of such sessions would fail first (I17).
+        // Disable snapshots, because a snapshot of these sessions would violate I17 first.
         replica.snapshots.isSnapshotDue = () => false;
         const machine = replica.applier;
         const apply = machine.apply.bind(machine);
@@ -150,7 +153,7 @@ describe("the checkers detect", () => {
     expect(invariantsOf(found)).toContain("I18");
   });
 
-  test("replies before the commit (I21)", () => {
+  test("replies that are sent before the commit (I21)", () => {
     const found = failures(
       withEveryReplica((replica) => {
         const { state } = replica;
@@ -158,7 +161,8 @@ describe("the checkers detect", () => {
         const applyCommitted = service.applyCommitted.bind(service);
         service.applyCommitted = (...parts) => {
           const { commitIndex: commit } = state;
-          // Returns the reply that will be right once the entries are committed.
+          // The leader replies early, with the result that will be correct once the entries are
+          // committed.
           if (state.role.kind === "leader")
             Object.assign(state, { commitIndex: state.log.lastIndex });
           const isApplied = applyCommitted(...parts);
@@ -184,7 +188,7 @@ describe("the checkers detect", () => {
     expect(seedsWithBitRot.some(isDetected)).toBe(true);
   });
 
-  test("a vote that is forgotten in a restart (the server's own assertions)", () => {
+  test("a vote that is forgotten on restart (the server's own assertions)", () => {
     const found = failures(
       withEveryReplica((replica) => {
         Object.assign(replica.state, { votedFor: null });
@@ -242,7 +246,7 @@ describe("the checkers detect", () => {
   });
 });
 
-test("a failing run is minimized: fewer steps, and only the necessary faults", () => {
+test("a failing run is shrunk to fewer steps and only the faults that it needs", () => {
   const tamper = withEveryReplica((replica) => {
     replica.persister.durabilityGate.holdBack = (messages) => messages;
   });
@@ -264,7 +268,7 @@ test("a cluster without faults stays idle", () => {
   );
 });
 
-test("an idle server may remove an obsolete snapshot later, but must remove it (L4)", () => {
+test("an idle server may delay removing an obsolete snapshot, but must remove it eventually (L4)", () => {
   const options = { steps: 300, without: new Set(faultKinds) };
   const checkedAt = runSeed(4, options).simulatedMs;
   const failureWithSnapshot = (keptMs: number): string | undefined => {

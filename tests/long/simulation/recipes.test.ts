@@ -1,18 +1,21 @@
-/** The library against its model, and under all faults. `bun run verify recipes` runs more seeds. */
+/**
+ * Tests the library against its model, and under all faults. `bun run verify recipes` runs more
+ * seeds.
+ */
 import { expect, test } from "bun:test";
 import { drawProgram, supported } from "../../model/programs/draw.ts";
 import { featuresIn, Pairs } from "../../model/programs/features.ts";
 import { play } from "../../model/programs/play.ts";
 import { runRecipes } from "../../model/world.ts";
 
-test("programs in which each pair of features meets keep the promises of the model", () => {
+test("random programs that cover every pair of features agree with the model", () => {
   const pairs = new Pairs(supported);
   const playSeed = (seed: number): void => {
     const { failure, end, met } = play(drawProgram(seed));
     expect(failure, `seed ${seed}`).toBeNull();
     if (end !== "undecided") pairs.add(met);
   };
-  // tests/simulation/model.test.ts runs the seeds before these.
+  // tests/simulation/model.test.ts runs the earlier seeds.
   for (let seed = 61; seed <= 300; seed++) playSeed(seed);
   for (let seed = 301; seed < 5000 && pairs.neverMet.length > 0; seed++)
     if (pairs.lacksPairOf(featuresIn([drawProgram(seed)]))) playSeed(seed);
@@ -26,7 +29,7 @@ const floors = [
   ...["refusedBackups", "interruptedRestores", "restores"],
 ];
 
-test(`the recipes keep their promises for the seeds ${seeds.join(", ")}`, () => {
+test(`the recipes keep their guarantees for seeds ${seeds.join(", ")}`, () => {
   const runs = seeds.map(runRecipes);
   expect(runs.map(({ failure }) => failure?.description)).toEqual(seeds.map(() => undefined));
   for (const name of floors)
@@ -36,7 +39,7 @@ test(`the recipes keep their promises for the seeds ${seeds.join(", ")}`, () => 
     ).toBe(true);
 });
 
-test("a run does not depend on the stacks of its errors, which contain the path of the checkout", () => {
+test("a run does not depend on stack traces, which contain the checkout's path", () => {
   const { stackTraceLimit } = Error;
   try {
     const [short, long] = [1, 20].map((limit) => {

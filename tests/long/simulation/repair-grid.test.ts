@@ -1,6 +1,7 @@
 /**
- * The corruption grid with servers that repair their journals: all combinations of damage to 4
- * entries on 3 servers and 2 entries on 5. Without a soak, the 3 servers have 3 entries.
+ * Runs the corruption grid with servers that repair their journals. It covers every combination of
+ * damage to 4 entries on 3 servers, and to 2 entries on 5 servers. Outside a soak run, the 3
+ * servers have only 3 entries.
  */
 import { expect, test } from "bun:test";
 import { isSoak } from "../../harness/real-cluster.ts";

@@ -1,6 +1,7 @@
 /**
- * A complete recording of an hour of traffic is sent again: to the same servers, after a restart, after all of them have moved, and
- * to a new cluster with the same secret. It changes nothing, and draws fewer bytes than are sent.
+ * Records an hour of traffic and replays all of it to the same servers, to restarted servers, to
+ * servers that have moved, and to a new cluster with the same secret. The replay must change
+ * nothing, and the responses must be smaller than the replayed datagrams.
  */
 import { beforeAll, describe, expect, test } from "bun:test";
 import { type Address, formatAddress } from "../../../src/base/address.ts";
@@ -20,7 +21,9 @@ import { putOperation } from "../../../src/store/operations/command.ts";
 const hourMs = 3_600_000;
 const writeIntervalMs = 5000;
 const keys = keysOf({ kind: "peer", bytes: encodeUtf8("the secret of both clusters") });
-/** Datagrams that an idle cluster sends. All others are answers to the recording. */
+/**
+ * The kinds of datagram that an idle cluster sends. Any other datagram is a response to the replay.
+ */
 const idleKinds: ReadonlySet<DatagramKind | null> = new Set([
   "heartbeat",
   "heartbeat-response",
@@ -62,7 +65,7 @@ class RecordedCluster {
     this.cluster.clock.advance(500);
   }
 
-  /** Everything that a datagram could change. */
+  /** All the state that a datagram could change. */
   get state() {
     return this.servers.map(({ replica, disk }) => {
       const { state, machine } = must(replica, "the server runs");
@@ -76,7 +79,10 @@ class RecordedCluster {
     });
   }
 
-  /** Sends recorded datagrams, and checks that they change nothing. `locate` returns the present address of a server. */
+  /**
+   * Replays recorded datagrams and checks that they change nothing. `locate` maps a server's
+   * recorded address to its current one.
+   */
   replay(recorded: readonly SentDatagram[], locate = (to: string): string => to): void {
     const before = this.state;
     const { clock, network } = this.cluster;
@@ -102,7 +108,7 @@ const shuffled = (recorded: readonly SentDatagram[]): readonly SentDatagram[] =>
     .map(({ datagram }) => datagram);
 };
 
-describe("an hour of recorded traffic has no effect", () => {
+describe("replaying an hour of recorded traffic has no effect", () => {
   const original = new RecordedCluster(11);
   let recorded: readonly SentDatagram[] = [];
 
@@ -115,12 +121,12 @@ describe("an hour of recorded traffic has no effect", () => {
     expect(recorded.length).toBeGreaterThan(100_000);
   });
 
-  test("on the servers that have received it", () => {
+  test("on the servers that originally received it", () => {
     original.replay(recorded);
     original.write();
   });
 
-  test("after a restart of all servers", () => {
+  test("after all servers have restarted", () => {
     for (const server of original.servers) {
       server.kill();
       server.start();
@@ -149,7 +155,7 @@ describe("an hour of recorded traffic has no effect", () => {
     original.replay(recorded, (to) => addresses.get(to) ?? to);
   });
 
-  test("on a new cluster with the same secret, id and addresses, which elects a leader meanwhile", () => {
+  test("on a new cluster with the same secret, ID and addresses, which elects a leader during the replay", () => {
     const next = new RecordedCluster(12);
     expect(next.cluster.server(nodeId(1)).replica?.state.term).toBe(0 as never);
     for (const datagram of recorded.slice(0, 5000)) {

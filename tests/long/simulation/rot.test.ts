@@ -1,7 +1,7 @@
 /**
- * Checks the bit-rot fault against the journal: corruption of proven durable data must be refused,
- * and other corruption must be truncated. A fault that does more than intended would report bugs
- * that do not exist.
+ * Checks the bit-rot fault against the journal. The journal must refuse to open if provably durable
+ * data is corrupt, and must truncate any other corruption. A fault that did more damage than
+ * intended would make the simulator report bugs that do not exist.
  */
 
 import { describe, expect, test } from "bun:test";
@@ -27,7 +27,10 @@ import { me, open, performRandomStep, Workbench } from "../../unit/storage/workb
 
 const active = "node1.log";
 
-/** The result of opening: the offset of the truncation, or the error. */
+/**
+ * Opens the journal and describes the outcome, which is "right", the offset of the truncation, or
+ * the error code.
+ */
 function opening(disk: SimDisk): string {
   try {
     const { truncatedTail: cut } = open(disk).recovered;
@@ -38,7 +41,9 @@ function opening(disk: SimDisk): string {
   }
 }
 
-/** The disk of a journal with small batches and batch headers at its end, after a power cut. */
+/**
+ * Returns a disk after a power cut, with a journal that ends in small batches and batch headers.
+ */
 function randomDisk(random: Random): SimDisk {
   const bench = new Workbench();
   for (let step = random.below(20); step > 0; step--) performRandomStep(bench, random);
@@ -56,9 +61,11 @@ function randomDisk(random: Random): SimDisk {
 
 describe("a batch header after a gap (seed 11920)", () => {
   /**
-   * The journal contains: header, state, entry | trailer | header, entry. The first batch is
-   * durable. The trailer was not synced and is lost. The next batch was not synced either, but its
-   * header is on the disk. It proves the same as the trailer.
+   * Builds a journal with the layout `header, state, entry | trailer | header, entry`.
+   *
+   * The first batch is durable. The trailer was not synced and is lost. The next batch was not
+   * synced either, but its header reached the disk, and that header proves the same thing as the
+   * trailer would.
    */
   function gapBeforeHeader(): { disk: SimDisk; batch: number; gapStart: number } {
     const bench = new Workbench();
@@ -72,12 +79,13 @@ describe("a batch header after a gap (seed 11920)", () => {
     bench.writeTrailer();
     bench.recordEntry(new Uint8Array(100).fill(2));
     bench.flush();
-    // The sector that ends within the header's frame was not written. The header is still found by its own checksum.
+    // The sector that ends inside the header's frame was not written. The header can still be found
+    // by its own checksum.
     disk.overwrite(active, gapStart, new Uint8Array(batchHeaderRecordBytes + 8));
     return { disk, batch, gapStart };
   }
 
-  test("proves the durability of everything before the gap", () => {
+  test("proves that everything before the gap is durable", () => {
     const { disk, batch, gapStart } = gapBeforeHeader();
     const read = must(readActiveSegment({ disk, id: me }), "the file is there");
     const { provenDurable, records } = read;
@@ -87,7 +95,7 @@ describe("a batch header after a gap (seed 11920)", () => {
     expect(unprovenRecords(read)).toEqual([]);
   });
 
-  test("makes a start refuse damage before the gap; without damage, the journal is truncated at the gap", () => {
+  test("makes damage before the gap a startup error, while an undamaged journal is truncated at the gap", () => {
     const { disk, batch, gapStart } = gapBeforeHeader();
     const damaged = disk.copy();
     damaged.overwrite(active, batch + 4, new Uint8Array([0xff]));
@@ -96,7 +104,7 @@ describe("a batch header after a gap (seed 11920)", () => {
   });
 });
 
-test("a corrupted tail is truncated at the corruption, whatever a power cut has left of the file", () => {
+test("a corrupted tail is truncated at the corruption, whatever state a power cut left the file in", () => {
   let lost = 0;
   for (let seed = 1; seed <= 1000; seed++) {
     const disk = randomDisk(seededRandom(seed));
@@ -110,7 +118,7 @@ test("a corrupted tail is truncated at the corruption, whatever a power cut has 
   expect(lost).toBeGreaterThan(400);
 });
 
-test("damage to proven durable data is refused until it is restored", () => {
+test("damage to provably durable data prevents opening until the data is restored", () => {
   for (let seed = 1; seed <= 300; seed++) {
     const random = seededRandom(seed);
     const disk = randomDisk(random);
@@ -125,7 +133,7 @@ test("damage to proven durable data is refused until it is restored", () => {
   }
 });
 
-test("damage that spares the peers leaves the records of their identities readable", () => {
+test("damage with `sparesPeers` leaves the peer identity records readable", () => {
   let damaged = 0;
   for (let seed = 1; seed <= 300; seed++) {
     const random = seededRandom(seed);
@@ -151,10 +159,11 @@ test("damage that spares the peers leaves the records of their identities readab
 });
 
 /**
- * After the repair of its journal, a server without these records waits until every member has confirmed its identity
- * (docs/internals/file-format.md, "Repair"). So it would wait forever for a lost member (seed 17981082210944).
+ * A server that loses these records in a repair waits until every member has confirmed its identity
+ * (docs/internals/file-format.md, "Repair"). If a member is lost, it would wait forever (seed
+ * 17981082210944).
  */
-describe("the records of identities are never damaged while a member is lost", () => {
+describe("identity records are never damaged while a member is lost", () => {
   const members = 5;
 
   function runningWorld(): { readonly world: World; readonly disks: DiskFaultInjector } {
@@ -167,7 +176,7 @@ describe("the records of identities are never damaged while a member is lost", (
     return { world, disks };
   }
 
-  /** Damages the journal of the first server. Returns whether a repair would lose records of identities. */
+  /** Damages the first server's journal. Returns whether a repair would lose identity records. */
   function damage({ world, disks }: ReturnType<typeof runningWorld>, random: Random): boolean {
     const server = must(world.servers[0], "the world has servers");
     disks.inject("bit-rot", server, random);
@@ -175,14 +184,17 @@ describe("the records of identities are never damaged while a member is lost", (
     return result.kind === "salvaged" && result.salvage.state.peers.size < members;
   }
 
-  /** Wipes one server, not a majority. */
+  /**
+   * Tries to wipe a single server rather than a majority. Returns whether the server is permanently
+   * lost.
+   */
   const wipeOne = ({ world, disks }: ReturnType<typeof runningWorld>): boolean => {
     const server = must(world.servers[4], "the world has five servers");
     disks.inject("wipe", server, { ...seededRandom(1), below: (limit) => limit - 1 });
     return world.isLostPermanently(server.id);
   };
 
-  test("damage after the loss spares them", () => {
+  test("damage after a member is lost spares the records", () => {
     for (let seed = 1; seed <= 12; seed++) {
       const running = runningWorld();
       expect(wipeOne(running)).toBe(true);
@@ -190,7 +202,7 @@ describe("the records of identities are never damaged while a member is lost", (
     }
   });
 
-  test("no member is lost after the damage until all have confirmed the identity again", () => {
+  test("after the records are damaged, no member is lost until all have confirmed the identity again", () => {
     let damaged = 0;
     for (let seed = 1; seed <= 12; seed++) {
       const running = runningWorld();

@@ -1,6 +1,6 @@
 /**
- * A sample of `bun run simulate` (docs/verification.md): fixed seeds with all faults and all
- * checkers, and seeds that once found a bug.
+ * Runs a sample of `bun run simulate` (docs/verification.md). It includes fixed seeds with all
+ * faults and all checkers, and seeds that once found a bug.
  */
 import { expect, test } from "bun:test";
 import { Coverage, type CoverageName } from "../../simulator/coverage.ts";
@@ -20,7 +20,7 @@ function pass(seed: number): SimulationResult {
 
 test(`${seeds} seeds with all common faults violate no invariant and converge`, () => {
   const coverage = new Coverage();
-  // Few seeds wipe a disk; the last one does.
+  // Few seeds wipe a disk, so add seed 144, which does.
   for (const seed of [...Array.from({ length: seeds - 1 }, (_, at) => at + 1), 144]) {
     for (const [name, count] of pass(seed).coverage.entries()) coverage.addIfKnown(name, count);
   }
@@ -34,7 +34,8 @@ test(`${seeds} seeds with all common faults violate no invariant and converge`, 
     "torn-tails-cut": 20,
     "duplicates-after-restart": 10,
     chunks: 20,
-    // About 100 for each seed. A change of the simulator moves the sum by some hundreds.
+    // Each seed contributes about 100. A change to the simulator can shift the total by a few
+    // hundred.
     streamed: 3000,
     "streamed-large": 50,
     "reads-confirmed": 500,
@@ -48,7 +49,7 @@ test(`${seeds} seeds with all common faults violate no invariant and converge`, 
   }
 });
 
-/** Each of these seeds found a bug, which is described beside it. */
+/** Seeds that once found a bug. `was` describes the bug. */
 const regressionSeeds = [
   {
     seed: 5,
@@ -128,7 +129,10 @@ test.each(regressionSeeds)("seed $seed violates no invariant ($was)", ({ seed })
   expect(runSeed(seed).failure).toBeNull();
 });
 
-/** The healing of the network keeps this rule. So a server outside the healed ones can stay the leader by heartbeats, and commits nothing. */
+/**
+ * Adds a network rule that survives healing and drops the appends from servers outside the healed
+ * group. Such a server can stay leader through heartbeats, but cannot commit anything.
+ */
 function dropAppendsOfOutsiders(world: World): void {
   const { rules } = world.cluster.network;
   const clear = rules.clear.bind(rules);
@@ -142,7 +146,7 @@ function dropAppendsOfOutsiders(world: World): void {
   };
 }
 
-test("a leader outside the healed majority that commits nothing is cut off, and the majority answers", () => {
+test("a leader that is outside the healed majority and cannot commit is cut off, and the majority then responds", () => {
   const isCutOff = (seed: number): boolean => {
     const events: string[] = [];
     const { failure, exemptions } = runSeed(seed, {
@@ -155,6 +159,7 @@ test("a leader outside the healed majority that commits nothing is cut off, and 
     expect({ failure, exemptions }).toEqual({ failure: null, exemptions: [] });
     return true;
   };
-  // Whether an outsider leads at the end depends on the seed, and changes with the workload.
+  // Whether an outside server ends up as leader depends on the seed and on the workload, so search
+  // for such a seed.
   expect(Array.from({ length: 500 }, (_, at) => 62 + at).some(isCutOff)).toBe(true);
 });
