@@ -7,6 +7,7 @@ import uPlot from "uplot";
 import { type Durations, durationBucketsMs } from "../../protocol/activity.ts";
 import { formatCount, formatMs, formatTime } from "../format.ts";
 import { lastAt, type Recording } from "../model/recording.ts";
+import { timeRange, timeStepsMs } from "../model/time-axis.ts";
 import { allLeaderships, chosenTime, currentSource, shownStart } from "../state.ts";
 
 const height = 130;
@@ -105,12 +106,16 @@ export function Chart(props: {
         width: parent.clientWidth,
         height,
         legend: { show: false },
-        scales: { x: { time: false }, y: { range: (_, __, max) => [0, Math.max(1, max * 1.1)] } },
+        scales: {
+          x: { time: false, range: ({ data }) => timeRange(data[0]) },
+          y: { range: (_, __, max) => [0, Math.max(1, max * 1.1)] },
+        },
         axes: [
           {
             ...axis(),
             size: 24,
             space: 80,
+            incrs: timeStepsMs,
             values: (_, values) => values.map((value) => formatTime(value, 0)),
           },
           { ...axis(), size: (_, labels) => axisWidth(labels) },
@@ -185,7 +190,9 @@ function drawLeaders(plot: uPlot): void {
 const showOnClick = (plot: uPlot): void =>
   plot.over.addEventListener("click", () => {
     const { left } = plot.cursor;
-    if (left !== undefined && left >= 0) chosenTime.value = plot.posToVal(left, "x");
+    if (left === undefined || left < 0) return;
+    // At first the axis extends beyond the last sample, into the future.
+    chosenTime.value = Math.min(plot.posToVal(left, "x"), plot.data[0].at(-1) ?? 0);
   });
 
 type Rates = {
