@@ -264,7 +264,7 @@ function findRemovedNode(statuses: readonly NodeStatus[]): string | null {
  */
 export function formatSpaceAdvice({ resource, limitedBy, isEnforced }: ClusterSpace): string {
   const nodes = limitedBy.length === 0 ? "a node that does not respond" : formatNodes(limitedBy);
-  const remedy = resource === "memory" ? "raise --memory-max of" : "free disk space on";
+  const remedy = resource === "memory" ? "raise --memory-max on" : "free disk space on";
   const effect = isEnforced
     ? "Once the quota is reached, writes that grow the store are rejected"
     : "No writes are rejected until you run `cluster upgrade`";

@@ -41,7 +41,7 @@ describe.skipIf(lacksChromium())("the simulator's web UI", () => {
     expect(await page.locator(".command").textContent()).toBe("$ rusty-boat cluster kill 4");
     await headline(
       page,
-      /^No leader at the moment: node 4 does not respond, and the others elect one/,
+      /^No leader at the moment: node 4 does not respond, and the others are electing one/,
     );
     await button(page, "Run").click();
     await headline(page, /^Node \d is the leader, but node 4 does not respond/);

@@ -91,7 +91,7 @@ test("a store fills up, reports that it is full, and accepts writes again after 
       const doctor = await cluster.runClusterCommand("doctor");
       expect([doctor.exit, doctor.stdout]).toEqual([
         1,
-        expect.stringContaining("--memory-max of node 1"),
+        expect.stringContaining("--memory-max on node 1"),
       ]);
       expect(doctor.stdout).toContain('The largest is prefix "k/"');
       const du = await runExecutable(["client", "du", "--data", cluster.folder]);

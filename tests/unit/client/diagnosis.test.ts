@@ -294,7 +294,7 @@ test.each([
     ],
     [500, 500],
     "its quota of 500 bytes (19 %)",
-    `${refusing} raise --memory-max of nodes 1 and 3 (\`memoryBytes\` if embedded).`,
+    `${refusing} raise --memory-max on nodes 1 and 3 (\`memoryBytes\` if embedded).`,
   ],
   [
     [
@@ -310,7 +310,7 @@ test.each([
     [[900, 900]],
     [0, 0],
     "its quota of 0 bytes",
-    `${refusing} raise --memory-max of a node that does not respond (\`memoryBytes\` if embedded).`,
+    `${refusing} raise --memory-max on a node that does not respond (\`memoryBytes\` if embedded).`,
   ],
   [
     [
@@ -321,7 +321,7 @@ test.each([
     ],
     undefined,
     "at most 300 bytes (33 %)",
-    `${accepting} raise --memory-max of node 2 (\`memoryBytes\` if embedded).`,
+    `${accepting} raise --memory-max on node 2 (\`memoryBytes\` if embedded).`,
   ],
 ])(
   "describes the usage and suggests a remedy for capacities %j and quota %j",

@@ -119,7 +119,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
             <section class="panel charts" aria-label="Jobs over time">
               <header>
                 <h2>Jobs over time</h2>
-                <span class="note">since you opened this queue</span>
+                <span class="note">recorded while this queue is on screen</span>
               </header>
               <p>
                 {summary.waiting === 0
