@@ -12,7 +12,7 @@
  */
 
 import type { Address } from "../base/address.ts";
-import { must, unreachable } from "../base/assert.ts";
+import { unreachable } from "../base/assert.ts";
 import { exponentialBackoff } from "../base/duration.ts";
 import {
   addMs,
@@ -493,28 +493,28 @@ export class ClientCore {
    * write therefore usually stays unsent, and can be reported as rejected rather than unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
-    if (
-      pending.takesToken &&
-      pending.requestId === null &&
-      !this.#storeChanges.canTakeToken(pending, this.#now)
-    )
-      return false;
-    const own = pending.requestId === null ? this.#sessionFor(pending) : null;
+    let session: ClientSession | null = null;
     if (pending.requestId === null) {
-      const state = own?.state(this.#now) ?? "exhausted";
+      if (pending.takesToken && !this.#storeChanges.canTakeToken(pending, this.#now)) return false;
+      session = this.#sessionFor(pending);
+      const state = session?.state(this.#now) ?? "exhausted";
       if (state === "exhausted") return this.#waitForInternal("register", pending);
       if (state === "full") return false;
     }
     if (!this.#leaderFinder.isConfirmed) return this.#waitForInternal("probe", pending);
-    if (pending.requestId === null) {
-      const session = must(own, "an open session exists");
+    if (session !== null) {
       pending.session = session;
       pending.store = this.#stores.current;
       pending.requestId = { session: session.id, sequence: session.nextSequence(this.#now) };
     }
     pending.body ??= bodyOf(pending, this.#random);
     const bytes = commandBytes(pending);
-    if (!this.#transport.isLarge(bytes)) return true;
+    return !this.#transport.isLarge(bytes) || this.#admitLargeCommand(pending, batch);
+  }
+
+  /** Returns true if a command that does not fit one datagram can be sent now, and counts it in the batch. */
+  #admitLargeCommand(pending: PendingRequest, batch: SendBatch): boolean {
+    const bytes = commandBytes(pending);
     if (bytes > entryLimits.firstLevelBytesMax && !this.#canLeaderDecode(pending)) return false;
     const { routes } = this.#transport;
     const { target } = this.#leaderFinder;
@@ -706,10 +706,12 @@ export class ClientCore {
       if (verdict === "counts") return this.#onReply(attempt, outcome);
       if (verdict === "ask-another-node" && attempt.pending.state === "waiting")
         this.#tryAnotherNode(node, attempt.pending);
-      return;
-    }
+    } else this.#onFailedAttempt(node, attempt, outcome);
+  }
+
+  #onFailedAttempt(node: Node, attempt: Attempt, outcome: Exclude<RequestOutcome, Replied>): void {
     const { pending, epoch } = attempt;
-    // All remaining outcomes mean that the copy of the request that the node answered had no
+    // All these outcomes mean that the copy of the request that the node answered had no
     // effect. If the network may have delivered a second copy, that copy could still be applied,
     // unless the reason for the rejection is permanent. A feature level that is too low is not
     // permanent, because it can be raised between the two copies.

@@ -7,7 +7,15 @@
 
 import { type Address, addressesEqual, type ResolveHost } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
-import { addMs, type Millis, type NodeId, noStore, type StoreId } from "../base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  type Millis,
+  type NodeId,
+  noDeadline,
+  noStore,
+  type StoreId,
+} from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import { activityRequestSchema, activitySchema } from "../protocol/activity.ts";
 import { adminRequestSchema, adminResponseSchema } from "../protocol/admin-messages.ts";
@@ -119,7 +127,7 @@ export class ClientTransport {
    */
   #cluster: number;
   #firstResponseAt: Millis | null = null;
-  #namesDueAt: Millis | null = null;
+  #namesDueAt: Millis = distantPast;
 
   constructor(options: ClientTransportOptions, nodes: Nodes) {
     this.#options = options;
@@ -288,6 +296,7 @@ export class ClientTransport {
   }
 
   #decodeMessage(node: Node, datagram: TransferMessage, now: Millis): ServerMessage {
+    if (datagram.kind === "response-batch") return decodeResponses(datagram.body);
     const received = this.routes.receive(node, datagram, now);
     if (received.kind === "message") return decodeServerMessage(received.message, this.#cluster);
     return received.kind === "incomplete" ? { kind: "chunk" } : dropped;
@@ -299,18 +308,20 @@ export class ClientTransport {
    */
   #addNamedNodes(now: Millis): void {
     const { namedNodes } = this.#options;
-    if (namedNodes === undefined || (this.#namesDueAt !== null && now < this.#namesDueAt)) return;
-    this.#namesDueAt = addMs(now, clientTiming.namesMs);
-    for (const { host, port } of namedNodes.addresses) {
-      for (const numeric of namedNodes.resolveHost(host)) {
-        if (this.#nodes.all.length >= clientLimits.nodesMax) return;
-        this.#nodes.getOrAdd({ host: numeric, port });
-      }
+    let hasNames = false;
+    for (const { host, port } of namedNodes?.addresses ?? []) {
+      const numericHosts = namedNodes?.resolveHost(host) ?? [];
+      hasNames ||= numericHosts[0] !== host;
+      for (const numeric of numericHosts)
+        if (this.#nodes.all.length < clientLimits.nodesMax)
+          this.#nodes.getOrAdd({ host: numeric, port });
     }
+    // A numeric address resolves to itself and never changes.
+    this.#namesDueAt = hasNames ? addMs(now, clientTiming.namesMs) : noDeadline;
   }
 
   drainDatagrams(now: Millis): readonly DatagramToSend[] {
-    this.#addNamedNodes(now);
+    if (now >= this.#namesDueAt) this.#addNamedNodes(now);
     this.routes.flush(now);
     const datagrams = this.#datagrams;
     this.#datagrams = [];
@@ -354,15 +365,19 @@ export function storeTagIn(message: ServerMessage): StoreTag | null {
 
 const dropped: ServerMessage = { kind: "dropped" };
 
+/** A response that only a later release can decode is treated as lost. The rest of the batch is still used. */
+const ignoreUnknown = (): void => undefined;
+
+function decodeResponses(body: Uint8Array): ServerMessage {
+  const batch = storeCodec.decodeTagged(body, ignoreUnknown);
+  if (batch === null) return dropped;
+  return { kind: "responses", responses: batch.responses, tag: batch.tag };
+}
+
 function decodeServerMessage({ kind, body }: TransferMessage, cluster: number): ServerMessage {
   switch (kind) {
-    case "response-batch": {
-      // A response that only a later release can decode is treated as lost. The rest of the batch
-      // is still used.
-      const batch = storeCodec.decodeTagged(body, () => undefined);
-      if (batch === null) return dropped;
-      return { kind: "responses", responses: batch.responses, tag: batch.tag };
-    }
+    case "response-batch":
+      return decodeResponses(body);
     case "watch-events": {
       const batch = watchEventsSchema.decode(body);
       return batch === null ? dropped : { kind, batch };

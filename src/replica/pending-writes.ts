@@ -67,8 +67,11 @@ export class PendingWrites {
   /** Pending writes by log index. */
   readonly #writes = new SequentialMap<PendingWrite>();
   #writeCount = 0;
-  /** Log index of each pending write, by session and sequence number. */
-  readonly #writeIndexes = new Map<SessionId, Map<number, LogIndex>>();
+  /**
+   * The pending writes of each session, by sequence number. Most sessions have only one, which is
+   * stored directly so that each write does not allocate a `Map`.
+   */
+  readonly #bySession = new Map<SessionId, PendingWrite | Map<number, PendingWrite>>();
   #writeBytes = 0;
   readonly #writeBytesMax: number;
 
@@ -99,11 +102,10 @@ export class PendingWrites {
    */
   attachRetry(origin: RequestOrigin, { session, sequence }: WriteId, term: Term): boolean {
     if (session === null) return false;
-    const index = this.#writeIndexes.get(session)?.get(sequence);
-    const write = index === undefined ? null : this.#writes.get(index);
-    if (write === null || write.term !== term) return false;
-    const isSame = write.session === session && write.sequence === sequence;
-    assert(isSame, "writeIndexes refers to the pending write");
+    const known = this.#bySession.get(session);
+    const write = known instanceof Map ? known.get(sequence) : known;
+    if (write?.sequence !== sequence || write.term !== term) return false;
+    assert(this.#writes.get(write.index) === write, "bySession contains only pending writes");
     // A retry sent with a different access key must go through the log, because only `apply` can
     // decide whether that sender may see the reply.
     if (write.origin.from.holder !== origin.from.holder) return false;
@@ -123,10 +125,11 @@ export class PendingWrites {
     this.#writeCount += 1;
     this.#writeBytes += write.bytes;
     if (write.session === null) return;
-    const indexes = this.#writeIndexes.get(write.session);
-    if (indexes === undefined)
-      this.#writeIndexes.set(write.session, new Map([[write.sequence, index]]));
-    else indexes.set(write.sequence, index);
+    const known = this.#bySession.get(write.session);
+    if (known === undefined) this.#bySession.set(write.session, write);
+    else if (known instanceof Map) known.set(write.sequence, write);
+    else
+      this.#bySession.set(write.session, new Map([known, write].map((one) => [one.sequence, one])));
   }
 
   /**
@@ -155,9 +158,9 @@ export class PendingWrites {
     this.#writeCount -= 1;
     this.#writeBytes -= write.bytes;
     if (write.session === null) return;
-    const indexes = this.#writeIndexes.get(write.session);
-    if (indexes?.get(write.sequence) !== write.index) return;
-    indexes.delete(write.sequence);
-    if (indexes.size === 0) this.#writeIndexes.delete(write.session);
+    const known = this.#bySession.get(write.session);
+    if (known instanceof Map && known.get(write.sequence) === write) known.delete(write.sequence);
+    const isEmpty = known instanceof Map ? known.size === 0 : known === write;
+    if (isEmpty) this.#bySession.delete(write.session);
   }
 }

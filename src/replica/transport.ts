@@ -365,14 +365,14 @@ export class ReplicaTransport {
 
   receiveFromClient(now: Millis, datagram: ReceivedDatagram): readonly ClientMessage[] {
     this.peers.addresses.advanceTo(now);
-    const { from, sender, kind, body } = datagram;
+    const { from, sender, kind } = datagram;
     // A repairing server has no state machine and cannot validate named keys, so it ignores them
     // entirely.
     if (!this.#servesClients && (sender.role === "named" || !kindsWhileRepairing.includes(kind))) {
       this.#counters.add("ignored-while-repairing");
       return nothing;
     }
-    const received = this.clients.receive(from, { kind, body }, now);
+    const received = this.clients.receive(from, datagram, now);
     if (received.kind !== "message") return nothing;
     return this.#decodeClientMessage(received.message, from);
   }

@@ -30,7 +30,13 @@
  * a full store.
  */
 
-import { noRevision, noStore, noTerm, revision as toRevision } from "../../base/ids.ts";
+import {
+  noRevision,
+  noStore,
+  noTerm,
+  type Revision,
+  revision as toRevision,
+} from "../../base/ids.ts";
 import { type OnUnknown, packBatch } from "../../protocol/batch.ts";
 import { packer, packValue, unpacker } from "../../protocol/messagepack.ts";
 import { ownFeatures, type PeerFeatures } from "../../protocol/peer-features.ts";
@@ -78,16 +84,8 @@ class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
     features: () => PeerFeatures = () => ownFeatures,
     trailer: Uint8Array | null = null,
   ) {
-    const adapt = (response: ClientResponse): ClientResponse =>
-      mayNeedLaterRelease(response.outcome) && features().isFirstRelease
-        ? { id: response.id, outcome: outcomeForFirstRelease(response.outcome) }
-        : encodeStoreFull(response);
-    return super.packResponses(
-      responses.map((response) => adapt(withKnownTimes(response, features))),
-      bodyBytes,
-      features,
-      trailer,
-    );
+    const adapted = responses.map((response) => adaptToClient(response, features));
+    return super.packResponses(adapted, bodyBytes, features, trailer);
   }
 
   override decodeResponses(body: Uint8Array, onUnknown?: OnUnknown) {
@@ -109,6 +107,14 @@ function tagIn(last: ClientResponse | undefined): StoreTag | null {
   if (last?.id !== 0 || last.outcome.kind !== "replied") return null;
   const { index, term } = last.outcome;
   return index < storeIdRange.min ? null : { id: index, unnamedUntil: toRevision(term) };
+}
+
+/** Converts a response to a form that the client's release can decode. */
+function adaptToClient(original: ClientResponse, features: () => PeerFeatures): ClientResponse {
+  const response = withKnownTimes(original, features);
+  return mayNeedLaterRelease(response.outcome) && features().isFirstRelease
+    ? { id: response.id, outcome: outcomeForFirstRelease(response.outcome) }
+    : encodeStoreFull(response);
 }
 
 function withKnownTimes(response: ClientResponse, features: () => PeerFeatures): ClientResponse {
@@ -343,38 +349,37 @@ function readResponse(id: number, fieldCount: number | null): ClientResponse | n
   const index = unpacker.termOrIndex();
   const term = unpacker.termOrIndex();
   if (index === null || term === null) return null;
-  if (fieldCount === 3)
-    return { id, outcome: { kind: "replied", reply: { kind: "absent" }, index, term } };
+  const reply = readReply(fieldCount);
+  return reply === null ? null : { id, outcome: { kind: "replied", reply, index, term } };
+}
+
+function readReply(fieldCount: number | null): Reply | null {
+  if (fieldCount === 3) return { kind: "absent" };
   const revision = unpacker.revision();
   if (revision === null) return null;
-  if (fieldCount === 4) {
-    const reply = { kind: "written", revision, lease: noLease } as const;
-    return { id, outcome: { kind: "replied", reply, index, term } };
-  }
-  if (fieldCount === 5) {
-    const count = unpacker.arrayLength();
-    if (count === null || count > storeLimits.listKeysMax) return null;
-    const items = readElements(count, readItem);
-    if (items === null) return null;
-    const reply = { kind: "listed", revision, items, continueAfter: null } as const;
-    return { id, outcome: { kind: "replied", reply, index, term } };
-  }
-  if (fieldCount !== 8 && fieldCount !== 9) return null;
+  if (fieldCount === 4) return { kind: "written", revision, lease: noLease };
+  if (fieldCount === 5) return readLastPage(revision);
+  return fieldCount === 8 || fieldCount === 9 ? readFound(revision, fieldCount === 9) : null;
+}
+
+function readLastPage(revision: Revision): Reply | null {
+  const count = unpacker.arrayLength();
+  if (count === null || count > storeLimits.listKeysMax) return null;
+  const items = readElements(count, readItem);
+  return items === null ? null : { kind: "listed", revision, items, continueAfter: null };
+}
+
+function readFound(revision: Revision, hasTime: boolean): Reply | null {
   const created = unpacker.revision();
   const version = unpacker.uint48();
   const lease = unpacker.uint48();
   const value = unpacker.binary();
   if (created === null || version === null || lease === null || value === null) return null;
   if (version >= 2 ** 32 || value.length > storeLimits.valueBytesMax) return null;
-  const changedAt = fieldCount === 9 ? unpacker.uint48() : undefined;
+  if (!hasTime) return { kind: "found", revision, created, version, lease, value };
+  const changedAt = unpacker.uint48();
   if (changedAt === null) return null;
-  // Two literals, because adding the field to a copy takes longer than all the rest of this
-  // function.
-  const reply: Reply =
-    changedAt === undefined
-      ? { kind: "found", revision, created, version, lease, value }
-      : { kind: "found", revision, created, version, lease, value, changedAt };
-  return { id, outcome: { kind: "replied", reply, index, term } };
+  return { kind: "found", revision, created, version, lease, value, changedAt };
 }
 
 function readElements<Element>(

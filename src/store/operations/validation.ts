@@ -83,6 +83,23 @@ export function validateOperation(
   operation: Operation,
   limits: StoreLimits = storeLimits,
 ): InvalidOperationReason | null {
+  // Nearly all requests are plain puts and gets. A client that sends only those never has to run or
+  // compile the large function below.
+  if (operation.kind === "get")
+    return validateKey(operation.key, limits) ?? validateNumber(operation.revision);
+  if (
+    operation.kind === "put" &&
+    operation.condition.kind === "always" &&
+    operation.expiry === null
+  )
+    return validateKey(operation.key, limits) ?? validateValue(operation.value, limits);
+  return validateOtherOperation(operation, limits);
+}
+
+function validateOtherOperation(
+  operation: Exclude<Operation, { kind: "get" }>,
+  limits: StoreLimits,
+): InvalidOperationReason | null {
   switch (operation.kind) {
     case "put":
     case "update": {
@@ -106,8 +123,6 @@ export function validateOperation(
         validateTotal(keyBytes + expected.length + value.length, limits)
       );
     }
-    case "get":
-      return validateKey(operation.key, limits) ?? validateNumber(operation.revision);
     case "delete":
       return validateKey(operation.key, limits);
     case "list":

@@ -1,5 +1,5 @@
 /** A running client finds a node that has moved by its host name, although no other node responds. */
-import { expect, test } from "bun:test";
+import { expect, mock, test } from "bun:test";
 import { addMs, type Millis, millis, revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { ClientCore } from "../../../src/client/client-core.ts";
@@ -50,4 +50,15 @@ test("for watches", () => {
     return core;
   });
   expect([...hosts]).toEqual(["10.0.0.1", "10.0.0.2"]);
+});
+
+test.each([
+  [["10.0.0.1"], 1],
+  [["10.0.0.1", "db-1"], 10],
+])("with the hosts %j, 5 s take %d rounds of lookups", (hosts, rounds) => {
+  const options = optionsAt(() => "10.0.0.1");
+  const resolveHost = mock(options.namedNodes.resolveHost);
+  const namedNodes = { addresses: hosts.map((host) => ({ host, port: 7101 })), resolveHost };
+  hostsAsked(() => new ClientCore({ ...options, namedNodes }, millis(0)));
+  expect(resolveHost).toHaveBeenCalledTimes(rounds * hosts.length);
 });

@@ -1,7 +1,7 @@
 /** Runs in an instrumented bundle (function-calls.test.ts), and prints the function calls of each kind of call. */
 import { testCluster } from "../../../src/testing.ts";
 
-declare const functionCalls: { count: number };
+declare const functionCalls: { client: number; other: number };
 
 const rounds = 40;
 
@@ -11,20 +11,26 @@ const queue = boat.queue("mail");
 const value = "x".repeat(64);
 const calls: Record<string, (round: number) => Promise<unknown>> = {
   put: (round) => boat.put(`key/${round}`, value),
+  get: (round) => boat.get(`key/${round}`),
   ttl: (round) => boat.put(`session/${round}`, value, { ttlMs: 3_600_000 }),
   add: (round) => queue.add({ to: `user${round}@example.com` }),
   lock: (round) => boat.lock(`order/${round}`, () => {}),
 };
-const medians: Record<string, number> = {};
+const medians: Record<"all" | "client", Record<string, number>> = { all: {}, client: {} };
+// The median leaves out the rounds with a heartbeat.
+const median = (counts: number[]): number => counts.sort((a, b) => a - b)[rounds / 2]!;
 for (const [name, call] of Object.entries(calls)) {
-  const counts: number[] = [];
+  const all: number[] = [];
+  const client: number[] = [];
   for (let round = 0; round < rounds; round++) {
-    functionCalls.count = 0;
+    functionCalls.client = 0;
+    functionCalls.other = 0;
     await call(round);
-    counts.push(functionCalls.count);
+    all.push(functionCalls.client + functionCalls.other);
+    client.push(functionCalls.client);
   }
-  // The median leaves out the rounds with a heartbeat.
-  medians[name] = counts.sort((a, b) => a - b)[rounds / 2]!;
+  medians.all[name] = median(all);
+  medians.client[name] = median(client);
 }
 await cluster[Symbol.asyncDispose]();
 process.stdout.write(JSON.stringify(medians));

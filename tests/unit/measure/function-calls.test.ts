@@ -12,25 +12,37 @@ import { parse } from "@babel/parser";
 type SyntaxNode = { type?: string; start: number; end: number; body?: SyntaxNode };
 type Insertion = { readonly at: number; readonly text: string };
 
-function findBodies(node: SyntaxNode, insertions: Insertion[]): void {
+/** Returns the counter for the function at a position in the bundle. */
+type CounterAt = (position: number) => string;
+
+/** The bundler begins each module with a comment that names its file. */
+function countersOf(bundle: string): CounterAt {
+  const modules = [...bundle.matchAll(/^\/\/ (\S+\.[jt]s)$/gm)];
+  return (position) => {
+    const file = modules.findLast(({ index }) => index < position)?.[1] ?? "";
+    return /src.(client|connection)\b/.test(file) ? "functionCalls.client" : "functionCalls.other";
+  };
+}
+
+function findBodies(node: SyntaxNode, insertions: Insertion[], counterAt: CounterAt): void {
   const body = /Function(Declaration|Expression)$|Method$/.test(node.type ?? "") && node.body;
   if (body && body.type === "BlockStatement")
-    insertions.push({ at: body.start + 1, text: "functionCalls.count++;" });
+    insertions.push({ at: body.start + 1, text: `${counterAt(body.start)}++;` });
   else if (body)
     insertions.push(
-      { at: body.start, text: "(functionCalls.count++," },
+      { at: body.start, text: `(${counterAt(body.start)}++,` },
       { at: body.end, text: ")" },
     );
   for (const [name, child] of Object.entries(node))
     if (name !== "loc" && typeof child === "object" && child !== null)
-      findBodies(child, insertions);
+      findBodies(child, insertions, counterAt);
 }
 
 function instrument(source: string): string {
   const insertions: Insertion[] = [];
   const { program } = parse(source, { sourceType: "module", attachComment: false });
-  findBodies(program as unknown as SyntaxNode, insertions);
-  const parts = ["const functionCalls = { count: 0 };"];
+  findBodies(program as unknown as SyntaxNode, insertions, countersOf(source));
+  const parts = ["const functionCalls = { client: 0, other: 0 };"];
   let copied = 0;
   for (const { at, text } of insertions.sort((a, b) => a.at - b.at)) {
     parts.push(source.slice(copied, at), text);
@@ -52,9 +64,14 @@ test("a put, and the other daily calls, stay within their budgets of function ca
     const bundle = await runBun("build", "--target=bun", join(import.meta.dir, "daily-calls.ts"));
     const program = join(folder, "program.js");
     await Bun.write(program, instrument(bundle));
-    const { put, ttl, add, lock } = JSON.parse(await runBun(program));
+    const { all, client } = JSON.parse(await runBun(program));
+    const { put, get, ttl, add, lock } = all;
+    expect(client.put).toBeGreaterThan(50);
+    expect(client.put).toBeLessThan(110);
+    expect(client.get).toBeLessThan(100);
+    expect(get).toBeLessThan(3350);
     expect(put).toBeGreaterThan(1000);
-    expect(put).toBeLessThan(6800);
+    expect(put).toBeLessThan(6400);
     expect(ttl / put).toBeLessThan(1.1);
     expect(add / put).toBeLessThan(1.3);
     expect(lock / put).toBeLessThan(2.3);

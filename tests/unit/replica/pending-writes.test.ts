@@ -1,6 +1,7 @@
 /** Limits of pending writes. */
 import { expect, test } from "bun:test";
 import { logIndex, term } from "../../../src/base/ids.ts";
+import { seededRandom } from "../../../src/base/random.ts";
 import { PendingWrites, requestLimits } from "../../../src/replica/pending-writes.ts";
 
 const origin = { from: { host: "127.0.0.1", port: 30_000 }, id: 1 };
@@ -57,4 +58,29 @@ test("a retry is not attached to a write that was proposed in an earlier term", 
   const attach = (now: number) =>
     pendingWrites.attachRetry(origin, { session: 2, sequence: 1 }, term(now));
   expect([attach(1), attach(3)]).toEqual([true, false]);
+});
+
+test("a retry is attached exactly if the newest write with its request ID is pending", () => {
+  const random = seededRandom(1);
+  const pendingWrites = new PendingWrites();
+  const indexOf = new Map<number, number>();
+  const sequenceAt = new Map<number, number>();
+  const remove = (index: number) => {
+    if (indexOf.get(sequenceAt.get(index)) === index) indexOf.delete(sequenceAt.get(index));
+    sequenceAt.delete(index);
+  };
+  for (let step = 0; step < 2000; step++) {
+    const index = 1 + random.below(3);
+    remove(index);
+    if (random.below(3) === 0) {
+      const sequence = 1 + random.below(3);
+      pendingWrites.addWrite(write(index, sequence, { term: 1, bytes: 1 }));
+      indexOf.set(sequence, index);
+      sequenceAt.set(index, sequence);
+    } else pendingWrites.removeWrite(logIndex(index));
+    for (const sequence of [1, 2, 3]) {
+      const isAttached = pendingWrites.attachRetry(origin, { session: 2, sequence }, term(1));
+      expect(isAttached).toBe(indexOf.has(sequence));
+    }
+  }
 });
