@@ -82,11 +82,11 @@ describe("a log that begins with a snapshot", () => {
     expect(withoutSnapshot.exit).toBe(6);
   });
 
-  test("contains a snapshot record", async () => {
-    using folder = Folder.of(compactedLog());
+  test("shows the snapshot record while its segment exists", async () => {
+    const log = new LogWriter(1).enterTerm(1).write(["leader", register]).advanceCommit();
+    using folder = Folder.of(log.snapshot());
     const shown = await jsonOf(folder, "data/node1.log", "--kind", "snapshot");
-    const named = shown.map((record: { snapshot: { index: number } }) => record.snapshot.index);
-    expect(named).toEqual(named.length === 0 ? [] : [22]);
+    expect(shown).toMatchObject([{ kind: "snapshot", id: { last: { index: 2, term: 1 } } }]);
   });
 });
 

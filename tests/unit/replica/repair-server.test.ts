@@ -205,7 +205,7 @@ test("a server that has lost the entry before the gap sends nothing, because it 
   const without = (index: number) => ({
     ...complete,
     termAt: (at: LogIndex) => (at === index ? null : complete.termAt(at)),
-    at: (at: LogIndex) => (at === index ? null : complete.entryAt(at)),
+    entryAt: (at: LogIndex) => (at === index ? null : complete.entryAt(at)),
   });
   expect(request(without(2), [range(5, 5, 2)], id(2, 2))).toEqual(none);
   expect(request(without(2), [range(5, 5, 2)])).toEqual(none);

@@ -264,9 +264,17 @@ describe("during a repair", () => {
     const stage = waiting();
     // A server with a damaged journal must not vote, because it could elect a leader that is
     // missing committed entries.
+    const losesRepairs = (_link, kind) => kind === "repair-response";
+    stage.cluster.network.rules.add(losesRepairs);
     stage.startRepairing(1);
+    stage.server(3).start();
     stage.cluster.clock.advance(10_000);
+    expect(stage.server(1).repairer).not.toBe(null);
     expect(stage.cluster.leaders()).toEqual([]);
+
+    // The same two servers are a majority once the repair has finished.
+    stage.cluster.network.rules.delete(losesRepairs);
+    stage.until("there is a leader", () => stage.cluster.leaders().length === 1);
   });
 
   test(`the status reports the role as "repairing"`, () => {
