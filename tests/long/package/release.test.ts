@@ -1,6 +1,6 @@
 /**
- * The packages of a release, as a new user gets them: into an empty folder, with Node.js or Bun alone. The registry is on the
- * loopback interface.
+ * Installs the release packages the way a new user would, into an empty folder and with only
+ * Node.js or Bun available. The test runs its own registry on the loopback interface.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { cpSync, readdirSync, rmSync } from "node:fs";
@@ -15,7 +15,10 @@ import { lacksProgram } from "../../harness/skip.ts";
 const basePort = await freePorts();
 const root = join(import.meta.dir, "../../..");
 const folder = temporaryFolder();
-/** The packages without `--for-registry`. They are copied, because a test builds dist/release again. */
+/**
+ * The packages built without `--for-registry`. This is a copy, because one test rebuilds
+ * dist/release.
+ */
 const release = join(folder, "release");
 const built = join(root, "dist", "release");
 const node = lacksProgram("node") ? null : Bun.which("node");
@@ -41,7 +44,10 @@ beforeAll(() => {
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-/** Serves these files of dist/release, and records the names that are looked up. */
+/**
+ * Starts a registry that serves the `published` files from dist/release, and records the requested
+ * package names in `lookups`.
+ */
 async function serveRegistry(
   published: readonly string[],
   lookups: string[],
@@ -73,7 +79,7 @@ async function serveRegistry(
   return server;
 }
 
-/** The user has this runtime and this registry, and nothing else. */
+/** Creates a user who has only the given runtime and registry. */
 function createUser(name: string, options: { runtime: string; registry: URL }): UserFolder {
   const path = join(folder, name);
   return new UserFolder(path, {
@@ -109,7 +115,7 @@ const users = [
 
 for (const { name, runtime, basePort, install, reinstall, execute } of users) {
   test.concurrent.skipIf(runtime === null)(
-    `${name} installs the files, again from its lockfile, and looks up no name of ours`,
+    `${name} installs the tarballs and reinstalls them from its lockfile without looking up our packages in the registry`,
     async () => {
       const lookups: string[] = [];
       await using registry = await serveRegistry([], lookups);
@@ -134,7 +140,7 @@ for (const { name, runtime, basePort, install, reinstall, execute } of users) {
 }
 
 test.skipIf(node === null)(
-  "built for a registry, the library brings the executable, and names only platforms that were built",
+  "when built for a registry, the library pulls in the executable and depends only on the platforms that were built",
   async () => {
     buildPackages("--for-registry");
     const lookups: string[] = [];

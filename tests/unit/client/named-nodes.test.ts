@@ -1,4 +1,7 @@
-/** A running client finds a node that has moved by its host name, although no other node responds. */
+/**
+ * Tests that a running client uses a node's host name to find the node after it has moved, even if
+ * no other node responds.
+ */
 import { expect, mock, test } from "bun:test";
 import { addMs, type Millis, millis, revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -11,7 +14,10 @@ type Core = {
   readonly drainOutput: () => { readonly datagrams: readonly DatagramToSend[] };
 };
 
-/** The only node is `db-1`; it is silent, and moves from 10.0.0.1 to 10.0.0.2 after a second. */
+/**
+ * Returns the hosts that the client sends datagrams to. The only node, `db-1`, never responds, and
+ * moves from 10.0.0.1 to 10.0.0.2 after one second.
+ */
 function hostsAsked(create: (options: ReturnType<typeof optionsAt>) => Core): ReadonlySet<string> {
   let now = millis(0);
   const core = create(optionsAt(() => (now < 1000 ? "10.0.0.1" : "10.0.0.2")));
@@ -33,7 +39,7 @@ const optionsAt = (currentHost: () => string) => ({
   random: seededRandom(1),
 });
 
-test("for requests", () => {
+test("a request follows a node whose host name resolves to a new address", () => {
   const hosts = hostsAsked((options) => {
     const core = new ClientCore(options, millis(0));
     const request = { operation: get, consistency: "linearizable", retryOf: null } as const;
@@ -43,7 +49,7 @@ test("for requests", () => {
   expect([...hosts]).toEqual(["10.0.0.1", "10.0.0.2"]);
 });
 
-test("for watches", () => {
+test("a watch follows a node whose host name resolves to a new address", () => {
   const hosts = hostsAsked((options) => {
     const core = new ClientCore(options, millis(0));
     core.watches.add({ prefix: "", from: toRevision(1) }, millis(0));

@@ -1,4 +1,7 @@
-/** Runs in an instrumented bundle (function-calls.test.ts), and prints the function calls of each kind of call. */
+/**
+ * Prints the median number of function calls for each common library call. function-calls.test.ts
+ * bundles and instruments this script, then runs it.
+ */
 import { testCluster } from "../../../src/testing.ts";
 
 declare const functionCalls: { client: number; other: number };
@@ -17,7 +20,7 @@ const calls: Record<string, (round: number) => Promise<unknown>> = {
   lock: (round) => boat.lock(`order/${round}`, () => {}),
 };
 const medians: Record<"all" | "client", Record<string, number>> = { all: {}, client: {} };
-// The median leaves out the rounds with a heartbeat.
+// Using the median filters out the rounds that include a heartbeat.
 const median = (counts: number[]): number => counts.sort((a, b) => a - b)[rounds / 2]!;
 for (const [name, call] of Object.entries(calls)) {
   const all: number[] = [];

@@ -1,7 +1,9 @@
 /**
- * The number of functions that a client and three nodes call for one request. A caller that waits for
- * each result pays for all of them with cold caches, and mostly before they are optimized. Each feature
- * adds a few to every turn, which no single measurement of time shows.
+ * Counts the function calls that a client and three nodes make for one request.
+ *
+ * A caller that waits for each result pays for all of these calls with cold caches, and mostly
+ * before the JIT compiler has optimized them. Each new feature adds a few calls to every replica or
+ * client turn, which is too little to show up in any single timing measurement.
  */
 import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -58,7 +60,7 @@ async function runBun(...words: readonly string[]): Promise<string> {
   return output;
 }
 
-test("a put, and the other daily calls, stay within their budgets of function calls", async () => {
+test("a put and other common calls stay within their function call budgets", async () => {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-calls-"));
   try {
     const bundle = await runBun("build", "--target=bun", join(import.meta.dir, "daily-calls.ts"));

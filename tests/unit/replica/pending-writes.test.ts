@@ -1,4 +1,4 @@
-/** Limits of pending writes. */
+/** Tests the limits on pending writes. */
 import { expect, test } from "bun:test";
 import { logIndex, term } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
@@ -15,7 +15,7 @@ const write = (
   ...{ term: term(parts.term), bytes: parts.bytes },
 });
 
-test("the bytes of pending writes are limited, and answered writes free theirs", () => {
+test("the total size of pending writes is limited, and answering a write frees its space", () => {
   const pendingWrites = new PendingWrites();
   const half = requestLimits.writeBytesMax / 2;
   pendingWrites.addWrite(write(3, 1, { term: 1, bytes: half }));
@@ -26,14 +26,14 @@ test("the bytes of pending writes are limited, and answered writes free theirs",
   expect(pendingWrites.hasRoomForWrite()).toBe(true);
 });
 
-test("a replaced write frees its bytes", () => {
+test("replacing a write frees its space", () => {
   const pendingWrites = new PendingWrites();
   pendingWrites.addWrite(write(3, 1, { term: 1, bytes: requestLimits.writeBytesMax }));
   pendingWrites.addWrite(write(3, 2, { term: 2, bytes: 1 }));
   expect(pendingWrites.hasRoomForWrite()).toBe(true);
 });
 
-test("an installed snapshot drops the writes up to its last entry, and no others", () => {
+test("installing a snapshot drops only the pending writes that it covers", () => {
   const pendingWrites = new PendingWrites();
   for (const index of [3, 4, 5]) pendingWrites.addWrite(write(index, index, { term: 1, bytes: 1 }));
   pendingWrites.dropWrites(logIndex(4));
@@ -41,7 +41,7 @@ test("an installed snapshot drops the writes up to its last entry, and no others
   expect(pendingWrites.removeWrite(logIndex(5))).not.toBeNull();
 });
 
-test("the bytes of pending writes are limited", () => {
+test("pending writes are limited to 64 MiB", () => {
   const pendingWrites = new PendingWrites();
   const megabyte = 1 << 20;
   let count = 0;
