@@ -1,4 +1,4 @@
-/** `Backup` and `loadBackup` with a simulated node and a target in memory. */
+/** Tests `Backup` and `loadBackup` with a simulated node and an in-memory target. */
 import { afterEach, expect, setSystemTime, test } from "bun:test";
 import { verifyBackup } from "../../src/backup/load.ts";
 import {
@@ -14,7 +14,7 @@ afterEach(async () => {
   setSystemTime();
 });
 
-test("a backup continues after its restart and after an outage of the target, without a new full copy", async () => {
+test("a backup resumes after a restart and after a target outage, without a new full copy", async () => {
   const { follow, put, load, faults, events, names } = await createWorld();
   const first = follow();
   expect(first.backup.status().lagMs).toBe(Number.POSITIVE_INFINITY);
@@ -40,7 +40,7 @@ test("a backup continues after its restart and after an outage of the target, wi
   expect(names("full")).toHaveLength(1);
 });
 
-test("a backup that has fallen behind takes a new full copy, and the gap is no damage", async () => {
+test("a backup that has fallen behind takes a new full copy, and the gap is not reported as damage", async () => {
   const { follow, put, load, store, names, target, events } = await createWorld();
   const first = follow();
   await first.stored(await put("a", "1"));
@@ -57,7 +57,7 @@ test("a backup that has fallen behind takes a new full copy, and the gap is no d
   expect(events).toContain("gap");
 });
 
-test("a missing file of changes is reported by a restore and by the verification", async () => {
+test("both restore and verification report a missing change file", async () => {
   const { follow, put, load, files, names, target } = await createWorld();
   const running = follow();
   await running.stored(await put("a", "0"));
@@ -68,7 +68,7 @@ test("a missing file of changes is reported by a restore and by the verification
   expect((await verifyBackup(target, {})).problems).toHaveLength(1);
 });
 
-test("small files are merged, also while a restore reads them", async () => {
+test("small files are merged, even while a restore is reading them", async () => {
   const { follow, put, load, names, faults } = await createWorld();
   const running = follow({ partsMax: 3 });
   await running.stored(await put("a", "0"));
@@ -81,7 +81,7 @@ test("small files are merged, also while a restore reads them", async () => {
   expect(await load(atRevision(wanted))).toBe("a=1");
 });
 
-test("a time gives the last revision before it, and --keep removes only what is older", async () => {
+test("restoring to a time picks the last revision before it, and --keep removes only older files", async () => {
   const { follow, put, load, names } = await createWorld();
   const hour = (count: number): number => Date.UTC(2030, 0, 1) + count * 3_600_000;
   const at = (timeMs: number) => load({ kind: "time", timeMs });
@@ -115,7 +115,7 @@ test.each([
   ["the first changes", (name: string, changes: string[]) => name === changes[0]],
   ["the last changes", (name: string, changes: string[]) => name === changes.at(-1)],
 ])(
-  "without %s, the lag is that of the rest, until there is a new full copy",
+  "after losing %s, the backup reports the lag of the remaining files until it has a new full copy",
   async (what, isLost) => {
     const { follow, put, load, files, faults, names, events } = await createWorld();
     const running = follow();
@@ -140,7 +140,7 @@ test.each([
   },
 );
 
-test("a file that is cut while the backup runs, or damaged while it does not, is replaced by a full copy", async () => {
+test("a new full copy replaces a file that is truncated while the backup runs, or damaged while it is stopped", async () => {
   const { follow, put, load, files, names } = await createWorld();
   const first = follow();
   await first.stored(await put("a", "0"));
@@ -157,7 +157,7 @@ test("a file that is cut while the backup runs, or damaged while it does not, is
   expect(await load()).toBe("a=1");
 });
 
-test("the lag of an idle store grows while the target is away", async () => {
+test("the lag of an idle store grows while the target is unavailable", async () => {
   const { follow, put, faults } = await createWorld();
   const { backup, stored } = follow();
   await stored(await put("a", "1"));
@@ -169,7 +169,7 @@ test("the lag of an idle store grows while the target is away", async () => {
 });
 
 test.each(["once", "follow"] as const)(
-  "%s on a full target first removes what --keep does not need",
+  "when the target is full, %s first removes the files that --keep does not need",
   async (mode) => {
     const { create, follow, put, load, faults, files, names, events } = await createWorld();
     for (const value of "123") {
@@ -187,7 +187,7 @@ test.each(["once", "follow"] as const)(
   },
 );
 
-test("a target that allows no removal still takes full copies", async () => {
+test("full copies are still written to a target that forbids deletes", async () => {
   const { create, follow, put, faults, names } = await createWorld();
   for (const _ of "12") await create().backup.once();
   await put("a", "1");
@@ -203,7 +203,7 @@ test("a target that allows no removal still takes full copies", async () => {
 });
 
 test.each(["isDown", "hasNoLeader"] as const)(
-  "at its start, the backup waits while %s, and says so once",
+  "at startup, the backup waits during the fault %s and reports it once",
   async (fault) => {
     const { follow, put, load, faults, events, reports } = await createWorld();
     const revision = await put("a", "1");
@@ -222,7 +222,7 @@ test.each(["isDown", "hasNoLeader"] as const)(
   },
 );
 
-test("a target that refuses the credentials ends the backup at its start, but not later", async () => {
+test("rejected target credentials stop the backup at startup, but not later", async () => {
   const { follow, put, faults, events } = await createWorld();
   faults.isRefused = true;
   expect((await follow().ended).message).toContain("AccessDenied");
@@ -235,7 +235,7 @@ test("a target that refuses the credentials ends the backup at its start, but no
   await running.save("a", "2");
 });
 
-test("catching up stores the last writes, with a full copy only if one is missing", async () => {
+test("catching up stores the latest writes, and takes a full copy only if needed", async () => {
   const { create, put, load, names, store } = await createWorld();
   const catchUp = async () => {
     await create({ queueBytesMax: 1 }).backup.catchUp();
@@ -250,7 +250,7 @@ test("catching up stores the last writes, with a full copy only if one is missin
   expect(await catchUp()).toEqual(["a=4", 2]);
 });
 
-test("catching up continues until it has more changes than fit into its memory", async () => {
+test("catching up stores all changes, even if they do not fit in its memory", async () => {
   const { create, put, target } = await createWorld();
   await create().backup.once();
   let last = 0;
@@ -259,7 +259,7 @@ test("catching up continues until it has more changes than fit into its memory",
   expect((await target.list()).spans()).toMatchObject([{ from: 1, to: last }]);
 });
 
-test("a cluster that refuses the key ends the backup at its start", async () => {
+test("the backup fails at startup if the cluster rejects its key", async () => {
   const { follow, faults } = await createWorld();
   faults.beforeRequest = () => Promise.reject(clusterError("not-permitted"));
   expect((await follow().ended).details.code).toBe("not-permitted");

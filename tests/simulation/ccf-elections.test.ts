@@ -1,13 +1,13 @@
 /**
- * Elections: scenarios of CCF's Raft driver, with their original names. For logs see
- * ccf-logs.test.ts.
+ * Election scenarios from CCF's Raft driver, with their original names. ccf-logs.test.ts has the
+ * log scenarios.
  */
 import { expect, test } from "bun:test";
 import { Stage } from "./stage.ts";
 
 test("candidate_viability: entries of earlier terms are committed only with an entry of the leader's own term", () => {
   // n1 and n2 have conflicting logs. n1 campaigned alone for a long time, so its term is high. n5
-  // is in the initial term.
+  // is still in the initial term.
   const stage = new Stage({
     servers: [
       { id: 1, term: 20, log: [1, 1, 2, 2, 3, 5, 5, 5] },
@@ -22,7 +22,7 @@ test("candidate_viability: entries of earlier terms are committed only with an e
   stage.elect(2, [3, 4]);
   expect(Number(stage.state(2).term)).toBe(7);
   stage.lose();
-  // n4 and n5 receive n2's entries one at a time, but none of n2's current term.
+  // n4 and n5 receive n2's entries one at a time, but no entry from n2's current term.
   for (let round = 0; round < 100; round++) {
     if (stage.packets({ from: 2, name: "append?" }).length === 0) stage.beat(2);
     for (const to of [4, 5]) {
@@ -32,8 +32,8 @@ test("candidate_viability: entries of earlier terms are committed only with an e
     stage.lose({ from: 2, name: "append?" });
     stage.exchange([2, 4, 5], ["append!", "beat?", "beat!"]);
   }
-  // Five entries are on three of five servers, but n1 could still win with its later last term, so
-  // they are not committed.
+  // Five entries are on three of the five servers. They are not committed, because n1's last entry
+  // has a later term and n1 could still win an election.
   expect([4, 5].map((id) => stage.terms(id))).toEqual([
     [1, 1, 4, 4, 4],
     [1, 1, 4, 4, 4],
@@ -44,7 +44,7 @@ test("candidate_viability: entries of earlier terms are committed only with an e
     stage.exchange([2, 4, 5]);
   }
   expect(Number(stage.state(2).commitIndex)).toBe(6);
-  // n1 returns with its high term, but cannot win: its last entry is of term 5.
+  // n1 returns with its high term, but cannot win because its last entry is from term 5.
   stage.cluster.cut.clear();
   stage.end();
   expect(stage.terms(1).slice(0, 6)).toEqual([1, 1, 4, 4, 4, 7]);
@@ -105,7 +105,7 @@ test("delayed_vote_requests: a vote request that arrives after the election is r
   expect(stage.role(2)).toBe("leader");
   stage.deliver({ from: 2, to: 3, name: "beat?" });
   expect(stage.role(3)).toBe("follower");
-  // n4 has already voted and has received a heartbeat of the leader.
+  // n4 has already voted and has received a heartbeat from the leader.
   stage.release(late);
   stage.deliver({ from: 3, to: 4, name: "vote?" });
   const refusal = stage.keep({ from: 4, to: 3, name: "vote!" });
@@ -126,7 +126,7 @@ test("pre_vote_double_leader: neither a pre-vote nor a rejected append resets vo
   const stage = new Stage({ servers: 3, preVote: true });
   stage.elect(1, [2, 3]);
   stage.exchange();
-  // n1 has one entry more than the others, so its first append as leader is rejected.
+  // n1 has one more entry than the others, so its first append as leader is rejected.
   stage.propose(1);
   stage.lose();
   stage.forgetLeader();

@@ -1,6 +1,7 @@
 /**
- * Conflicting logs: scenarios of CCF's Raft driver, with their original names. CCF's nodes 0, 1 and
- * 2 are n1, n2 and n3 here. CCF commits only at signatures; here a signature is an ordinary entry.
+ * Scenarios with conflicting logs from CCF's Raft driver, with their original names. CCF's nodes 0,
+ * 1 and 2 are n1, n2 and n3 here. CCF commits only at signature entries, which are ordinary entries
+ * here.
  */
 import { expect, test } from "bun:test";
 import { Stage } from "./stage.ts";
@@ -22,7 +23,7 @@ test("suffix_collision, .1: an unreplicated entry of an old leader is replaced b
   expect(stage.terms(1).slice(0, 6)).toEqual([1, 1, 1, 2, 2, 2]);
 });
 
-test("suffix_collision.2: a duplicated rejection is harmless, also with another append in between", () => {
+test("suffix_collision.2: a duplicated rejection is harmless, even with another append in between", () => {
   const stage = new Stage({ servers: 3 });
   stage.elect(1, [2, 3]);
   stage.propose(1, 2);
@@ -30,7 +31,7 @@ test("suffix_collision.2: a duplicated rejection is harmless, also with another 
   stage.cluster.partition([[1], [2, 3]]);
   stage.propose(1, 3);
   stage.forgetLeader();
-  // Three elections on the other side, each with a new entry.
+  // The other side of the partition holds three elections, and each leader appends a new entry.
   for (const [leader, voter] of [
     [2, 3],
     [3, 2],
@@ -108,7 +109,7 @@ test("fancy_election, .1: a possibly committed entry survives on the one remaini
   expect(Number(stage.state(1).log.entryAt(6 as never).term)).toBeGreaterThan(1);
 });
 
-test("indirect_commit_stale_leader: entries of an old term are committed with an entry of the new term while a stale leader exists", () => {
+test("indirect_commit_stale_leader: entries from an old term are committed along with an entry from the new term, while a stale leader exists", () => {
   const stage = new Stage({ servers: 3, appendBytesMax: 1 });
   stage.elect(1, [2, 3]);
   stage.exchange();
@@ -118,7 +119,7 @@ test("indirect_commit_stale_leader: entries of an old term are committed with an
   stage.elect(2, [3]);
   stage.propose(2);
   stage.lose();
-  // Now n2 is isolated, with entries of term 2 that no other server has.
+  // Isolate n2, which has entries from term 2 that no other server has.
   stage.cluster.partition([[2], [1, 3]]);
   stage.cluster.tick(1);
   stage.timeout(1);
@@ -133,7 +134,7 @@ test("indirect_commit_stale_leader: entries of an old term are committed with an
     stage.exchange([1, 3], ["append!"]);
     commits.push(Number(stage.state(1).commitIndex));
   }
-  // The commit index does not move until two servers have the entry of term 3; then it covers all
+  // The commit index does not move until two servers have the entry from term 3. It then covers all
   // entries.
   expect(new Set(commits)).toEqual(new Set([1, 4]));
   expect(stage.role(2)).toBe("leader");
@@ -166,18 +167,18 @@ test("follower_rollback_match_index: a follower that became a pre-candidate does
   stage.end();
 });
 
-test("rollback_safety: a delayed rejection of an old term causes no truncation of committed entries", () => {
+test("rollback_safety: a delayed rejection from an old term does not truncate committed entries", () => {
   const stage = new Stage({ servers: 5 });
   stage.elect(1, [2, 3]);
   stage.exchange();
   stage.cluster.partition([[1, 2, 3], [4], [5]]);
-  // The entries of n1 reach only n2.
+  // n1's entries reach only n2.
   stage.propose(1, 4);
   stage.deliver({ from: 1, to: 2, name: "append?" });
   stage.lose();
   stage.crashAndRestart(1);
   stage.forgetLeader();
-  // n2 becomes leader. n3 does not have these entries and rejects n2's append; the rejection is
+  // n2 becomes leader. n3 lacks these entries and rejects n2's append, and that rejection is
   // delayed.
   stage.elect(2, [1, 3]);
   stage.deliver({ from: 2, to: 3, name: "append?" });
@@ -185,7 +186,7 @@ test("rollback_safety: a delayed rejection of an old term causes no truncation o
   stage.lose();
   stage.crashAndRestart(2);
   stage.forgetLeader();
-  // n2 now has an entry of its own term and rejects n1's vote request; n3 and n4 grant it.
+  // n2 now has an entry from its own term and rejects n1's vote request, but n3 and n4 grant it.
   stage.cluster.partition([[1, 2, 3, 4], [5]]);
   stage.elect(1, [3, 4]);
   stage.exchange([1, 2, 3]);
@@ -199,7 +200,7 @@ test("rollback_safety: a delayed rejection of an old term causes no truncation o
   stage.exchange([2, 3]);
   stage.beat(2);
   stage.exchange([2, 3]);
-  // The safety checker verifies this too: n3 still has all entries that n1 committed.
+  // n3 must still have every entry that n1 committed. The safety checker verifies this too.
   expect(stage.terms(3).slice(0, committed)).toEqual([1, 1, 1, 1, 1, 3]);
   stage.end();
 });
@@ -225,7 +226,7 @@ test("soft_rollback: a restarted leader keeps committed entries and does not vot
   stage.exchange([2, 3]);
   expect(stage.role(3)).not.toBe("leader");
   expect(stage.terms(2)).toEqual([1, 1, 2, 2, 2]);
-  // n1 votes for n2, because n2's log is newer, although its last entries are not committed.
+  // n1 votes for n2 because n2's log is newer, even though its last entries are not committed.
   stage.cluster.partition([[1, 2], [3]]);
   stage.cluster.tick(1);
   stage.elect(2, [1]);
@@ -246,7 +247,7 @@ test("liveness_through_conflict: heartbeats before the first new entry do not pr
   stage.beat(2);
   stage.propose(2);
   stage.cluster.cut.clear();
-  // All logs agree after a few rounds without a long wait.
+  // All logs agree after a few heartbeat rounds, without waiting for a timeout.
   for (let round = 0; round < 4; round++) {
     stage.beat(2);
     stage.exchange();
@@ -268,7 +269,7 @@ test("matching_partial, partial_append_entries: an overlapping append adds only 
   stage.lose();
   const { truncationCount } = stage.state(2).log;
   expect(stage.terms(2)).toEqual([1, 1, 1]);
-  // No acknowledgement has arrived. n1 sends the same entries again, and one more.
+  // No acknowledgement has arrived, so n1 resends the same entries along with a new one.
   stage.propose(1);
   for (let round = 0; round < 3; round++) stage.beat(1);
   const [overlapping] = stage.packets({ from: 1, to: 2, name: "append?" }).slice(-1);

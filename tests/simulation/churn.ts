@@ -1,12 +1,12 @@
 /**
- * Clients of the churn tests: each one submits a command to every server in turn and checks for a
- * while whether it is committed.
+ * The clients for the churn tests. Each client submits a command to every server in turn, and then
+ * polls for a while to see whether it has been committed.
  */
 import type { Lab } from "./lab.ts";
 
 type Agreed = { readonly index: number; readonly command: Uint8Array };
 
-/** Delays after which a client checks again, five times. */
+/** The delay before each of a client's five polls. */
 const looksMs = [10, 20, 50, 100, 200] as const;
 
 export class ChurnClient {

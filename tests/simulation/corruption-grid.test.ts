@@ -1,11 +1,13 @@
-/** Corruption grid: damage to any of 4 entries on any of 3 servers, in all 4096 combinations. */
+/**
+ * Runs the corruption grid, which covers all 4096 combinations of damage to 4 entries on 3 servers.
+ */
 import { expect, test } from "bun:test";
 import { type GridOutcome, grid, playCase, writeJournals } from "./corruption-grid.ts";
 
 const goodServers = (of: number): number =>
   [0, 1, 2].filter((server) => ((of >> (server * grid.entries)) & 0xf) === 0).length;
 
-test("a majority of undamaged servers reads all values, and a minority answers no read (4096 combinations)", () => {
+test("an undamaged majority serves all values, and an undamaged minority serves no linearizable read (4096 combinations)", () => {
   const journals = writeJournals();
   const tally = new Map<string, number>();
   for (let of = 0; of < grid.cases; of++) {
@@ -13,7 +15,8 @@ test("a majority of undamaged servers reads all values, and a minority answers n
     const name = `${goodServers(of)} of 3 undamaged: ${outcome}`;
     tally.set(name, (tally.get(name) ?? 0) + 1);
   }
-  // A server is undamaged in 1 of 16 combinations: 1, 3 * 15, 3 * 15^2 and 15^3.
+  // Each server is undamaged in 1 of 16 combinations, so the counts are 1, 3 * 15, 3 * 15^2 and
+  // 15^3.
   expect(Object.fromEntries(tally)).toEqual({
     "3 of 3 undamaged: served": 1,
     "2 of 3 undamaged: served": 45,

@@ -1,9 +1,12 @@
 /**
- * Four entries on three servers, each record intact or with a flipped bit: 2^12 clusters, and all
- * of them are started. The journals were written by a real run and closed, so damage cannot be
- * mistaken for an unfinished write. Requirements in each case:
- * - A damaged server does not start, reports the byte offset of its first damaged record, and does
- *   not change its files.
+ * The corruption grid. Three servers store four entries, and each record is either intact or has
+ * one flipped bit. That gives 2^12 clusters, all of which are started. The journals come from a
+ * real run and were closed cleanly, so the damage cannot be mistaken for a torn write.
+ *
+ * Each case must meet these requirements:
+ *
+ * - A damaged server refuses to start, reports the byte offset of its first damaged record, and
+ *   does not change its files.
  * - If a majority is undamaged, all four values are read correctly.
  * - Otherwise no linearizable read is answered, no wrong value is returned, and no acknowledged
  *   value is reported as absent.
@@ -22,13 +25,13 @@ export const grid = { servers: 3, entries: 4, cases: 2 ** 12 } as const;
 
 export type Size = { readonly servers: number; readonly entries: number };
 
-/** Time limit for the answer of a cluster. */
+/** How long to wait for the cluster to respond. */
 const waitMsMax = 4000;
 const silenceMs = 2500;
 
 export type GridOutcome = "served" | "no-quorum";
 
-/** The file of one server after the run, and the positions of the records of the four entries. */
+/** One server's journal file after the run, with the positions of the four entries' records. */
 export type Written = {
   readonly file: string;
   readonly bytes: Uint8Array;
@@ -40,7 +43,10 @@ const keyFor = (entry: number): string => toBinaryString(encodeUtf8(`key-${entry
 const valueFor = (entry: number): Uint8Array => encodeUtf8(`value of entry ${entry}`);
 const isDamaged = (of: number, record: number): boolean => ((of >> record) & 1) === 1;
 
-/** Returns the disks of three servers that stored four values and were stopped regularly. */
+/**
+ * Runs a cluster that stores `entries` values, and returns each server's journal as a clean stop
+ * would leave it.
+ */
 export function writeJournals({ servers, entries }: Size = grid): readonly Written[] {
   const cluster = new SimCluster({ seed: 1, servers });
   cluster.start();
@@ -50,7 +56,7 @@ export function writeJournals({ servers, entries }: Size = grid): readonly Writt
     cluster.runUntil(() => !(asked.result === null), waitMsMax);
     assert(asked.result?.kind === "committed", "a cluster without faults commits a value");
   }
-  // Long enough for followers to learn the last commit index and to write the last batch header.
+  // Give the followers time to learn the final commit index and to write the last batch header.
   cluster.clock.advance(2000);
   return [...cluster.servers.values()].map(({ id, disk }) =>
     written(disk, `node${id}.log`, entries),
@@ -70,8 +76,8 @@ function written(disk: SimDisk, file: string, entries: number): Written {
 }
 
 /**
- * In case `of`, bit server * 4 + entry decides whether that record is damaged. The case also
- * selects the flipped bit.
+ * Runs case number `of`. Bit `server * 4 + entry` of that number determines whether the record is
+ * damaged. The case number also selects which bit of the record is flipped.
  */
 export function playCase(journals: readonly Written[], of: number): GridOutcome {
   const cluster = new SimCluster({ seed: 1 + of, servers: grid.servers });
@@ -92,7 +98,7 @@ export function playCase(journals: readonly Written[], of: number): GridOutcome 
   return started * 2 > grid.servers ? checkServed(cluster) : checkSilent(cluster);
 }
 
-/** Returns the file of a server in this case. */
+/** Returns a server's journal file with the damage for case `of` applied. */
 export function damaged({ bytes, records }: Written, server: number, of: number): Uint8Array {
   const copy = bytes.slice();
   records.forEach(({ at, length }, entry) => {
@@ -104,7 +110,10 @@ export function damaged({ bytes, records }: Written, server: number, of: number)
   return copy;
 }
 
-/** Numbers the 2048 cases that damage this record, so that every bit is flipped in some case. */
+/**
+ * Returns the position of case `of` among the 2048 cases that damage this record, so that every bit
+ * of the record is flipped in some case.
+ */
 function bitToFlip(of: number, record: number): number {
   const below = of & ((1 << record) - 1);
   return ((of >> (record + 1)) << record) | below;
@@ -152,7 +161,8 @@ export function checkServed(cluster: SimCluster, entries: number = grid.entries)
 }
 
 /**
- * An undamaged server has all values but cannot confirm them alone. Its stale reads are correct.
+ * Checks an undamaged minority. The server has all the values but cannot confirm them alone, so it
+ * must reject linearizable reads. Its stale reads must not return a wrong value.
  */
 function checkSilent(cluster: SimCluster): "no-quorum" {
   const client = cluster.client();

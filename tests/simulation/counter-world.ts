@@ -1,4 +1,7 @@
-/** The counter (harness/counter.ts) in the simulator, with all its faults: a reference model, and clients that check their replies. */
+/**
+ * Runs the counter (harness/counter.ts) in the simulator under all faults, with a reference model
+ * and clients that check their replies.
+ */
 import { formatAddress } from "../../src/base/address.ts";
 import type { Random } from "../../src/base/random.ts";
 import { packBatch } from "../../src/protocol/batch.ts";
@@ -12,10 +15,10 @@ import { runPhases } from "../simulator/run.ts";
 import type { SimulatedClients } from "../simulator/workload/clients.ts";
 import { World } from "../simulator/world.ts";
 
-/** Each request counts once, at its first entry. */
+/** The reference model. It applies each request once, at the request's first log entry. */
 class CounterModel {
   readonly #counts = [{ index: 0, count: 0 }];
-  /** The count after each request, by its id. */
+  /** The count after each request, by request ID. */
   readonly results = new Map<string, number>();
 
   onCommitted(entry: Entry): void {
@@ -39,7 +42,9 @@ class CounterModel {
 
 type CounterWorld = World<CounterModel>;
 
-/** Has one request at a time, and repeats it at random servers until one replies. */
+/**
+ * A client that sends one request at a time, and retries it on random servers until one replies.
+ */
 class CounterClient {
   readonly address;
   isRunning = true;
@@ -153,7 +158,8 @@ function counterClients(world: CounterWorld): SimulatedClients {
       for (const client of clients) client.startRequest(false);
       return () => null;
     },
-    // These clients know every server, keep no state besides their session, and never give a request up.
+    // These clients know every server, keep no state other than their session, and never give up on
+    // a request.
     canReach: () => true,
     restartClient: () => {},
     progressProblem: () => null,

@@ -1,11 +1,14 @@
-/** The replica knows no keys: a counter runs on it. `COUNTER_SEEDS=1..500 bun test tests/simulation/counter.test.ts` runs more seeds. */
+/**
+ * Runs a counter on the replica, to show that the replica does not depend on the key-value store.
+ * `COUNTER_SEEDS=1..500 bun test tests/simulation/counter.test.ts` runs more seeds.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { Counter } from "../harness/counter.ts";
 import { runCounter } from "./counter-world.ts";
 
 const [first, last] = (process.env["COUNTER_SEEDS"] ?? "1..25").split("..").map(Number);
 
-test(`the counter passes the seeds ${first} to ${last}, with snapshots and membership changes`, () => {
+test(`the counter passes seeds ${first} to ${last}, with snapshots and membership changes`, () => {
   const counts = {
     committed: 0,
     "snapshots-compared": 0,
@@ -20,7 +23,7 @@ test(`the counter passes the seeds ${first} to ${last}, with snapshots and membe
   for (const [name, count] of Object.entries(counts)) expect(count, name).toBeGreaterThan(0);
 });
 
-test("a counter whose snapshots lack the sessions is detected", () => {
+test("the simulator detects a counter whose snapshots omit the sessions", () => {
   const { snapshot } = Counter.prototype;
   const withoutSessions = spyOn(Counter.prototype, "snapshot").mockImplementation(
     function (blockBytes) {

@@ -1,15 +1,20 @@
 /**
- * Crash test of the journal: a workload of 200 disk operations, a power cut before each operation,
- * and every directory that the power cut can leave. After reopening, the journal must have the
- * state after some number of its records, with all durable records.
+ * The crash test for the journal. It runs a workload of 200 disk operations, cuts the power before
+ * each one, and generates every directory state that could result. After reopening, the journal
+ * must contain a prefix of its records that includes all durable records.
  *
- * What a power cut can leave (src/simulator/disk.ts draws from the same set at random):
- * - Names: those of the last `syncFolder`, or the visible ones. A journal changes one name at a
- *   time.
- * - Unsynced bytes: none; every prefix up to `everyByteMax` (after that, only the bytes near
- *   possible record ends); every subset of the sectors up to `subsetSectorsMax` (with more sectors:
- *   all but one, only one, and a sample), with zeros or random bytes in the others; growth to the
- *   end of any sector with zeros or random bytes.
+ * A power cut can leave the following states (src/simulator/disk.ts picks randomly from the same
+ * set):
+ *
+ * - The file names are either those at the last `syncFolder` or the current ones. A journal changes
+ *   only one name at a time.
+ * - The unsynced bytes are lost entirely.
+ * - A prefix of the unsynced bytes survives. The test tries every length up to `everyByteMax`, and
+ *   beyond that only lengths near a possible record boundary.
+ * - A subset of the sectors survives, and the other sectors contain zeros or random bytes. The test
+ *   tries every subset of up to `subsetSectorsMax` sectors. With more sectors, it tries each sector
+ *   alone, all sectors but one, and a random sample.
+ * - The file has grown to the end of any sector, filled with zeros or random bytes.
  */
 import { assert } from "../../src/base/assert.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
@@ -34,16 +39,17 @@ export const bounds = {
 
 export type Folder = ReadonlyMap<string, Uint8Array>;
 
-/** A workload up to the power cut. */
+/** The state of a workload at the time of the power cut. */
 export type Interrupted = {
   readonly bench: Workbench;
-  /** The durable content of the disk, and the visible content. */
+  /** The disk's durable contents. `visible` also includes the unsynced changes. */
   readonly durable: Folder;
   readonly visible: Folder;
 };
 
 /**
- * Runs until the power cut before operation `cutAt`. Returns null if the journal did not exist yet.
+ * Runs the workload and cuts the power before operation `cutAt`. Returns null if the journal had
+ * not been created yet.
  */
 export function interruptedAt(seed: number, cutAt: number): Interrupted | null {
   const disk = newDisk();
@@ -66,7 +72,7 @@ export function interruptedAt(seed: number, cutAt: number): Interrupted | null {
 const folderOf = (disk: SimDisk): Folder =>
   new Map(disk.list().map((name) => [name, disk.read(name, 0, disk.size(name))]));
 
-/** Whether the content of the disk and the expected state are equal. */
+/** Returns whether two interruptions have the same disk contents and the same expected state. */
 export function sameMoment(a: Interrupted, b: Interrupted): boolean {
   const same =
     a.bench.durableCount === b.bench.durableCount &&
@@ -76,7 +82,7 @@ export function sameMoment(a: Interrupted, b: Interrupted): boolean {
   return same;
 }
 
-/** Returns every directory that the power cut can leave, within the limits. */
+/** Yields every directory state that the power cut could leave, within `bounds`. */
 export function* imagesOf({ durable, visible }: Interrupted): Generator<Folder> {
   yield durable;
   const changed = [...new Set([...durable.keys(), ...visible.keys()])].filter(
@@ -89,8 +95,8 @@ export function* imagesOf({ durable, visible }: Interrupted): Generator<Folder> 
 }
 
 /**
- * Returns the combinations for one set of names: every file as it was visible, and each unsynced
- * file in all its variants.
+ * Yields the directory states for one set of file names. The first has every file with its visible
+ * contents, and the rest vary one unsynced file at a time.
  */
 function* imagesWithNames(
   names: Folder,
@@ -105,7 +111,10 @@ function* imagesWithNames(
   }
 }
 
-/** A renamed file keeps the durable content of its old name; a new file has none. */
+/**
+ * Returns the durable contents of a file whose name is not durable yet. A renamed file keeps the
+ * durable contents that it had under its old name, and a new file has none.
+ */
 function durableBefore(
   bytes: Uint8Array,
   { durable, visible }: Pick<Interrupted, "durable" | "visible">,
@@ -116,7 +125,10 @@ function durableBefore(
   return bytes.subarray(0, 0);
 }
 
-/** `kept` is durable, `seen` is longer. */
+/**
+ * Yields the possible contents of a file after a power cut. `kept` is the durable part, and
+ * `visible` is the longer version that includes the unsynced bytes.
+ */
 export function* bytesLeft(kept: Uint8Array, visible: Uint8Array): Generator<Uint8Array> {
   for (const length of prefixLengths(kept.length, visible.length)) yield visible.slice(0, length);
   const random = seededRandom(visible.length * 65_537 + kept.length);
@@ -163,7 +175,10 @@ function* sectorImages(
   }
 }
 
-/** Subsets of the sectors 0 to count - 1 that were written. */
+/**
+ * Yields subsets of the sectors 0 to count - 1. Each subset lists the sectors that reached the
+ * disk.
+ */
 function* subsets(count: number, random: Random): Generator<ReadonlySet<number>> {
   const all = Array.from({ length: count }, (_, sector) => sector);
   if (count <= bounds.subsetSectorsMax) {
@@ -194,7 +209,10 @@ function noise(length: number, random: Random): Uint8Array {
   return Uint8Array.from({ length }, () => random.below(256));
 }
 
-/** Returns what is wrong with the journal in this directory, or null. */
+/**
+ * Opens the journal in this directory and returns a description of what is wrong with it, or null
+ * if it is correct.
+ */
 export function wrongWith(bench: Workbench, folder: Folder): string | null {
   const disk = newDisk();
   for (const [name, bytes] of folder) {

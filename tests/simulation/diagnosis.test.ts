@@ -1,4 +1,6 @@
-/** The sentence about the state of a cluster, for simulated clusters with one fault each. */
+/**
+ * Tests the one-sentence diagnosis of a cluster's state, on simulated clusters with one fault each.
+ */
 import { expect, test } from "bun:test";
 import { formatAddress } from "../../src/base/address.ts";
 import { must } from "../../src/base/assert.ts";
@@ -22,7 +24,7 @@ function observe(cluster: SimCluster): readonly FeedMessage[] {
 
 const diagnose = (cluster: SimCluster) => diagnoseCluster(observe(cluster));
 
-/** Starts a cluster whose first leader is node 1, so that the sentences are known. */
+/** Starts a cluster whose first leader is node 1, so that the expected sentences are fixed. */
 function startCluster(servers: number): SimCluster {
   for (let seed = 1; ; seed++) {
     const cluster = new SimCluster({ seed, servers });
@@ -42,14 +44,14 @@ const cut = (cluster: SimCluster, from: number, to: number): void => {
   cluster.network.rules.add(dropOneWay([name(from)], [name(to)]));
 };
 
-test("all nodes follow the leader", () => {
+test("reports a healthy cluster when all nodes follow the leader", () => {
   expect(diagnose(startCluster(3))).toEqual({
     ...{ state: "well", text: "Node 1 is the leader, and nodes 2 and 3 follow." },
   });
   expect(diagnose(startCluster(1)).text).toBe("Node 1 is the leader.");
 });
 
-test("a node does not respond", () => {
+test("reports a node that does not respond", () => {
   const cluster = startCluster(3);
   crash(cluster, 2);
   cluster.clock.advance(3000);
@@ -61,7 +63,7 @@ test("a node does not respond", () => {
   });
 });
 
-test("the disk of a follower hangs", () => {
+test("reports a follower whose disk hangs", () => {
   const cluster = startCluster(3);
   cluster.server(3).nextSyncMs = () => 60_000;
   const operation = { kind: "noop" } as const;
@@ -76,7 +78,7 @@ test("the disk of a follower hangs", () => {
 test.each([
   [1250, "Node 1 is the leader, but the store uses 1000 bytes of its quota of 1.2 KiB (80 %)."],
   [1251, "Node 1 is the leader."],
-])("a store of 1,000 bytes with a quota of %d", (bytes, text) => {
+])("warns only from 80% of the quota: a store of 1,000 bytes with a quota of %d", (bytes, text) => {
   const cluster = startCluster(1);
   cluster.server(1).capacity = { memoryBytes: bytes, diskBytes: bytes, historyBytes: 5000 };
   const operation = putOperation("k", new Uint8Array(1000 - 162));
@@ -85,7 +87,7 @@ test.each([
   expect(diagnose(cluster).text).toBe(text);
 });
 
-test("a majority does not respond", () => {
+test("reports that a majority does not respond", () => {
   const cluster = startCluster(5);
   crash(cluster, 1, 2, 3);
   cluster.clock.advance(3000);
@@ -97,11 +99,11 @@ test("a majority does not respond", () => {
   expect(diagnose(cluster).text).toBe("No node responds: connection refused.");
 });
 
-test("an election is in progress", () => {
+test("reports an election in progress", () => {
   const cluster = startCluster(3);
   crash(cluster, 1);
   cluster.clock.advance(400);
-  // The followers still believe in the leader until their election timeouts end.
+  // The followers still consider node 1 the leader until their election timeouts expire.
   expect(cluster.runUntil(() => leaderKnownTo(cluster, 2) === null, 3000)).toBe(true);
   expect(diagnose(cluster)).toMatchObject({
     state: "broken",
@@ -114,7 +116,7 @@ const leaderKnownTo = (cluster: SimCluster, id: number): NodeId | null => {
   return role.kind === "follower" ? role.leader : null;
 };
 
-test("followers cannot reach each other, in one direction or both", () => {
+test("reports followers that cannot reach each other, in one direction or both", () => {
   const cluster = startCluster(3);
   cut(cluster, 2, 3);
   cluster.clock.advance(4000);
@@ -131,7 +133,7 @@ test("followers cannot reach each other, in one direction or both", () => {
   );
 });
 
-test("a node is cut off", () => {
+test("reports a node that is cut off", () => {
   const cluster = startCluster(5);
   cluster.partition([3], [1, 2, 4, 5]);
   cluster.clock.advance(5000);
@@ -140,14 +142,14 @@ test("a node is cut off", () => {
   );
 });
 
-test("several nodes are cut off from the leader", () => {
+test("reports several nodes that are cut off from the leader", () => {
   const cluster = startCluster(5);
   cluster.partition([3, 4], [1, 2, 5]);
   cluster.clock.advance(5000);
   expect(diagnose(cluster).text).toBe("Node 1 is the leader, but nodes 3 and 4 cannot reach it.");
 });
 
-test("a node that has just started again is not cut off", () => {
+test("does not report a node that has just restarted as cut off", () => {
   const cluster = startCluster(3);
   crash(cluster, 3);
   cluster.clock.advance(5000);
@@ -156,7 +158,7 @@ test("a node that has just started again is not cut off", () => {
   expect(diagnose(cluster).text).toBe("Node 1 is the leader, and nodes 2 and 3 follow.");
 });
 
-test("no node reaches a majority", () => {
+test("reports that no node can reach a majority", () => {
   const cluster = startCluster(3);
   cluster.partition([1], [2, 3]);
   cluster.partition([2], [3]);
@@ -166,7 +168,7 @@ test("no node reaches a majority", () => {
   );
 });
 
-test("a new cluster waits for a node that was never started", () => {
+test("reports a new cluster that is waiting for a node that was never started", () => {
   const cluster = new SimCluster({ seed: 1, servers: 3 });
   cluster.server(1).start();
   cluster.server(2).start();
@@ -176,7 +178,7 @@ test("a new cluster waits for a node that was never started", () => {
   );
 });
 
-test("a slow disk and a lossy link are named", () => {
+test("reports a slow disk and a lossy link", () => {
   const cluster = startCluster(3);
   const messages = observe(cluster);
   const changed = (
@@ -194,7 +196,7 @@ test("a slow disk and a lossy link are named", () => {
   expect(diagnoseCluster(slow).text).toBe(
     "Node 1 is the leader, but the disk of node 3 is slow: a sync takes 120 ms.",
   );
-  // It was slow, but no longer.
+  // The disk was slow but has recovered.
   const recovered = changed(3, ({ durations }) => ({
     durations: { ...durations, sync: { counts: [20], sumMs: 1210 } },
   }));
@@ -207,7 +209,7 @@ test("a slow disk and a lossy link are named", () => {
   );
 });
 
-test("a leader names a follower that it has not heard from for an election timeout", () => {
+test("a leader reports a follower that it has not heard from for an election timeout", () => {
   const cluster = startCluster(3);
   const silentFollowers = () =>
     parseNodeStatus(cluster.server(1).replica.describe()).silentFollowers;
@@ -222,7 +224,7 @@ test("a leader names a follower that it has not heard from for an election timeo
   expect(silentFollowers()).toEqual([]);
 });
 
-test("a node has lost its files", () => {
+test("reports a node that has lost its files", () => {
   const cluster = startCluster(3);
   const server = cluster.server(3);
   server.kill();

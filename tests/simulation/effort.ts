@@ -1,8 +1,8 @@
-/** Submits one command to the current leader, repeatedly, until enough servers have applied it. */
+/** Keeps submitting one command to the current leader until enough servers have applied it. */
 import { assert } from "../../src/base/assert.ts";
 import type { Lab } from "./lab.ts";
 
-/** Time for a leader to get an accepted command applied, before another server is asked. */
+/** How long to wait for an accepted command to be applied before submitting it again. */
 const submissionMs = 2000;
 
 export class Effort {

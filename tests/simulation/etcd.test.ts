@@ -1,6 +1,6 @@
 /**
- * Tests of etcd's raft, with their original names and node ids: those that are not covered by the
- * tests of src/raft. tests/known-tests.md lists all of them.
+ * The tests from etcd's raft that the tests for src/raft do not already cover, with their original
+ * names and node IDs. tests/known-tests.md lists all of them.
  */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/base/ids.ts";
@@ -10,7 +10,7 @@ import { Stage } from "./stage.ts";
 const settings = { servers: 3 } as const;
 
 test("LeaderElectionOverwriteNewerLogs: an unreplicated entry of a later term is overwritten", () => {
-  // n3 was the leader of term 2 with the votes of n4 and n5, and replicated its entry to no server.
+  // n3 won term 2 with the votes of n4 and n5, but did not replicate its entry to any server.
   const stage = new Stage({
     servers: [
       { id: 1, term: 1, log: [1] },
@@ -20,7 +20,7 @@ test("LeaderElectionOverwriteNewerLogs: an unreplicated entry of a later term is
       { id: 5, term: 2, votedFor: 3 },
     ],
   });
-  // n1 cannot win term 2: n4 and n5 have already voted in it, and n3's log is newer.
+  // n1 cannot win term 2, because n4 and n5 have already voted in it and n3's log is newer.
   stage.timeout(1);
   stage.exchange(undefined, ["vote?", "vote!"]);
   expect(stage.role(1)).not.toBe("leader");
@@ -65,7 +65,7 @@ test("DuelingPreCandidates: with pre-vote, a candidate that lost does not increa
   stage.end();
 });
 
-test("OldMessages: an append of an old leader changes nothing, although its previous entry matches", () => {
+test("OldMessages: an append from an old leader changes nothing, even though its previous entry matches", () => {
   const stage = new Stage(settings);
   stage.elect(1, [2, 3]);
   stage.exchange();
@@ -108,8 +108,8 @@ test("LeaderMsgAppSelfAckAfterTermChange: an old leader commits nothing when its
   stage.exchange();
   stage.cluster.diskModes.set(nodeId(1), "by-hand");
   stage.propose(1);
-  // n2 receives the entry, but n1 does not receive the acknowledgement. n1's own write would be the
-  // second of three.
+  // n2 receives the entry, but n1 does not receive the acknowledgement. n1's own write would put
+  // the entry on two of the three servers.
   stage.deliver({ from: 1, to: 2, name: "append?" });
   stage.lose();
   stage.forgetLeader();
@@ -128,7 +128,7 @@ test("FreeStuckCandidateWithCheckQuorum: a candidate whose requests are ignored 
   stage.cluster.partition([[1, 2], [3]]);
   stage.elect(1, [2]);
   stage.exchange();
-  // n3 campaigns alone and increases its term, while n1 is the leader of n2.
+  // n3 campaigns alone and keeps increasing its term, while n1 remains n2's leader.
   for (let round = 0; round < 60; round++) {
     stage.beat(1);
     stage.exchange([1, 2]);
@@ -139,12 +139,12 @@ test("FreeStuckCandidateWithCheckQuorum: a candidate whose requests are ignored 
   stage.cluster.cut.clear();
   stage.timeout(3);
   stage.exchange([2, 3], ["vote?", "vote!"]);
-  // n2 has a leader, so it ignores the vote request and its term: n3 cannot win.
+  // n2 has a leader, so it ignores the vote request and its term, and n3 cannot win.
   expect(stage.role(3)).toBe("candidate");
   expect(Number(stage.state(2).term)).toBe(1);
   stage.beat(1);
   expect(stage.role(1)).toBe("leader");
-  // n1's heartbeat has a lower term than n3. The response has n3's term, so n1 steps down.
+  // n1's heartbeat has a lower term than n3's. The response carries n3's term, so n1 steps down.
   stage.exchange([1, 3], ["beat?", "beat!"]);
   expect(stage.role(1)).toBe("follower");
   expect(stage.state(1).term).toBe(stage.state(3).term);
@@ -163,7 +163,7 @@ test("NodeWithSmallerTermCanCompleteElection: a server with an old term and an u
   stage.cluster.crash(2);
   stage.timeout(3);
   stage.exchange([1, 3]);
-  // The rejection has the current term, so the next election starts from it.
+  // The rejection carries the current term, so n3's next election starts from that term.
   expect(Number(stage.state(3).term)).toBe(5);
   stage.elect(3, [1]);
   expect(Number(stage.state(3).term)).toBe(6);

@@ -1,4 +1,7 @@
-/** How long writes wait when the leader is stopped in order or killed, and what a forged refusal of a port can do. */
+/**
+ * Tests how long writes wait when the leader is stopped gracefully or killed, and what harm a
+ * forged "port closed" refusal can do.
+ */
 import { describe, expect, spyOn, test } from "bun:test";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { firstLevel } from "../../src/machine/feature-level.ts";
@@ -13,21 +16,21 @@ const put = {
   expiry: null,
 };
 
-/** A cluster with a leader, and a client that has written to it. */
+/** Starts a cluster with a leader, and a client that has already written to it. */
 function start({ seed = 1, servers = 3, reportsClosedPorts = true, before = () => {}, host } = {}) {
   const cluster = new SimCluster({ seed, servers, host });
   cluster.network.reportsClosedPorts = reportsClosedPorts;
   before(cluster);
   cluster.start();
   const client = cluster.client();
-  /** Returns how long the write has taken. */
+  /** Performs one write and returns its latency. */
   const write = (): number => {
     const request = client.submit(put);
     cluster.runUntil(() => request.result !== null, 10_000);
     expect(request.result?.kind).toBe("committed");
     return request.completedAt - request.startedAt;
   };
-  /** The longest of the writes that follow each other for this time. */
+  /** Writes back to back for `ms`, and returns the highest latency. */
   const longestWrite = (ms: number): number => {
     let longest = 0;
     for (const end = cluster.clock.now() + ms; cluster.clock.now() < end; )
@@ -43,7 +46,7 @@ function start({ seed = 1, servers = 3, reportsClosedPorts = true, before = () =
 }
 
 describe("a planned stop", () => {
-  test("no write of a rolling restart waits for a timeout, also at a node that has forgotten the client's channel", () => {
+  test("no write waits for a timeout during a rolling restart, even at a node that has lost the client's channel", () => {
     const { cluster, longestWrite, leader, term } = start({ reportsClosedPorts: false });
     for (let round = 0; round < 4; round++) {
       const [stopping, termBefore] = [leader(), term()];
@@ -58,7 +61,7 @@ describe("a planned stop", () => {
   test.each([
     [3, "with its vote, which decides the election", ["vote-response", "stop-notice"]],
     [5, "only when that leads", ["vote-response"]],
-  ])("of %i servers, it names its successor %s", (servers, _, withVote) => {
+  ])("with %i servers, the leader announces its successor %s", (servers, _, withVote) => {
     const { cluster, leader, write } = start({ servers });
     const { replica } = leader();
     const handle = replica.handle.bind(replica);
@@ -76,7 +79,7 @@ describe("a planned stop", () => {
     expect(sent).toEqual([withVote, ["stop-notice"]]);
   });
 
-  test("a transfer without a stop sends no notice", () => {
+  test("a leadership transfer without a stop sends no stop notice", () => {
     const { cluster, leader } = start();
     const first = leader();
     using sendStopNotice = spyOn(ReplicaTransport.prototype, "sendStopNotice");
@@ -86,14 +89,14 @@ describe("a planned stop", () => {
     expect(sendStopNotice).not.toHaveBeenCalled();
   });
 
-  test("a client that was idle meanwhile goes straight to the successor", () => {
+  test("a client that was idle during the stop goes straight to the successor", () => {
     const { cluster, write, leader } = start({ reportsClosedPorts: false });
     leader().shutDown();
     cluster.clock.advance(1000);
     expect(write()).toBeLessThan(20);
   });
 
-  test("if the first successor is dead, the leader chooses another one, and answers meanwhile", () => {
+  test("if the first successor is dead, the leader chooses another and keeps serving in the meantime", () => {
     const { cluster, client, leader, followers } = start();
     const [stopping, [dead, other]] = [leader(), followers()];
     dead.kill();
@@ -115,7 +118,7 @@ describe("a planned stop", () => {
   });
 });
 
-test("a write to a node that has restarted waits for a handshake, not for a timeout", () => {
+test("a write to a restarted node waits only for a handshake, not for a timeout", () => {
   const { cluster, write } = start({ servers: 1 });
   cluster.server(1).kill();
   cluster.server(1).start();
@@ -125,12 +128,12 @@ test("a write to a node that has restarted waits for a handshake, not for a time
 
 describe("a killed leader", () => {
   test.each([3, 5])(
-    "of %i servers is replaced in one term, soon after a missed heartbeat",
+    "in a cluster of %i is replaced in one term, soon after a missed heartbeat",
     (servers) => {
       for (let seed = 1; seed <= 4; seed++) {
         const { client, cluster, write, leader, term } = start({ seed, servers });
         const [killed, termBefore] = [leader(), term()];
-        // With even seeds, the follower that would ask first lacks the last entry.
+        // With even seeds, the follower that would campaign first lacks the last entry.
         const first = killed.id === 1 ? 2 : 1;
         if (seed % 2 === 0) cluster.partition([killed.id], [first]);
         client.submit(put);
@@ -143,7 +146,7 @@ describe("a killed leader", () => {
     },
   );
 
-  test("of two followers that ask at the same time, one gives way", () => {
+  test("is replaced in one term even if two followers campaign at the same time", () => {
     const { cluster, leader, term, followers } = start();
     const [termBefore, both] = [term(), followers()];
     leader().kill();
@@ -161,7 +164,7 @@ describe("a killed leader", () => {
     expect(term()).toBe(termBefore + 1);
   });
 
-  test("without a refusal, and beside a release that does not probe, the election timeout applies", () => {
+  test("is replaced only after the election timeout if its port does not refuse probes, or if older nodes do not probe", () => {
     const oldRelease = (cluster) => {
       for (const id of [1, 2]) cluster.server(id).changeRelease(firstLevel);
     };
@@ -173,8 +176,11 @@ describe("a killed leader", () => {
   });
 });
 
-describe("between machines, which limit their refusals", () => {
-  /** Each follower shares its machine with a client that writes at this interval. */
+describe("across machines, which rate-limit their port refusals", () => {
+  /**
+   * Starts a cluster in which each follower shares its machine with a client that writes every
+   * `everyMs`.
+   */
   function startBusy(everyMs: number, host = "10.0.0.1") {
     const world = start({ host });
     const { cluster } = world;
@@ -193,7 +199,10 @@ describe("between machines, which limit their refusals", () => {
     return world;
   }
 
-  /** Stalls the leader, and returns when a follower probes it, in ms after its last message. */
+  /**
+   * Stalls the leader and returns the times at which a follower probes it, in milliseconds since
+   * the leader's last message.
+   */
   function probeTimes({ cluster, leader, followers }): number[] {
     const [stalled, [{ id, replica, localClock }]] = [leader(), followers()];
     const times: number[] = [];
@@ -208,7 +217,7 @@ describe("between machines, which limit their refusals", () => {
   }
 
   test.each([5, 14])(
-    "a killed leader is replaced as soon, although clients write to it every %i ms",
+    "a killed leader is replaced just as quickly when clients write to it every %i ms",
     (everyMs) => {
       const { cluster, leader } = startBusy(everyMs);
       leader().kill();
@@ -216,7 +225,7 @@ describe("between machines, which limit their refusals", () => {
     },
   );
 
-  test("the network refuses six datagrams at once, and then one per second", () => {
+  test("the simulated network refuses a burst of six datagrams, and then one per second", () => {
     const { clock, network } = new SimCluster({ seed: 1, servers: 1 });
     network.reportsClosedPorts = true;
     network.machineOf = (address) => address;
@@ -233,17 +242,17 @@ describe("between machines, which limit their refusals", () => {
     expect(refusedAt).toEqual([2, 252, 1002, 2002]);
   });
 
-  test("a busy leader is probed at its pace until its heartbeat is overdue", () => {
+  test("a busy leader is probed at a rate that follows its traffic, until its heartbeat is overdue", () => {
     expect(probeTimes(startBusy(30))).toEqual([27, 34, 41, 48, 55, 62, 69, 76, 83, 90, 150, 210]);
   });
 
-  test("a leader that is not busy, or on loopback, is probed only when its heartbeat is overdue", () => {
+  test("a leader that is not busy, or is on loopback, is probed only when its heartbeat is overdue", () => {
     expect(probeTimes(startBusy(200))).toEqual([90, 150, 210]);
     expect(probeTimes(startBusy(14, "127.0.0.1"))).toEqual([90, 150, 210]);
   });
 });
 
-describe("a leader that is alive keeps its term through a stall", () => {
+describe("a live leader keeps its term through a stall", () => {
   function expectSameTerm({ cluster, leader, term }, stalls = 1): void {
     const [stalled, termBefore] = [leader(), term()];
     for (let stall = 0; stall < stalls; stall++) {
@@ -257,7 +266,7 @@ describe("a leader that is alive keeps its term through a stall", () => {
 
   test("because its port is open", () => expectSameTerm(start()));
 
-  test("if a minority gets forged refusals", () => {
+  test("if a minority receives forged refusals", () => {
     const world = start();
     const [victim] = world.followers();
     const name = world.cluster.addressName(victim.id);
@@ -271,7 +280,7 @@ describe("a leader that is alive keeps its term through a stall", () => {
     expectSameTerm(start({ before: ({ network }) => network.forgeries.add(() => true) })));
 });
 
-test("forged refusals at a majority replace a stalled leader, which then serves no outdated read", () => {
+test("forged refusals sent to a majority depose a stalled leader, which then serves no stale read", () => {
   const { cluster, write, leader, term } = start();
   const [stalled, termBefore] = [leader(), term()];
   const reader = cluster.client();

@@ -1,12 +1,12 @@
-/** Figure 16 of the paper, with fewer trials than `bun run measure figure-16`. */
+/** Reproduces Figure 16 of the Raft paper, with fewer trials than `bun run measure figure-16`. */
 import { describe, expect, test } from "bun:test";
 import type { DiskDiscipline } from "../../scripts/measure/figure-16/disk.ts";
 import { downtimeMs, type Range, syncMs } from "../../scripts/measure/figure-16/election.ts";
 import { quantile, rangeName, wideLines } from "../../scripts/measure/figure-16/paper.ts";
 
 /**
- * With this many trials, the median differs by at most 5 % from that of many more, in nearly all
- * lines.
+ * For nearly all curves, this many trials give a median within 5% of the median of a much larger
+ * run.
  */
 const trials = 400;
 
@@ -19,35 +19,36 @@ function sortedTrials(
   ).sort((a, b) => a - b);
 }
 
-describe("a crashed leader is replaced as fast as in the paper's figure 16", () => {
+describe("a crashed leader is replaced as fast as in the paper's Figure 16", () => {
   for (const line of wideLines) {
-    test(`timeouts of ${rangeName(line.timeoutMs)} ms: the median within 10 %`, () => {
+    test(`with timeouts of ${rangeName(line.timeoutMs)} ms, the median is within 10 percent`, () => {
       const sorted = sortedTrials(line.timeoutMs, { preVote: false, disk: "locked" });
       const median = quantile(sorted, 0.5);
       expect(median).toBeGreaterThan(line.p50 * 0.9);
       expect(median).toBeLessThan(line.p50 * 1.1);
-      // At least half a timeout must pass. Checks the whole distribution, not only the median.
+      // Check the shape of the distribution as well as its median. Every election takes at least
+      // half a timeout.
       expect(sorted[0]).toBeGreaterThan(line.timeoutMs.min / 2);
       expect(Math.abs(quantile(sorted, 0.1) / line.p10 - 1)).toBeLessThan(0.15);
     });
   }
 });
 
-test("with pre-vote, elections are at least 1.5 times faster if timeouts differ little", () => {
+test("with a narrow timeout range, pre-vote makes elections at least 1.5 times faster", () => {
   const timeoutMs = { min: 150, max: 155 };
   const without = sortedTrials(timeoutMs, { preVote: false, disk: "gated" });
   const withPreVote = sortedTrials(timeoutMs, { preVote: true, disk: "gated" });
   expect(quantile(withPreVote, 0.5)).toBeLessThan(quantile(without, 0.5) / 1.5);
 });
 
-test("with wide timeouts, pre-vote costs less than 10 ms", () => {
+test("with a wide timeout range, pre-vote costs less than 10 ms", () => {
   const timeoutMs = { min: 150, max: 300 };
   const without = sortedTrials(timeoutMs, { preVote: false, disk: "gated" });
   const withPreVote = sortedTrials(timeoutMs, { preVote: true, disk: "gated" });
   expect(Math.abs(quantile(withPreVote, 0.5) - quantile(without, 0.5))).toBeLessThan(10);
 });
 
-test("with timeouts of 150-151 ms, split votes are frequent, but every election ends", () => {
+test("with timeouts of 150-151 ms, split votes are frequent, but a leader is always elected", () => {
   const sorted = sortedTrials({ min: 150, max: 151 }, { preVote: false, disk: "locked" });
   expect(quantile(sorted, 0.5)).toBeGreaterThan(1000);
   expect(sorted.at(-1)).toBeLessThan(30_000);

@@ -1,4 +1,7 @@
-/** Another program fills the disks of some servers of a simulated cluster, while a client takes locks and writes. */
+/**
+ * Tests a simulated cluster in which another program fills the disks of some servers, while a
+ * client acquires locks and writes.
+ */
 import { expect, test } from "bun:test";
 import { emptyBytes } from "../../src/base/bytes.ts";
 import { noIndex } from "../../src/base/ids.ts";
@@ -40,7 +43,10 @@ function startCluster(seed: number, servers: number) {
   return { cluster, send, lockAndWrite, diagnose };
 }
 
-/** After `writes` further writes, the disk takes 7 bytes of each one. */
+/**
+ * Makes the disk fill up after `writes` more writes. The next two writes store only 7 bytes each,
+ * and later writes are rejected.
+ */
 function fill(server: SimServer, writes: number): void {
   let left = writes;
   server.capacity = { ...roomy, diskBytes: 0 };
@@ -57,9 +63,9 @@ function free(server: SimServer): void {
   server.disk.faults = () => null;
 }
 
-// The writes go to the journal, to new segments and to snapshots.
+// Depending on the count, the first failed write goes to the journal, a new segment or a snapshot.
 test.each(Array.from({ length: 24 }, (_, writes) => [writes]))(
-  "locks go on if the disks of a minority fill after %d writes; it warns, and catches up later",
+  "if a minority's disks fill up after %d writes, locks keep working, and those nodes warn and catch up later",
   (writes) => {
     const { cluster, lockAndWrite, diagnose } = startCluster(writes + 1, writes % 4 === 3 ? 5 : 3);
     const leader = cluster.leaders()[0]!;
@@ -83,7 +89,7 @@ test.each(Array.from({ length: 24 }, (_, writes) => [writes]))(
     const { contentHash } = storeOf(cluster.leaders()[0]!.replica!).keys;
     for (const server of full) {
       expect(storeOf(server.replica!).keys.contentHash).toBe(contentHash);
-      // Its files are whole.
+      // Crash and restart the server to check that its files are intact.
       server.crash("lose-all");
       server.start();
     }
@@ -92,7 +98,7 @@ test.each(Array.from({ length: 24 }, (_, writes) => [writes]))(
   },
 );
 
-test("with full disks on a majority, the diagnosis says so, and the cluster resumes by itself", () => {
+test("if a majority's disks are full, the diagnosis says so, and the cluster resumes once there is space", () => {
   const { cluster, send, lockAndWrite, diagnose } = startCluster(1, 3);
   lockAndWrite();
   const full = [cluster.server(1), cluster.server(2)];
@@ -106,7 +112,7 @@ test("with full disks on a majority, the diagnosis says so, and the cluster resu
   lockAndWrite();
 });
 
-test("the only member stops with an error", () => {
+test("a single-node cluster stops with an error when its disk is full", () => {
   const { cluster, send } = startCluster(1, 1);
   fill(cluster.server(1), 0);
   send(putOperation("k", emptyBytes));

@@ -1,4 +1,7 @@
-/** An idle cluster sends fewer heartbeats, and the only member has no turn while nothing is due. */
+/**
+ * Checks that an idle cluster sends fewer heartbeats, and that a single-node cluster runs no
+ * replica turns while nothing is due.
+ */
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { firstLevel } from "../../src/machine/feature-level.ts";
@@ -27,7 +30,10 @@ function start(servers: number, before = (_: SimCluster) => {}) {
   const [leader] = cluster.leaders();
   const counts = { turns: 0 };
   leader.hooks.push({ afterStep: () => void counts.turns++ });
-  /** What the leader does in this time, after it has had time to become idle. */
+  /**
+   * Lets the leader become idle, and then counts its turns, heartbeat rounds and new log entries
+   * over `ms`.
+   */
   const idleFor = (ms: number) => {
     cluster.clock.advance(4000);
     const { state } = leader.replica;
@@ -39,8 +45,8 @@ function start(servers: number, before = (_: SimCluster) => {}) {
   return { cluster, leader, call, idleFor };
 }
 
-describe("the only member", () => {
-  test("has no turn while nothing is due, and a read after that needs no log entry", () => {
+describe("a single-node cluster", () => {
+  test("does not wake up while nothing is due, and serves a later read without a log entry", () => {
     const { leader, call, idleFor } = start(1);
     expect(idleFor(hourMs).turns).toBe(0);
     const { lastIndex } = leader.replica.state.log;
@@ -48,7 +54,7 @@ describe("the only member", () => {
     expect(leader.replica.state.log.lastIndex).toBe(lastIndex);
   });
 
-  test("sleeps until a TTL ends, and deletes the key on time", () => {
+  test("sleeps until a TTL expires, and deletes the key on time", () => {
     const { cluster, leader, call, idleFor } = start(1);
     call(put("short", { kind: "ttl", ttlMs: hourMs }));
     expect(idleFor(hourMs - 4100).turns).toBe(0);
@@ -77,7 +83,7 @@ describe("the only member", () => {
     expect(storeOf(leader.replica).keys.has("short")).toBe(isKept);
   });
 
-  test("stays awake while a lease exists, so that a pause does not end it", () => {
+  test("stays awake while a lease exists, so that a pause does not expire the lease", () => {
     const { cluster, leader, call, idleFor } = start(1);
     call({ kind: "lease-grant", ttlMs: 8000, lease: 0 });
     expect(idleFor(600).rounds).toBe(600 / heartbeatMs);
@@ -88,7 +94,7 @@ describe("the only member", () => {
     expect(storeOf(leader.replica).leases.byId.size).toBe(1);
   });
 
-  test("applies the space that its disk has gained in the sleep to the first write", () => {
+  test("lets the first write use disk space that was freed while it slept", () => {
     const capacity = (diskBytes) => ({ memoryBytes: 1e6, diskBytes, historyBytes: 1e6 });
     const { leader, call, idleFor } = start(1);
     leader.capacity = capacity(0);
@@ -104,7 +110,7 @@ describe("the only member", () => {
 });
 
 describe("an idle cluster", () => {
-  test("sends a third of the heartbeats, writes nothing, and probes no port", () => {
+  test("sends a third as many heartbeats, writes nothing, and probes no ports", () => {
     const { cluster, idleFor } = start(3);
     cluster.clock.advance(100);
     cluster.network.forgeries.add(() => true);
@@ -112,12 +118,12 @@ describe("an idle cluster", () => {
     expect(cluster.network.counts["refusals-forged"]).toBe(0);
   });
 
-  test("keeps the usual interval beside an earlier release", () => {
+  test("keeps the normal heartbeat interval if a node runs an earlier release", () => {
     const { idleFor } = start(3, (cluster) => cluster.server(3).changeRelease(firstLevel));
     expect(idleFor(600).rounds).toBe(600 / heartbeatMs);
   });
 
-  test("survives the same stall as a busy one, also just before a heartbeat", () => {
+  test("survives the same stall as a busy cluster, even just before a heartbeat", () => {
     const { cluster, leader, idleFor } = start(3);
     const { state } = leader.replica;
     const { term } = state;

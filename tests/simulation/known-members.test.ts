@@ -1,7 +1,9 @@
 /**
- * Membership scenarios of etcd's raft and of CCF, with their original names: those that are not
- * covered by the tests of src/raft and the text scenarios (tests/known-tests.md lists all of them).
- * A server is added as a learner first, and is promoted when it has caught up.
+ * The membership scenarios from etcd's raft and from CCF that the tests for src/raft and the text
+ * scenarios do not already cover, with their original names. tests/known-tests.md lists all of
+ * them.
+ *
+ * A server is first added as a learner, and is promoted once it has caught up.
  */
 import { describe, expect, test } from "bun:test";
 import { logIndex, nodeId } from "../../src/base/ids.ts";
@@ -59,11 +61,11 @@ const shown = (stage: Stage, id: number): string => {
 };
 
 describe("etcd's raft", () => {
-  test("NewLeaderPendingConfig: a leader with an unfinished change in its log starts no other change before it is committed", () => {
+  test("NewLeaderPendingConfig: a leader with an unfinished change in its log starts no other change until that one is committed", () => {
     const stage = led(3, 1, 2);
     learn(stage, 3);
-    // From {1 2} to {1 2 3}: n2 and n3 receive the joint configuration, and n1 crashes before their
-    // responses arrive.
+    // Change from {1 2} to {1 2 3}. n2 and n3 receive the joint configuration, and n1 crashes
+    // before their responses arrive.
     expect(change(stage, 1, promote(3))).toBe("started");
     stage.deliver({ from: 1, to: 2, name: "append?" });
     stage.deliver({ from: 1, to: 3, name: "append?" });
@@ -100,7 +102,7 @@ describe("etcd's raft", () => {
     stage.end();
   });
 
-  test("LeaderTransferRemoveNode, LeaderTransferDemoteNode: no member can be removed during a leadership transfer; after the transfer deadline it can", () => {
+  test("LeaderTransferRemoveNode, LeaderTransferDemoteNode: a member cannot be removed during a leadership transfer, only after its deadline", () => {
     const stage = led(3, 1, 2, 3);
     stage.cluster.partition([[1, 2], [3]]);
     startTransfer(stage.state(1), nodeId(3));
@@ -141,7 +143,8 @@ describe("etcd's raft", () => {
     expect(change(stage, 1, promote(2), promote(3))).toBe("started");
     expect(shown(stage, 1)).toBe("1 2 3 & 1");
     const commit = Number(stage.state(1).commitIndex);
-    // n1 is the only old voter, but only one of three new voters.
+    // The entry is not committed, because n1 is the only old voter but just one of three new
+    // voters.
     expect(commit).toBe(Number(stage.state(1).log.lastIndex) - 1);
     settle(stage, 1);
     expect([1, 2, 3].map((id) => shown(stage, id))).toEqual(["1 2 3", "1 2 3", "1 2 3"]);
@@ -186,7 +189,7 @@ describe("CCF", () => {
     }
   });
 
-  test("check_quorum_2, check_quorum_3: a removed server does not count towards the leader's quorum", () => {
+  test("check_quorum_2, check_quorum_3: a removed server does not count toward the leader's quorum", () => {
     const stage = led(3, 1, 2, 3);
     expect(change(stage, 1, remove(3))).toBe("started");
     settle(stage, 1);
@@ -201,7 +204,7 @@ describe("CCF", () => {
   test("election_while_reconfiguration: a candidate with a joint configuration needs both majorities", () => {
     const stage = led(5, 1, 2, 3);
     learn(stage, 4, 5);
-    // From {1 2 3} to {3 4 5}: n3 and n4 receive the joint configuration, and n1 crashes.
+    // Change from {1 2 3} to {3 4 5}. n3 and n4 receive the joint configuration, and n1 crashes.
     expect(change(stage, 1, promote(4), promote(5), remove(1), remove(2))).toBe("started");
     stage.deliver({ from: 1, to: 3, name: "append?" });
     stage.deliver({ from: 1, to: 4, name: "append?" });
@@ -209,10 +212,11 @@ describe("CCF", () => {
     stage.cluster.crash(1);
     stage.forgetLeader();
     stage.timeout(4);
-    // n3, n4 and n5 vote: all new voters, but only one of three old voters.
+    // n3, n4 and n5 vote. They are all of the new voters, but only one of the three old voters.
     stage.exchange([3, 4, 5], ["vote?", "vote!"]);
     expect(stage.role(4)).toBe("candidate");
-    // n2 has not received the joint configuration. Its vote is the second of the old voters.
+    // n2 has not received the joint configuration. Its vote completes the majority of the old
+    // voters.
     stage.deliver({ from: 4, to: 2, name: "vote?" });
     stage.deliver({ from: 2, to: 4, name: "vote!" });
     expect(stage.role(4)).toBe("leader");
@@ -225,8 +229,8 @@ describe("CCF", () => {
     const stage = led(3, 1, 2);
     learn(stage, 3);
     expect(change(stage, 1, promote(3), remove(1))).toBe("started");
-    // The joint configuration reaches n2 and n3. n1 steps down without responses and is elected
-    // again, but all its messages are lost.
+    // The joint configuration reaches n2 and n3. n1 receives no responses and steps down. It is
+    // elected again, but all its messages are lost.
     stage.exchange([1, 2, 3], ["append?"]);
     stage.lose();
     stage.forgetLeader();
@@ -243,8 +247,8 @@ describe("CCF", () => {
     const configurations = Array.from({ length: log.lastIndex }, (_, at) =>
       log.entryAt(logIndex(at + 1)),
     ).filter(({ kind }) => kind === "configuration");
-    // One entry each for the learner, the joint configuration and the final one. None is
-    // duplicated.
+    // There is one entry each for the learner, the joint configuration and the final configuration,
+    // with no duplicates.
     expect(configurations).toHaveLength(3);
     stage.end();
   });

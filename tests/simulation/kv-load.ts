@@ -1,8 +1,9 @@
 /**
- * Clients that send put, get and compare-and-set requests for a few keys, one request at a time,
- * and the history for the linearizability checker. A rejected write is not in the history, which
- * checks that it had no effect. A write with an unknown outcome may take effect at any time after
- * its call, or never.
+ * Runs clients that send put, get and compare-and-set requests for a few keys, one request at a
+ * time, and records their history for the linearizability checker.
+ *
+ * A rejected write is left out of the history, so the check fails if it had any effect. A write
+ * with an unknown outcome may take effect at any time after its call, or never.
  */
 import { assert } from "../../src/base/assert.ts";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
@@ -15,12 +16,12 @@ import type { Lab } from "./lab.ts";
 
 export type LoadOptions = {
   readonly clients: number;
-  /** Keys used by all clients. */
+  /** The number of keys, which all clients share. */
   readonly keys: number;
   readonly withinMs?: number;
 };
 
-/** Pause between a response and the next request, in milliseconds. */
+/** The average delay between a response and the next request, in milliseconds. */
 const restMs = 15;
 
 type Worker = {
@@ -52,7 +53,7 @@ export class KvLoad {
     }));
   }
 
-  /** Lets all clients run for this time. */
+  /** Runs all clients for `ms` of simulated time. */
   run(ms: number): void {
     const step = 5;
     for (let passed = 0; passed < ms; passed += step) {
@@ -61,7 +62,10 @@ export class KvLoad {
     }
   }
 
-  /** Starts no new requests; pending ones end at their deadline at the latest. */
+  /**
+   * Stops sending requests and waits for the pending ones, which complete by their deadline at the
+   * latest.
+   */
   finish(): void {
     const open = this.#workers.flatMap(({ pending }) => (pending === null ? [] : [pending]));
     const settled = this.#lab.settle(open, 15_000);
@@ -109,7 +113,7 @@ export class KvLoad {
     if (result === null || result.kind === "node-response") return;
     this.counts[result.kind] += 1;
     if (result.kind === "rejected") return;
-    // `#choose` returned it.
+    // The cast is safe because `#choose` created the operation.
     const operation = asked.operation as SingleKeyOperation;
     const action = toRegisterAction(operation, result.kind === "committed" ? result.reply : null);
     if (action === null) return;

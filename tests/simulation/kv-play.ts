@@ -1,4 +1,7 @@
-/** Runs a test of labs 4B and 4C of MIT 6.5840: clients send requests while their servers fail. */
+/**
+ * Runs one test from MIT 6.5840 labs 4B and 4C, in which clients send requests while the servers
+ * fail.
+ */
 import { expect } from "bun:test";
 import type { SnapshotSettings } from "../../src/replica/snapshots/snapshot-file.ts";
 import { KvLoad } from "./kv-load.ts";
@@ -10,9 +13,9 @@ export type Play = {
   readonly clients: number;
   readonly keys?: number;
   readonly network?: Reliability;
-  /** Splits the servers randomly into two groups, repeatedly. */
+  /** If set, the servers are repeatedly split into two random groups. */
   readonly partitions?: "partitions";
-  /** All servers crash at the end of each round, and restart. */
+  /** If set, all servers crash and restart at the end of each round. */
   readonly crashes?: "crashes";
   readonly snapshots?: Partial<SnapshotSettings>;
   readonly seed?: number;
@@ -58,7 +61,11 @@ function playRound(lab: Lab, load: KvLoad, how: Play): void {
   }
 }
 
-/** `committedMin`: on average. With lost datagrams, a single run can have several slow elections. */
+/**
+ * Checks that every run is linearizable, and that the runs commit more than `committedMin` requests
+ * on average. It uses the average because, when datagrams are lost, a single run can have several
+ * slow elections.
+ */
 export function expectGood(loads: readonly KvLoad[], committedMin: number): void {
   for (const load of loads) expect(load.verdict()).toBe("linearizable");
   const committed = loads.reduce((sum, { counts }) => sum + counts.committed, 0);

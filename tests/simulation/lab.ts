@@ -1,14 +1,14 @@
 /**
- * A cluster with the interface of the tests of MIT's course 6.5840: servers 0 to n - 1 can be
- * disconnected, reconnected, crashed and restarted; commands are submitted to one server, and the
- * applied entries can be read. Servers are complete, each command is a client datagram, and time is
- * simulated.
+ * A simulated cluster with the interface that the MIT 6.5840 tests use. Servers 0 to n - 1 can be
+ * disconnected, reconnected, crashed and restarted. A test submits commands to one server and reads
+ * the applied entries. The servers run the full stack in simulated time, and each command is a
+ * client datagram.
  *
- * After every step of every server, the lab checks that a term has only one leader, and that all
- * servers apply the same entries in the same order, also after restarts.
+ * After every step of every server, the lab checks that each term has at most one leader, and that
+ * all servers apply the same entries in the same order, even across restarts.
  *
- * The course counts log indexes from 1. Here the first entry of each leader is a no-op, so indexes
- * count from the current end of the log (`lastIndex`).
+ * The course numbers its log entries from 1. Here each leader's first entry is a no-op, so the
+ * tests use indexes relative to the current end of the log (`lastIndex`).
  */
 
 import { spyOn } from "bun:test";
@@ -42,10 +42,10 @@ export type LabOptions = {
   readonly snapshots?: Partial<SnapshotSettings>;
 };
 
-/** Time limits of the course. */
+/** The course's time limits. */
 const waitLimits = { leaderTries: 10, agreeMs: 10_000, pollMs: 20 } as const;
 
-/** Commands are sent from this address; responses are ignored. */
+/** The address that commands are sent from. Responses to it are ignored. */
 const proposer: Address = { host: "127.0.0.1", port: 40_000 };
 
 export type Started = { readonly index: number; readonly term: number };
@@ -61,7 +61,8 @@ export class Lab {
   #commands = 0;
 
   constructor({ servers, seed = 1, timing, snapshots = {} }: LabOptions) {
-    // The labs count entries and messages, so their clusters stay at the first level, which needs neither.
+    // The labs count entries and messages, so the cluster stays at the first feature level, which
+    // adds no extra ones.
     const settings = {
       snapshots,
       supportedLevel: firstLevel,
@@ -110,7 +111,7 @@ export class Lab {
     return this.server(at).replica !== null;
   }
 
-  /** Separates two groups. A server in neither group reaches both. */
+  /** Partitions the network into two groups. A server that is in neither group can reach both. */
   partition(one: readonly string[], other: readonly string[]): void {
     this.tap.sides = new Map([
       ...one.map((end) => [end, 1] as const),
@@ -118,7 +119,7 @@ export class Lab {
     ]);
   }
 
-  /** Assigns each server randomly to one of two groups; clients reach both. */
+  /** Assigns each server to one of two groups at random. Clients can reach both groups. */
   partitionAtRandom(): void {
     const sides = this.all.map((at) => [this.address(at), this.random.below(2)] as const);
     this.tap.sides = new Map(sides);
@@ -128,13 +129,15 @@ export class Lab {
     this.tap.sides = new Map();
   }
 
-  /** A client and its network address. */
+  /** Creates a client and returns it with its network address. */
   client(): { readonly client: SimClient; readonly end: string } {
     const client = this.cluster.client();
     return { client, end: must(this.tap.opened.at(-1), "the client has opened its end") };
   }
 
-  /** Advances the time until all requests are completed. Returns false after `ms`. */
+  /**
+   * Advances time until all requests have completed. Returns false if that takes longer than `ms`.
+   */
   settle(asked: readonly SimRequest[], ms: number): boolean {
     const end = this.cluster.clock.now() + ms;
     while (asked.some(({ result }) => result === null)) {
@@ -147,8 +150,8 @@ export class Lab {
   // Servers.
 
   /**
-   * Cuts the power. Stricter than the course, where the disk of a crashed server keeps all written
-   * data.
+   * Cuts a server's power. This is stricter than the course, where a crashed server's disk keeps
+   * everything that was written.
    */
   crash(at: number): void {
     this.server(at).crash(this.random);
@@ -190,7 +193,7 @@ export class Lab {
     return must(this.server(at).replica, "the server is up").state.term;
   }
 
-  /** Returns the term, on which all connected servers must agree. */
+  /** Checks that all connected servers agree on the term, and returns it. */
   checkTerms(): number {
     const terms = new Set(
       this.all.filter((at) => this.isConnected(at)).map((at) => this.termOf(at)),
@@ -199,13 +202,13 @@ export class Lab {
     return must([...terms][0], "there is a term");
   }
 
-  /** Number of entries in the log of a server. */
+  /** Returns the number of entries in a server's log. */
   logLength(at: number): number {
     const replica = this.server(at).replica;
     return replica === null ? 0 : replica.state.log.lastIndex - replica.state.log.base.index;
   }
 
-  /** How often the servers have logged this event since the test started. */
+  /** Returns how many times the servers have logged this event since the test started. */
   eventCount(wanted: NodeEventCode): number {
     let sum = 0;
     for (const at of this.all) {
@@ -226,7 +229,7 @@ export class Lab {
     const value = new Uint8Array(bytes).fill(120);
     return encodeCommand({
       kind: "request",
-      // No session has this id. The store rejects the command, but for the log it is a normal
+      // No session has this ID, so the store rejects the command. To the log, it is still a normal
       // command.
       session: 1,
       sequence: this.#commands,
@@ -250,7 +253,8 @@ export class Lab {
         return { index, term: entry.term };
     }
     const body = encodeRequestBatch([{ id: 1, body: { kind: "write", command } }]);
-    // A new leader holds requests until it has set the store's time. The course tests Raft, where it appends them at once.
+    // A new leader holds requests until it has set the store's time. The course tests plain Raft,
+    // so make the leader append them immediately.
     using _prepared = spyOn(FactKeeper.prototype, "prepareRequests").mockReturnValue(true);
     server.push(fromClient("request-batch", body, { from: proposer }));
     this.sleep(0);
@@ -259,7 +263,7 @@ export class Lab {
     return { index: last.index, term: last.term };
   }
 
-  /** Number of servers that have applied this index since their last start. */
+  /** Returns the number of servers that have applied this index since they last started. */
   appliedCount(index: number): number {
     return this.all.filter((at) => (this.server(at).replica?.applied ?? 0) >= index).length;
   }
@@ -276,7 +280,7 @@ export class Lab {
     return must(this.agree([command], expected, retry)[0], "one command, one index");
   }
 
-  /** The same for several commands at once. */
+  /** Like `one`, but submits several commands concurrently and returns their indexes. */
   agree(
     commands: readonly Uint8Array[],
     expected: number,
@@ -293,7 +297,9 @@ export class Lab {
     );
   }
 
-  /** Waits until this many servers have applied the index, within the time limit of the course. */
+  /**
+   * Waits until `expected` servers have applied the index, and fails after the course's time limit.
+   */
   wait(index: number, expected: number): void {
     for (let waited = 0; waited < waitLimits.agreeMs; waited += waitLimits.pollMs) {
       if (this.appliedCount(index) >= expected) return;

@@ -1,4 +1,6 @@
-/** Leases end on time although the leader changes more often than anything is written. */
+/**
+ * Checks that leases expire on time even if the leader changes more often than anything is written.
+ */
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import type { NodeId } from "../../src/base/ids.ts";
@@ -7,7 +9,7 @@ import { Lab } from "./lab.ts";
 const ttlMs = 5_000;
 const changeMs = 2_400;
 
-/** Writes a key with a TTL, changes the leader every 2.4 s, and returns after how long the key is gone. */
+/** Writes a key with a TTL, changes the leader every 2.4 s, and returns how long the key lived. */
 function lifetimeMs(lab: Lab, changeLeader: (leader: number) => void): number {
   lab.checkOneLeader();
   const { client } = lab.client();
@@ -37,7 +39,7 @@ function lifetimeMs(lab: Lab, changeLeader: (leader: number) => void): number {
   return lab.cluster.clock.now() - start;
 }
 
-test("a lease ends on time although leadership is transferred every 2.4 s", () => {
+test("a lease expires on time even if leadership is transferred every 2.4 s", () => {
   const lab = new Lab({ servers: 3 });
   const lived = lifetimeMs(lab, (leader) => {
     const target = ((leader + 1) % 3) + 1;
@@ -48,7 +50,7 @@ test("a lease ends on time although leadership is transferred every 2.4 s", () =
   expect(lived).toBeLessThan(ttlMs + 500);
 });
 
-test("a leader that crashes costs a lease one heartbeat interval, and the time without a leader", () => {
+test("a leader crash extends a lease by at most one heartbeat interval plus the time without a leader", () => {
   const lab = new Lab({ servers: 3 });
   const lived = lifetimeMs(lab, (leader) => {
     lab.crash(leader);
@@ -59,7 +61,7 @@ test("a leader that crashes costs a lease one heartbeat interval, and the time w
   expect(lived).toBeLessThan(ttlMs + 3 * 2_400);
 });
 
-test("a lease of a single server ends on time although the server is stopped and started every 2.4 s", () => {
+test("a lease on a single server expires on time even if the server restarts every 2.4 s", () => {
   const lab = new Lab({ servers: 1 });
   const lived = lifetimeMs(lab, (leader) => {
     const server = lab.server(leader);

@@ -1,4 +1,7 @@
-/** Imports and restores of a prefix, beside the locks, queues and rate limits of running programs. */
+/**
+ * Tests imports and prefix restores alongside the locks, queues and rate limits of running
+ * applications.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { Backup } from "../../src/backup/backup.ts";
 import { BatchWriter } from "../../src/backup/batch-writer.ts";
@@ -41,7 +44,7 @@ async function start(level?: number) {
       lease: id === noLease ? undefined : { id, ttlMs: copy.ttlOf(id) },
     }));
   }
-  /** In batches of two keys. */
+  /** Imports the keys in batches of two, and returns the warnings. */
   async function load(keys: KeyChange[], { isOwn = true, ends = true, as = options } = {}) {
     const destination = new Destination("the import", as);
     const live = new LiveKeys(destination);
@@ -78,7 +81,7 @@ async function start(level?: number) {
   return { cluster, boat, store, options, asKey, save, load, backUp, versions, work };
 }
 
-test("an import and a restore of a prefix change no lock, queue or rate limit of their own store", async () => {
+test("an import or a prefix restore into the same store leaves its locks, queues and rate limits unchanged", async () => {
   const { cluster, boat, store, options, save, load, backUp, versions, work } = await start();
   const [held, released] = [await boat.lock("a"), await boat.semaphore("b", 2)];
   const { id: lease } = await boat.lease({ ttlMs: 60_000 });
@@ -116,14 +119,14 @@ test("an import and a restore of a prefix change no lock, queue or rate limit of
   ]);
 });
 
-test("a queue arrives whole in another store, and a repetition does not bring back completed jobs", async () => {
+test("a queue is imported completely into another store, and rerunning the import does not bring back completed jobs", async () => {
   const old = await start();
   for (const job of [1, 2, 3, 4, 5]) await old.boat.queue("q").add(job, { keepIdMs: 0 });
   await old.boat.rateLimit("r", rate);
   await old.boat.put("lock/door/a4cf12345678", "a key that only looks like an entry");
   const saved = await old.save();
   const { boat, load, work } = await start();
-  // An entry of a lock, five ids, and two jobs.
+  // The first eight keys are a lock entry, five job IDs and two jobs.
   await load(saved.slice(0, 8), { isOwn: false, ends: false });
   expect(await work()).toEqual([1, 2]);
   expect(await load(saved, { isOwn: false })).toEqual([]);
@@ -137,7 +140,7 @@ test("a queue arrives whole in another store, and a repetition does not bring ba
   ]);
 });
 
-test("a named key imports and restores below its prefixes", async () => {
+test("a named key can import and restore keys under its prefixes", async () => {
   const { boat, asKey, save, load, backUp } = await start();
   const created: unknown = await boat.createKey("app", { write: ["a/"] });
   const as = await asKey(
@@ -157,7 +160,7 @@ test("a named key imports and restores below its prefixes", async () => {
   });
 });
 
-test("a restore keeps the schedules of a queue, its pause, and the moments of its jobs", async () => {
+test("a restore preserves a queue's schedules, its paused state and its jobs' run times", async () => {
   const old = await start();
   const queue = old.boat.queue("q");
   await queue.add(1, { id: "a", runAt: old.cluster.timeOfDay + 86_400_000 });
@@ -180,7 +183,7 @@ test.each([
   ["the clocks of the saved store were set back", 365, 0, ""],
   ["the clocks of the new store were set back", 0, 365, ""],
   ["only the queues are restored", 30, 365, "queue/"],
-])("a restored job keeps its moment if %s", async (_, savedDays, newDays, prefix) => {
+])("a restored job keeps its run time if %s", async (_, savedDays, newDays, prefix) => {
   const dayMs = 86_400_000;
   const [old, fresh] = [await start(), await start()];
   const today = old.cluster.timeOfDay;
@@ -203,7 +206,7 @@ test.each([
   expect(await fresh.work()).toEqual(["later"]);
 });
 
-test("a running job without a clock key is due in a store with less cluster time", async () => {
+test("an imported running job without a clock key is due in a store whose cluster time is lower", async () => {
   const [old, fresh] = [await start(), await start()];
   const [running, time] = ["queue/q/:running/", "cluster"] as const;
   await old.boat.txn({ do: [{ schedule: running, value: "job", delayMs: 86_400_000, time }] });
@@ -216,7 +219,7 @@ test.each([
   [365, 0],
   [0, 365],
 ])(
-  "restored jobs are found by their ids if clocks were set back by %d and %d days",
+  "restored jobs can be found by ID if the two stores' clocks were set back by %d and %d days",
   async (...days) => {
     const [old, fresh] = [await start(), await start()];
     const today = old.cluster.timeOfDay;
@@ -242,7 +245,7 @@ test.each([
     await fresh.cluster.advance(500);
     await restoreBackup({ ...fresh.options, target: await old.backUp() });
     expect(await look(after)).toEqual(saved);
-    // A worker puts the running jobs back.
+    // A worker requeues the running jobs.
     await fresh.work();
     expect((await look(after)).map((job) => job?.state)).toEqual([
       ...["waiting", "waiting", "waiting", "waiting", "delayed", "delayed"],
@@ -252,7 +255,7 @@ test.each([
 );
 
 test.each(["an import", "a restore"])(
-  "an idle worker notices the schedules and the running jobs that %s brings",
+  "an idle worker notices the schedules and running jobs added by %s",
   async (how) => {
     const [old, fresh] = [await start(), await start()];
     const [queue, seen] = [old.boat.queue("q"), []];
@@ -270,7 +273,7 @@ test.each(["an import", "a restore"])(
   },
 );
 
-test("a worker follows a schedule that a restore has set back", async () => {
+test("a worker follows a schedule that a restore has rolled back", async () => {
   const { cluster, boat, options, backUp } = await start();
   const seen: string[] = [];
   await boat.queue("q").repeat("hourly", 0, { cron: "0 * * * *" });
@@ -283,7 +286,7 @@ test("a worker follows a schedule that a restore has set back", async () => {
 });
 
 test.each(["an import", "a restore", "a restore over later changes"])(
-  "%s keeps the limits of a queue, the turns of its groups, and the place of a running job",
+  "%s preserves a queue's limits, the round-robin order of its groups, and a running job's slot",
   async (how) => {
     const old = await start();
     const queue = old.boat.queue("q");
@@ -309,7 +312,7 @@ test.each(["an import", "a restore", "a restore over later changes"])(
   },
 );
 
-test("an import says that limits and groups need feature level 4", async () => {
+test("an import warns that limits and groups need feature level 4", async () => {
   const old = await start();
   await old.boat.queue("q").add(1, { group: "a" });
   const { load } = await start(3);

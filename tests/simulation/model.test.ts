@@ -1,4 +1,7 @@
-/** A few random programs that use the library, checked against its model. tests/long/simulation/recipes.test.ts runs more. */
+/**
+ * Runs a few random programs that use the library, and checks them against its model.
+ * tests/long/simulation/recipes.test.ts runs more.
+ */
 import { expect, test } from "bun:test";
 import { Application, Claims } from "../model/application.ts";
 import { drawProgram } from "../model/programs/draw.ts";
@@ -11,12 +14,13 @@ import { install, planOf } from "../model/world.ts";
 
 const seeds = Array.from({ length: 60 }, (_, at) => at + 1);
 
-// One test for each seed, so that `verify mutants` runs only those that reach a mutant.
-test.each(seeds)("the program of seed %d keeps the promises of the model", (seed) => {
+// Each seed is a separate test, so that `verify mutants` can run only the seeds that reach a
+// mutant.
+test.each(seeds)("the program for seed %d agrees with the model", (seed) => {
   expect(play(drawProgram(seed)).failure).toBeNull();
 });
 
-test("a program gives the same run each time", () => {
+test("a program runs the same way every time", () => {
   const program = drawProgram(3);
   expect(play(program).log).toEqual(play(program).log);
 });
@@ -35,7 +39,7 @@ test("a failing program is shrunk to the steps and options that it needs", () =>
   expect(shrink({ program, failure }, run).program).toEqual({ setup, steps: [add, cancel] });
 });
 
-test("a call to a paused application is pending until it has run", () => {
+test("a call to a paused application stays pending until the application resumes", () => {
   const run = new Run(new Site(install(planOf(2))));
   run.isFinishing = true;
   const application = new Application(run, new Claims(run));

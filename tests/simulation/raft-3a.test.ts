@@ -1,5 +1,6 @@
 /**
- * MIT 6.5840, lab 3A: elections, with the test names of the course. Comments mention differences.
+ * MIT 6.5840 lab 3A, elections, with the course's test names. The comments point out any
+ * differences from the course.
  */
 import { expect, test } from "bun:test";
 import { Lab } from "./lab.ts";

@@ -1,8 +1,9 @@
 /**
- * MIT 6.5840, lab 3B: the log, with the test names of the course. Its log indexes start with the
- * first command. Here each leader starts its term with a no-op (§8), so indexes count from the
- * previous end of the log. The course counts RPCs; here these are the request datagrams between
- * servers.
+ * MIT 6.5840 lab 3B, log replication, with the course's test names.
+ *
+ * In the course, log indexes start at the first command. Here each leader starts its term with a
+ * no-op (§8), so indexes are relative to the previous end of the log. Where the course counts RPCs,
+ * these tests count the request datagrams between servers.
  */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/base/ids.ts";
@@ -36,9 +37,11 @@ test("RPCBytes3B: ten commands of 5000 bytes are sent to each follower once", ()
     expect(lab.one(lab.command(bytes), servers, false)).toBe(base + 1 + count);
   }
   const sent = lab.tap.takeCounts().bytes;
-  // The course allows 200,000 bytes: each command three times, and an overhead of one command each.
+  // The course allows 200,000 bytes, which is three copies of each command plus one command's size
+  // as overhead for each.
   expect(sent).toBeLessThanOrEqual(servers * commands * bytes + 50_000);
-  // Here: each command to two followers once, and 10 % for headers, responses and heartbeats.
+  // Our limit is one copy of each command for each of the two followers, plus 10% for headers,
+  // responses and heartbeats.
   expect(sent).toBeGreaterThan((servers - 1) * commands * bytes);
   expect(sent).toBeLessThan((servers - 1) * commands * bytes * 1.1);
 });
@@ -161,7 +164,8 @@ test("Backup3B: logs with fifty conflicting entries from each of several leaders
   lab.checkOneLeader();
   lab.one(lab.command(), 5, true);
 
-  // 50 commands that cannot be committed, in a minority with the leader and one other server.
+  // Submit 50 commands that cannot be committed, because the leader is in a minority with one other
+  // server.
   const first = lab.checkOneLeader();
   lab.disconnect(first + 2, first + 3, first + 4);
   for (const command of commands(50)) lab.start(first, command);
@@ -170,28 +174,28 @@ test("Backup3B: logs with fifty conflicting entries from each of several leaders
   lab.connect(first + 2, first + 3, first + 4);
   for (const command of commands(50)) lab.one(command, 3, true);
 
-  // Another 50 that cannot be committed: the second leader and one other server.
+  // Submit another 50 commands that cannot be committed, this time to the second leader.
   const second = lab.checkOneLeader();
   const other = (first + 2) % 5 === second ? (second + 1) % 5 : (first + 2) % 5;
   lab.disconnect(other);
-  // Only two of five servers are connected, so nothing is committed.
+  // The second leader has no majority, so nothing is committed.
   for (const at of lab.all)
     if (at !== second && at !== other && lab.isConnected(at)) lab.disconnect(at);
   for (const command of commands(50)) lab.start(second, command);
   lab.sleep(500);
 
-  // The servers with the first 50 entries are reconnected, and one of the second majority. It must
-  // repair their logs.
+  // Reconnect the servers that have the first 50 entries, along with one server from the second
+  // majority, which must repair their logs.
   lab.disconnect(...lab.all);
   lab.connect(first, first + 1, other);
   for (const command of commands(50)) lab.one(command, 3, true);
   lab.connect(...lab.all);
   lab.one(lab.command(), 5, true);
-  // One rejection for each conflicting term. With one for each entry there would be hundreds.
+  // There is one rejection per conflicting term. One per entry would add up to hundreds.
   expect(refusals()).toBeLessThan(30);
 });
 
-/** Number of rejected appends. */
+/** Starts counting rejected appends, and returns a function that reads the count. */
 function countRefusals(lab: Lab): () => number {
   let refusals = 0;
   lab.tap.onSend = (kind, bytes) => {
@@ -207,7 +211,7 @@ test("Count3B: elections, commits and idle servers need few messages", () => {
   const lab = new Lab({ servers: 3, timing: courseTiming });
   const leader = lab.checkOneLeader();
   const traffic = lab.tap.takeCounts();
-  // The course has no probes. Their number does not depend on elections, and is checked below.
+  // The course has no link probes. Their number does not depend on elections, and is checked below.
   const election = traffic.requests - traffic.of("link-probe");
   expect(election).toBeGreaterThanOrEqual(1);
   expect(election).toBeLessThanOrEqual(30);
@@ -223,8 +227,9 @@ test("Count3B: elections, commits and idle servers need few messages", () => {
   lab.sleep(1000);
   const idle = lab.tap.takeCounts();
   expect(idle.requests).toBeLessThanOrEqual(3 * 20);
-  // Stricter than the course: requests and responses together. These are heartbeats, the store hash
-  // for each follower once, and once in each direction of a link a probe with its answer.
+  // This is stricter than the course, because it counts requests and responses together. The
+  // traffic consists of heartbeats, one store hash per follower, and one probe with its response in
+  // each direction of each link.
   expect(idle.datagrams).toBeLessThanOrEqual(60);
   const beats = idle.of("heartbeat") + idle.of("heartbeat-response");
   expect(idle.of("store-hash")).toBeLessThanOrEqual(2);

@@ -1,7 +1,7 @@
 /**
- * MIT 6.5840, lab 3C: crashes and unreliable networks, with the test names of the course. In the
- * course, a crashed server keeps everything that it has written. Here a crash is a power cut, after
- * which a random part of the unsynced bytes remains.
+ * MIT 6.5840 lab 3C, crashes and unreliable networks, with the course's test names. In the course,
+ * a crashed server keeps everything that it has written. Here a crash is a power cut that keeps a
+ * random subset of the unsynced bytes.
  */
 import { expect, test } from "bun:test";
 import { type ChurnClient, churnClients } from "./churn.ts";
@@ -71,7 +71,10 @@ test("Persist33C: a partitioned leader and a follower crash, and the leader's pa
   lab.one(lab.command(), 3, true);
 });
 
-/** Usually a few milliseconds, sometimes up to half a second: about as long as a commit takes. */
+/**
+ * Usually sleeps for a few milliseconds, which is about as long as a commit takes, and occasionally
+ * for up to half a second.
+ */
 function pauseBriefly(lab: Lab): void {
   lab.sleep(lab.random.below(10) === 0 ? lab.random.below(500) : lab.random.below(13));
 }
@@ -123,8 +126,8 @@ test("Figure8Unreliable3C: servers agree after leaders were isolated and respons
   lab.tap.reliability = "unreliable";
   lab.one(lab.command(), 1, true);
   let cut = 0;
-  // The course makes 1000 rounds. Leaders are rarer here, because with pre-vote two rounds of
-  // requests must succeed.
+  // The course runs 1000 rounds. Leaders are elected less often here, because pre-vote needs two
+  // successful rounds of requests.
   for (let round = 0; round < 4000; round++) {
     if (round === 200) lab.tap.reliability = "unreliable-long-reordering";
     const leader = newestLeader(lab);
@@ -136,14 +139,15 @@ test("Figure8Unreliable3C: servers agree after leaders were isolated and respons
     if (lab.all.filter((at) => lab.isConnected(at)).length < 3) lab.connect(lab.random.below(5));
   }
   lab.connect(...lab.all);
-  // Within ten seconds, while two of three responses are still delayed by up to 2.2 s.
+  // The servers must agree within ten seconds, while two out of three responses are still delayed
+  // by up to 2.2 s.
   lab.one(lab.command(), 5, true);
   expect(cut).toBeGreaterThan(10);
 });
 
 /**
- * Twenty rounds of 700 ms: servers are disconnected, crash and restart while three clients submit
- * commands.
+ * Runs twenty rounds of 700 ms, in which servers disconnect, crash and restart while three clients
+ * submit commands.
  */
 function churn(reliability: "reliable" | "unreliable"): void {
   const lab = new Lab({ servers: 5 });
@@ -189,7 +193,7 @@ test(
 );
 
 test(
-  "UnreliableChurn3C: the same on a network that loses a tenth",
+  "UnreliableChurn3C: a command that a client saw committed stays in the log, even if a tenth of all messages is lost",
   () => churn("unreliable"),
   60_000,
 );

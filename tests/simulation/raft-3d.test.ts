@@ -1,8 +1,7 @@
 /**
- * MIT 6.5840, lab 3D: snapshots, with the test names of the course. The service of the course takes
- * a snapshot every ten entries, and so do the servers here. The course limits the log to 2,000
- * bytes; here the limit is a number of entries. Chunks are small, so that a snapshot has several of
- * them.
+ * MIT 6.5840 lab 3D, snapshots, with the course's test names. As in the course, the servers take a
+ * snapshot every ten entries. The course limits the log to 2,000 bytes, whereas the limit here is a
+ * number of entries. Chunks are small so that each snapshot has several.
  */
 import { expect, test } from "bun:test";
 import { Lab } from "./lab.ts";
@@ -11,7 +10,8 @@ import type { Reliability } from "./wiretap.ts";
 const every = 10;
 const iterations = 30;
 /**
- * Log entries kept before a snapshot, added since it was started, and added while it is written.
+ * The maximum log length. It allows for the entries kept from before a snapshot, those added since
+ * that snapshot was started, and those added while the next one is being written.
  */
 const logMax = 4 * every;
 
@@ -28,8 +28,8 @@ type Course = {
 };
 
 /**
- * The course's `snapcommon`: a follower or the leader misses so many entries that it needs a
- * snapshot.
+ * Implements the course's `snapcommon`, in which a follower or the leader misses so many entries
+ * that it needs a snapshot.
  */
 function play({ victim: fate, network }: Course): Lab {
   const lab = newLab();
@@ -71,7 +71,7 @@ test("SnapshotInstall3D: a server that was disconnected installs a snapshot and 
   expect(installed(play({ victim: "is-cut-off", network: "reliable" }))).toBeGreaterThan(5);
 });
 
-test("SnapshotInstallUnreliable3D: also with an unreliable network", () => {
+test("SnapshotInstallUnreliable3D: a server that was disconnected installs a snapshot over an unreliable network", () => {
   expect(installed(play({ victim: "is-cut-off", network: "unreliable" }))).toBeGreaterThan(5);
 });
 
@@ -79,7 +79,7 @@ test("SnapshotInstallCrash3D: a restarted server keeps its entries and receives 
   expect(installed(play({ victim: "crashes", network: "reliable" }))).toBeGreaterThan(5);
 });
 
-test("SnapshotInstallUnCrash3D: also with an unreliable network", () => {
+test("SnapshotInstallUnCrash3D: a restarted server receives the missing entries over an unreliable network", () => {
   expect(installed(play({ victim: "crashes", network: "unreliable" }))).toBeGreaterThan(5);
 });
 

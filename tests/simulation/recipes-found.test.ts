@@ -1,4 +1,7 @@
-/** Programs that have shown a fault. A seed would draw another program after a change of draw.ts. */
+/**
+ * Programs that once found a bug. They are written out in full, because a seed would generate a
+ * different program after any change to draw.ts.
+ */
 import { expect, test } from "bun:test";
 import { play } from "../model/programs/play.ts";
 
@@ -17,7 +20,7 @@ function expectToPass(setup, steps) {
   expect({ failure, end }).toEqual({ failure: null, end: "complete" });
 }
 
-test("no job passes one whose lease is renewed before its handler starts", () => {
+test("no job overtakes a job whose lease is renewed before its handler starts", () => {
   expectToPass({}, [
     work(1),
     add("blocked"),
@@ -40,7 +43,7 @@ test("groups take turns after a restore over a later state", () => {
   ]);
 });
 
-test("a new interval begins at `repeat`, although the last moment has run early", () => {
+test("a new interval starts when `repeat` is called, even if the last scheduled run was early", () => {
   const repeat = (seconds) => ({ kind: "repeat", name: "s", data: { mark: 1 }, seconds });
   expectToPass({}, [
     repeat(10),
@@ -55,7 +58,7 @@ test.each([
   ["cancel", {}, {}],
   ["retry", {}, { throws: "permanent" }],
   ["discard", { state: "completed" }, {}],
-])("%s by age takes the old job, and leaves the young one", (verb, selector, data) => {
+])("%s by age selects the old job and leaves the recent one", (verb, selector, data) => {
   const job = (id) => add(id, { data: { mark: 1, ...data } });
   expectToPass({}, [
     ...(verb === "cancel" ? [] : [work(1, { isQuick: true })]),
@@ -66,7 +69,7 @@ test.each([
   ]);
 });
 
-test("a paused worker loses its job, also if the program runs out of room during the pause", () => {
+test("a paused worker loses its job, even if the store runs out of space during the pause", () => {
   const setup = { seed: 627238986, nodes: 1, syncMs: 1, quotaBytes: 150_000 };
   const large = add("job", { data: { mark: 1, resultBytes: 20_000 } });
   const steps = [

@@ -1,4 +1,7 @@
-/** Finds the tables and counters that an idle server never empties. A new field is checked unless it is listed here. */
+/**
+ * Finds the tables and counters that an idle server never empties. Any new field is checked
+ * automatically unless it is listed here.
+ */
 
 import { fieldsOf } from "../../../scripts/shared/private-fields.ts";
 import type { World } from "../../simulator/world.ts";
@@ -7,40 +10,41 @@ const names = (...lines: string[]): ReadonlySet<string> => new Set(lines.join(" 
 
 /** Classes and fields that are not searched. */
 const skipped = names(
-  // The simulator, and settings.
+  // The simulator and the settings.
   "SimClock SimCluster SimDisk SimNetwork LocalClock Schema #settings #options settings limits CostPolicy.rule",
-  // The data, which the model checks.
+  // The stored data, which the model checks.
   "StoreMachine KeyTable Log JournalState Membership AppendCache PackedEntries",
   // Statistics and estimates.
   "Counters DurationCounter RecentEvents LinkMonitor BurstSize PathMtu ShrinkDetector LogThrottle",
   "Backlog FactKeeper Replica.#facts ActivityRecorder",
-  // Descriptions of the cluster, of snapshots and of the network.
+  // Descriptions of the cluster, the snapshots and the network.
   "Peers.#configured Replica.#transportConfiguration SnapshotManager.#currentFile SnapshotSender.source Streams.#host",
 );
 
-/** Fields that may stay filled. Their contents are searched. */
+/** Fields that may stay non-empty. Their contents are still searched. */
 const lasting = names(
   // One entry for each peer or client.
   "AddressMap.#byHost AddressMap.#byHost[] LevelKeeper.#peers PeerAddresses.#members PeerAddresses.#sources PeerAddresses.#sources[]",
   "Peers.#reported PeerAddresses.#reported Peers.#confirmedBy Peers.#incarnations Peers.#members Replica.state.role.followers Replica.state.role.votes",
   "SecureChannels.#channels SecureChannels.#channelCount PlannedStop.#clients PlannedStop.#earlierClients",
-  // A server that was removed or stays cut off never answers. What waits for it is bounded.
+  // A server that was removed or stays cut off never responds, but the data queued for it is
+  // bounded.
   "AddressMap.#byHost[][].waiting SecureChannels.#channels[].link.waiting SecureChannels.#pendingHandshakes",
   "SnapshotSenderPool.#senders SnapshotSender.#chunks SnapshotSender.#chunkBytes",
   "Replica.state.role.followers[].inflight Replica.state.role.followers[].inflightBytes Replica.state.role.followers[].inflight[].bytes",
-  // The writes of a deposed leader wait until the log has an entry at their index.
+  // A deposed leader's writes stay pending until the log has an entry at their index.
   "PendingWrites.#writeBytes PendingWrites.#writeCount PendingWrites.#writeIndexes PendingWrites.#writeIndexes[]",
   "SequentialMap.#size SequentialMap.#values[].bytes",
-  // Watches are still open.
+  // The clients' watches are still open.
   "FilterIndex.#byKey FilterIndex.#byKey[] FilterIndex.#byPrefix FilterIndex.#byPrefix[] FilterIndex.#lengths",
   "Watcher.filters WatcherGroup.#watchers WatcherScans.#current WatcherScans.#filterCount WatcherScans.#filterBytes",
-  // Of a bounded size, or files.
+  // These fields have a bounded size, or describe files.
   "SecureChannels.#cookieKeys StreamReceiver.#ranges SequentialMap.#values Journal.#closedSegments",
   // One entry for each shared limit, and the last 8,192 registrations.
   "LimitMonitor.#uses LimitMonitor.#searches Registrations.#byName",
-  // Ranges that have arrived after all are dropped when the stream next sends.
+  // Ranges that were considered lost but did arrive are dropped only when the stream next sends.
   "StreamSender.#lost",
-  // Totals.
+  // Running totals.
   "CongestionControl.#deliveredBytes CongestionControl.#limitedUntilBytes CongestionControl.#round.startBytes",
   "IdentityHandshake.#requestCount Journal.#durableJournalEnd.bytes Journal.#openCount Journal.#recordedCount",
   "SecureChannels.#channels[].link.channel.sentCount SecureChannels.#channels[].sentCount Watcher.#sentCount",
@@ -53,7 +57,7 @@ const lasting = names(
 
 const counterName = /(?:Bytes|Count)$|^#?(?:bytes|count|size)$/;
 
-/** The names of the filled fields, for each instance of a class that a server refers to. */
+/** The names of the non-empty fields of each class instance that is reachable from a server. */
 type Filled = Map<object, Set<string>>;
 
 function filledFields(world: World): Filled {
@@ -82,7 +86,8 @@ function filledFields(world: World): Filled {
       else if (!skipped.has(name)) visit(field, holder, `${prefix}.${name}`);
     }
   };
-  // A server that was removed or stays cut off campaigns forever, and asks for a read index as long as it has a watcher.
+  // Skip candidates. A server that was removed or stays cut off campaigns forever, and keeps
+  // requesting a read index as long as it has a watcher.
   for (const server of world.servers.filter(
     ({ replica }) => !replica?.state.role.kind.endsWith("candidate"),
   ))
@@ -92,7 +97,11 @@ function filledFields(world: World): Filled {
 
 const waitMsMax = 120_000;
 
-/** Heartbeats and watches continue, so a field counts only if it is filled at every look. `world` is from `importWithFields`. */
+/**
+ * Returns the fields that stay non-empty while the cluster is idle. Heartbeats and watches keep
+ * running, so a field is reported only if it is non-empty in every sample. `world` must come from
+ * `importWithFields`.
+ */
 export function findLeftovers(world: World): readonly string[] {
   const suspects = new Map([...filledFields(world)].filter(([, paths]) => paths.size > 0));
   for (
@@ -104,7 +113,8 @@ export function findLeftovers(world: World): readonly string[] {
     waitedMs += ms;
     const filled = filledFields(world);
     for (const [owner, paths] of suspects) {
-      // A stream that holds bytes is closed after some seconds of silence, which would hide that it never freed them.
+      // A stream that holds bytes is closed after a few seconds of silence, which would hide the
+      // fact that it never freed them.
       if (!filled.has(owner) && owner.constructor.name === "StreamReceiver") continue;
       const left = paths.intersection(filled.get(owner) ?? new Set());
       if (left.size === 0) suspects.delete(owner);
