@@ -1,6 +1,7 @@
 /**
- * A cluster of Raft states whose steps are recorded for the specification. A script chooses the inputs of each turn, so it reaches
- * combinations that are rare in simulated runs.
+ * A cluster of Raft states whose steps are recorded so that they can be checked against the
+ * specification. A script chooses the inputs of each turn, so it can reach combinations that are
+ * rare in simulated runs.
  */
 
 import { must } from "../../src/base/assert.ts";
@@ -20,7 +21,10 @@ import {
 } from "../spec/raft-recorder.ts";
 
 type Options = {
-  /** The first servers are the voters. The others can be added. */
+  /**
+   * The number of initial voters, which are the first servers. The other servers can be added
+   * later.
+   */
   readonly voters: number;
   readonly servers: number;
   readonly step?: typeof step;
@@ -30,7 +34,10 @@ type Member = RecordedServer & { readonly server: Server };
 
 export class RecordedCluster {
   inFlight: Message[] = [];
-  /** These servers sync at the input "sync". The others sync after each turn. */
+  /**
+   * The servers that sync only when they get the input "sync". All other servers sync after every
+   * turn.
+   */
   readonly slowDisks = new Set<number>();
   readonly members: readonly Member[];
   readonly #recorder: RaftRecorder;
@@ -61,7 +68,7 @@ export class RecordedCluster {
     return this.#recorder.trace;
   }
 
-  /** The further steps of the server are not recorded. */
+  /** Marks a server as wiped, so that its later steps are not recorded. */
   markAsWiped(id: number): void {
     this.#downReasons.set(nodeId(id), "wiped");
   }
@@ -70,7 +77,7 @@ export class RecordedCluster {
     this.#now = addMs(this.#now, ms);
   }
 
-  /** The server handles the inputs and one flush. Returns their effects. */
+  /** Makes a server handle the inputs, followed by one flush. Returns the resulting effects. */
   turn(id: number, inputs: readonly (RaftInput | "sync")[]): RaftEffects {
     const { server, runRaftStep, hooks } = must(this.members[id - 1], `n${id} exists`);
     for (const input of [...inputs, { kind: "flush" } as const])
@@ -88,14 +95,17 @@ export class RecordedCluster {
     return { kind: "durable", last };
   }
 
-  /** Removes the messages of this kind to a server from the network, and returns them as inputs. */
+  /**
+   * Removes the in-flight messages of one kind that are addressed to a server, and returns them as
+   * inputs.
+   */
   take(to: number, kind: Message["kind"]): readonly RaftInput[] {
     const taken = this.inFlight.filter((m) => m.to === to && m.kind === kind);
     this.inFlight = this.inFlight.filter((m) => !taken.includes(m));
     return taken.map((message) => ({ kind: "message", message }));
   }
 
-  /** Delivers all messages, and the responses, until none is left. */
+  /** Delivers all messages and their responses until the network is empty. */
   exchange(): void {
     for (let message = this.inFlight.shift(); message; message = this.inFlight.shift())
       this.turn(message.to, [{ kind: "message", message }]);

@@ -1,11 +1,13 @@
 /**
- * The corruption grid with servers that repair their journals. Requirements in each case:
+ * The corruption grid with servers that repair their journals. Each case must meet these
+ * requirements:
+ *
  * - If every entry has an intact copy, all servers repair themselves and all values are read
  *   correctly.
- * - If an entry has no intact copy, the servers with damage refuse to start and report its index,
- *   and no wrong value is returned.
- * - If servers that may have an intact copy are down, the others wait for them, and there is no
- *   leader.
+ * - If an entry has no intact copy, the damaged servers refuse to start and report its index, and
+ *   no wrong value is returned.
+ * - If the only servers that may have an intact copy are down, the others wait for them and elect
+ *   no leader.
  */
 import { assert, must } from "../../src/base/assert.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
@@ -17,9 +19,15 @@ export type RepairOutcome = "repaired" | "refused" | "waiting";
 /** Only the first `present` servers are started. */
 export type RepairSize = Size & { readonly present: number };
 
-/** Time for requests, the repair time limit and the final responses, with a margin. */
+/**
+ * Long enough for the repair requests, the repair's time limit and the final responses, plus a
+ * margin.
+ */
 const repairMsMax = 12_000;
-/** Time after which a server would have given up. */
+/**
+ * How long to check that the servers keep waiting. A server that was going to give up would have
+ * done so by then.
+ */
 const waitingMs = 6000;
 
 export function playRepair(
@@ -53,7 +61,7 @@ export function playRepair(
   return "repaired";
 }
 
-/** The lost entry is damaged on each of the running servers. */
+/** Checks a case in which some entry is damaged on every running server. */
 function checkUnrepairable(
   cluster: SimCluster,
   all: readonly SimServer[],
@@ -88,7 +96,7 @@ function checkRefused({ id, failure, disk }: SimServer): void {
   assert(disk.list().length === 1, `n${id} keeps its file and creates no other`);
 }
 
-/** Entries without a good copy on any server. */
+/** Returns the entries that have no intact copy on any running server. */
 export function lostEntries(of: number, { present, entries }: RepairSize): readonly number[] {
   const all = Array.from({ length: entries }, (_, entry) => entry);
   return all.filter((entry) => {

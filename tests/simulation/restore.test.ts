@@ -1,4 +1,7 @@
-/** Backups of one simulated cluster, restored into it and into others. The target is in memory. */
+/**
+ * Restores backups of a simulated cluster into the same cluster and into others. The backup target
+ * is in memory.
+ */
 import { afterEach, expect, test } from "bun:test";
 import { Backup } from "../../src/backup/backup.ts";
 import { Batches, BatchWriter } from "../../src/backup/batch-writer.ts";
@@ -90,7 +93,7 @@ async function createSite(level?: number) {
           clock: client.clock,
         }).catchUp(),
       ),
-    /** Stops the restore when the condition holds. */
+    /** Starts a restore and interrupts it as soon as `isDue` returns true. */
     async interrupt(from: BackupTarget, isDue: () => boolean, more: Partial<RestoreOptions> = {}) {
       const throwIfAborted = () => {
         if (isDue()) throw new Error("interrupted");
@@ -99,7 +102,7 @@ async function createSite(level?: number) {
         await restore(from, { ...more, throwIfAborted }).catch(({ message }) => message),
       ).toBe("interrupted");
     },
-    /** Each key with its value, its TTL, and the first key of its lease. */
+    /** Lists each key with its value, its TTL and the first key of its lease. */
     content: () =>
       [...store().keys]
         .map(([key, { value, lease: id }]) => {
@@ -119,12 +122,18 @@ const failureOf = (work: Promise<unknown>) =>
     (error: OperatorError) => error.details ?? error,
   );
 
-/** At level 3, the 20 keys of the two granted leases come back with TTLs. */
+/**
+ * How many bytes the store grows by in a restore at level 3, where the 20 keys of the two granted
+ * leases come back with TTLs.
+ */
 const restoredGrowth = 20 * 40 - 2 * 512;
 
 const leaseCount = ({ leases }): number => leases.byId.size + [...leases.ttls.freeze()].length;
 
-/** Plain keys, keys with a TTL of their own, and keys that share a lease, one with an id of etcd. */
+/**
+ * Writes plain keys, keys with their own TTL, and keys that share one of two leases. One of those
+ * leases has an etcd-style ID.
+ */
 async function fill(site: Site, count = 40): Promise<void> {
   const shared = { kind: "lease-grant", ttlMs: 2 * day, lease: 7 } as const;
   const tagged = {
@@ -152,7 +161,7 @@ async function savedSite(level?: number) {
 // Leases
 
 test.each([2, 3])(
-  "at level %i, a restore has the leases of the original, and each ends with its last key",
+  "at level %i, a restore recreates the original leases, and each lease is removed with its last key",
   async (level) => {
     const { old, target } = await savedSite(level);
     const site = await createSite(level);
@@ -168,7 +177,7 @@ test.each([2, 3])(
   },
 );
 
-test("a key gets its TTL although its lease had ended before the backup read the change", async () => {
+test("a restored key keeps its TTL even if its lease was gone before the backup read the change", async () => {
   const { old, target } = await savedSite();
   await old.put("licence", "valid", { kind: "ttl", ttlMs: 30 * day });
   const moment = { kind: "revision", revision: old.store().keys.revision } as const;
@@ -178,7 +187,7 @@ test("a key gets its TTL although its lease had ended before the backup read the
   expect([old.content().at(-1), warnings]).toEqual([`licence=valid ${30 * day} licence`, []]);
 });
 
-test("at level 2, a TTL that no node knows any more is named in a warning", async () => {
+test("at level 2, a restore warns about a TTL that no node remembers", async () => {
   const { old, target } = await savedSite(2);
   await old.put("licence", "valid", { kind: "ttl", ttlMs: 30 * day });
   const moment = { kind: "revision", revision: old.store().keys.revision } as const;
@@ -190,7 +199,7 @@ test("at level 2, a TTL that no node knows any more is named in a warning", asyn
 });
 
 test.each([2, 3])(
-  "a copy from nodes of level %i has the TTL of a key that is written again meanwhile",
+  "a copy from level %i nodes includes the TTL of a key that is overwritten during the copy",
   async (level) => {
     const site = await createSite(level);
     await site.put("session", "1", { kind: "ttl", ttlMs: day });
@@ -202,7 +211,7 @@ test.each([2, 3])(
     };
     using copy = await site.wait(source.copy({ ...listAllKeys, includeValues: true }));
     const [item] = [...copy.pages()].flat();
-    // Only the older nodes need a snapshot, which has the later value.
+    // Only level 2 nodes fall back to a snapshot, which contains the later value.
     expect([decodeUtf8(item!.value!), copy.ttlOf(item!.lease)]).toEqual([
       level === 2 ? "2" : "1",
       day,
@@ -210,7 +219,7 @@ test.each([2, 3])(
   },
 );
 
-test("in an import, the last value of a key wins, and the other keys of its lease are still written", async () => {
+test("in an import, a key's last value wins, and the other keys of its lease are still written", async () => {
   const site = await createSite();
   const writer = new BatchWriter(site.destination);
   const change = (key: string, value: string, id?: number) => ({
@@ -231,7 +240,7 @@ test("in an import, the last value of a key wins, and the other keys of its leas
   ]);
 });
 
-test("a batch is full by its keys, or by their bytes", () => {
+test("a batch is limited both by its number of keys and by its size", () => {
   const sizes = (valueBytes: number) => {
     const batches = new Batches();
     const value = new Uint8Array(valueBytes);
@@ -240,9 +249,9 @@ test("a batch is full by its keys, or by their bytes", () => {
   expect([sizes(1), sizes(1023)]).toEqual([[512], [256, 256]]);
 });
 
-// Moments
+// Restore points
 
-test("a revision inside a jump is refused, and those around it are restored", async () => {
+test("a revision inside a revision jump is rejected, while those on either side can be restored", async () => {
   const { old, target } = await savedSite();
   const before = old.store().keys.revision;
   const after = revision(2_000_000_000);
@@ -283,9 +292,9 @@ test("small files are read in parallel, but not all at once", async () => {
   ]);
 });
 
-// The mark
+// The restore mark
 
-test("wherever a restore stops, the store is marked or untouched, and the repetition finishes it", async () => {
+test("wherever a restore is interrupted, the store is either marked or untouched, and a rerun finishes the restore", async () => {
   const { old, target } = await savedSite();
   await protect(old);
   await old.backUp(target);
@@ -320,7 +329,7 @@ test("wherever a restore stops, the store is marked or untouched, and the repeti
   }
 });
 
-test("other clients wait for a restore, and are told why; no backup and no export takes the store", async () => {
+test("during a restore, other clients wait and are told why, and backups and exports are rejected", async () => {
   const { old, target, files } = await savedSite();
   const site = await createSite();
   await site.interrupt(target, () => site.store().keys.size >= 8);
@@ -351,7 +360,7 @@ test("other clients wait for a restore, and are told why; no backup and no expor
   expect(site.content()).toEqual([...old.content(), "mine=1"]);
 });
 
-test("a restore continues after its client has had to find the leader again", async () => {
+test("a restore continues after its client has to rediscover the leader", async () => {
   const { old, target } = await savedSite();
   const site = await createSite();
   const { connection } = site.options;
@@ -368,7 +377,7 @@ test("a restore continues after its client has had to find the leader again", as
   expect([site.content(), site.store().identity.restoreMark]).toEqual([old.content(), null]);
 });
 
-test("a repetition finishes the revision that was begun, although the backup has grown", async () => {
+test("a rerun finishes restoring the original revision, even if the backup has grown", async () => {
   const { old, target } = await savedSite();
   const [begun, site] = [old.content(), await createSite()];
   await site.interrupt(target, () => site.store().keys.size >= 8);
@@ -386,7 +395,7 @@ test("a repetition finishes the revision that was begun, although the backup has
   expect(site.content()).toEqual(old.content());
 });
 
-test("a relative time means the same revision again; another moment or backup needs --overwrite", async () => {
+test("a rerun with the same relative time uses the same revision, and a different restore point or backup needs --overwrite", async () => {
   const { old, target } = await savedSite();
   const [first, begun] = [old.store().keys.revision, old.content()];
   await old.put("k100", "changed");
@@ -410,7 +419,7 @@ test("a relative time means the same revision again; another moment or backup ne
   }
 });
 
-test("a restore into its own store keeps the id, the live leases, and the newer access", async () => {
+test("a restore into the same store keeps its ID, its live leases and its current access rights", async () => {
   const { old, target } = await savedSite();
   await protect(old);
   await old.backUp(target);
@@ -435,39 +444,42 @@ test.each([
   ["before the command, and the backup has no store id", 2],
   ["just before the mark", undefined],
   ["before an attempt that stops", undefined],
-])("the backup continues after a restore over a key that is written %s", async (when, level) => {
-  const { old, target } = await savedSite(level);
-  const site = await createSite();
-  const more: Partial<RestoreOptions> = { overwrites: true };
-  if (when === "just before the mark") {
-    const { connection } = site.options;
-    const send = connection.send.bind(connection);
-    connection.send = async (request, timeoutMs) => {
-      if (request.operation.kind === "restore-begin")
-        await send({ operation: putOperation("heartbeat", encodeUtf8("1")) }, timeoutMs);
-      return send(request, timeoutMs);
-    };
-  } else await site.put("heartbeat", "1");
-  if (when === "before an attempt that stops")
-    await site.interrupt(target, () => site.store().keys.has("k110"), more);
-  await site.restore(target, more);
-  const keysOf = ({ store }: Site) => [...store().keys].map(([key]) => key).sort();
-  expect(keysOf(site)).toEqual(keysOf(old));
-  await site.backUp(target);
-  expect(lastSuccessor(await target.stores(), "t")?.owner).toMatchObject({
-    id: site.store().identity.id,
-    parent: old.store().identity.id,
-  });
-});
+])(
+  "the backup continues after a restore overwrites a key that was written %s",
+  async (when, level) => {
+    const { old, target } = await savedSite(level);
+    const site = await createSite();
+    const more: Partial<RestoreOptions> = { overwrites: true };
+    if (when === "just before the mark") {
+      const { connection } = site.options;
+      const send = connection.send.bind(connection);
+      connection.send = async (request, timeoutMs) => {
+        if (request.operation.kind === "restore-begin")
+          await send({ operation: putOperation("heartbeat", encodeUtf8("1")) }, timeoutMs);
+        return send(request, timeoutMs);
+      };
+    } else await site.put("heartbeat", "1");
+    if (when === "before an attempt that stops")
+      await site.interrupt(target, () => site.store().keys.has("k110"), more);
+    await site.restore(target, more);
+    const keysOf = ({ store }: Site) => [...store().keys].map(([key]) => key).sort();
+    expect(keysOf(site)).toEqual(keysOf(old));
+    await site.backUp(target);
+    expect(lastSuccessor(await target.stores(), "t")?.owner).toMatchObject({
+      id: site.store().identity.id,
+      parent: old.store().identity.id,
+    });
+  },
+);
 
-test("a store that is overwritten from another backup continues its own", async () => {
+test("a store that is overwritten from another store's backup continues its own backup", async () => {
   const [{ target }, staging] = [await savedSite(), await savedSite()];
   await staging.old.restore(target, { overwrites: true });
   await staging.old.backUp(staging.target);
   expect(await staging.target.stores()).toHaveLength(1);
 });
 
-test("at level 3, a restore over keys says that the backup cannot continue", async () => {
+test("at level 3, a restore over existing keys warns that the backup cannot continue", async () => {
   const { target } = await savedSite(3);
   const [used, empty] = [await createSite(3), await createSite(3)];
   await used.put("heartbeat", "1");
@@ -477,7 +489,7 @@ test("at level 3, a restore over keys says that the backup cannot continue", asy
   expect((await empty.restore(target, { overwrites: true })).warnings).toEqual([]);
 });
 
-test("an abandoned restore lets clients use the keys that are there", async () => {
+test("abandoning a restore lets clients use the keys restored so far", async () => {
   const { target } = await savedSite();
   const site = await createSite();
   await site.interrupt(target, () => site.store().keys.size >= 8);
@@ -486,7 +498,7 @@ test("an abandoned restore lets clients use the keys that are there", async () =
   expect((await (await site.cluster.connect()).get("k100"))?.text()).toBe("v0");
 });
 
-test("a restore that does not fit into the quota writes nothing, and one that just fits succeeds", async () => {
+test("a restore that exceeds the quota writes nothing, and one that just fits succeeds", async () => {
   const { old, target } = await savedSite();
   const needed = usedBytes(old.store()) + restoredGrowth;
   for (const [quota, prefix, code] of [
@@ -531,7 +543,7 @@ async function protect(site: Site, { isEnabled = true } = {}): Promise<string> {
   return site.boat.createKey("worker", { write: ["k/", "jobs/"], ...quota });
 }
 
-test("users and named keys are those of the end of the backup, whatever the moment is", async () => {
+test("users and named keys come from the end of the backup, regardless of the restore point", async () => {
   const { old, target, files } = await savedSite();
   const secret = await protect(old);
   await old.boat.createKey("leaked", { write: ["k/"] });
@@ -559,7 +571,7 @@ test("users and named keys are those of the end of the backup, whatever the mome
   expect((await (await site.cluster.connect({ secret })).get("k/1"))?.text()).toBe("early");
 });
 
-test("what is revoked between two attempts does not stay", async () => {
+test("access that is revoked between two restore attempts is removed by the second", async () => {
   const { old, target } = await savedSite();
   await protect(old);
   await old.backUp(target);
@@ -581,7 +593,7 @@ test.each([
   [3, hash("a"), []],
   [2, "", [expect.stringMatching(/^users whose passwords .*: "ann", "root"$/)]],
 ])(
-  "while authentication is off, nodes of level %i give the password %j",
+  "with authentication off, a backup of level %i nodes restores the password hash %j",
   async (level, passwordHash, expected) => {
     const [old, { target }] = [await createSite(level), memoryTarget()];
     await protect(old, { isEnabled: false });
@@ -598,7 +610,7 @@ test.each([
   },
 );
 
-test("a cluster keeps the named keys that it has, and one in use keeps all its access", async () => {
+test("a restore keeps a cluster's existing named keys, and leaves access unchanged if the cluster is in use", async () => {
   const { old, target } = await savedSite();
   await protect(old);
   await old.backUp(target);
@@ -622,7 +634,7 @@ test("a cluster keeps the named keys that it has, and one in use keeps all its a
   }
 });
 
-test("a restore says that a backup has no users, and refuses a cluster that cannot protect the keys", async () => {
+test("a restore rejects a cluster that cannot protect the keys, and warns if the backup has no users", async () => {
   const { old, target, files } = await savedSite();
   await protect(old);
   await old.backUp(target);
@@ -632,13 +644,13 @@ test("a restore says that a backup has no users, and refuses a cluster that cann
   for (const name of files.keys()) if (name.endsWith(".access")) files.delete(name);
   const { warnings } = await first.restore(target, { batchKeysMax: undefined });
   expect(warnings[0]).toStartWith("the backup contains no etcd users or named keys");
-  // Level 1 knows no moments, so the remaining time becomes the TTL.
+  // Level 1 has no absolute expiry times, so the remaining time becomes the TTL.
   const rounded = (line: string) =>
     line.replace(/ \d+ /, (ms) => ` ${Math.round(Number(ms) / 60_000)} `);
   expect(first.content().map(rounded)).toEqual(old.content().map(rounded));
 });
 
-test("a damaged file of users stops a restore before its first write, and the next backup replaces it", async () => {
+test("a damaged access file stops a restore before its first write, and the next backup replaces the file", async () => {
   const { old, target, files } = await savedSite();
   const name = [...files.keys()].find((one) => one.endsWith(".access"))!;
   files.set(name, files.get(name)!.subarray(0, -1));
@@ -652,11 +664,12 @@ test("a damaged file of users stops a restore before its first write, and the ne
   expect((await site.restore(target)).warnings).toEqual([]);
 });
 
-test("without an operator's key, a backup has no users, and a restore cannot protect the keys; both are said", async () => {
+test("without an operator key, a backup omits the users and a restore cannot protect the keys, and both problems are reported", async () => {
   const { old, target } = await savedSite();
   await protect(old);
   await old.backUp(target);
-  // A simulated cluster has no role keys, so only the answer to "self" is that of one.
+  // A simulated cluster has no role keys, so imitate a client key by changing the reply to the
+  // "self" query.
   const asClient = ({ options: { connection } }: Site) => {
     const send = connection.send.bind(connection);
     connection.send = async (request, timeoutMs) => {

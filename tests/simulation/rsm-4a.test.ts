@@ -1,7 +1,7 @@
 /**
- * MIT 6.5840, lab 4A: the replicated state machine, with the test names of the course. Its `Inc` is
- * a put with a unique key here, through the real ClientCore. After each step, the lab checks that
- * all servers apply the same entries.
+ * MIT 6.5840 lab 4A, the replicated state machine, with the course's test names. The course's `Inc`
+ * is replaced by a put with a unique key, sent through the real ClientCore. After each step, the
+ * lab checks that all servers apply the same entries.
  */
 import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../src/base/bytes.ts";
@@ -18,7 +18,10 @@ const kinds = (asked: readonly SimRequest[]) => asked.map(({ result }) => result
 const times = <T>(count: number, make: (at: number) => T): T[] =>
   Array.from({ length: count }, (_, at) => make(at));
 
-/** All these keys exist. Each was written once, because the puts required an absent key. */
+/**
+ * Checks that all these keys exist. Each was written only once, because the puts required the key
+ * to be absent.
+ */
 function expectAll(lab: Lab, client: SimClient, names: readonly string[]): void {
   const reads = names.map((name) => client.submit(getOperation(toBinaryString(encodeUtf8(name)))));
   expect(lab.settle(reads, 5000)).toBe(true);
@@ -31,7 +34,7 @@ function expectWritten(asked: readonly SimRequest[]): void {
   for (const { result } of asked) expect(result).toMatchObject({ reply: { kind: "written" } });
 }
 
-/** All servers have applied the same number of entries. */
+/** Waits until all servers have applied every entry. */
 function expectLevel(lab: Lab): void {
   lab.wait(Math.max(...lab.all.map((at) => lab.lastIndex(at))), lab.count);
 }
@@ -87,9 +90,9 @@ test("LeaderPartition4A: commands in a minority complete only after the partitio
   lab.sleep(2000);
   expect(new Set(kinds(decs))).toEqual(new Set([undefined]));
 
-  // The server of the course rejects its waiting commands within a second. Here the client retries
-  // them: entries of the old leader are replaced, and each command is applied once within the same
-  // time.
+  // The course's server rejects its waiting commands within a second. Here the client retries them
+  // instead. The old leader's entries are replaced, and each command is applied exactly once within
+  // about the same time.
   lab.heal();
   expect(lab.settle(decs, 1500)).toBe(true);
   expectWritten(decs);

@@ -1,4 +1,7 @@
-/** What the operator of a simulated cluster learns when a program nears a limit that all share. */
+/**
+ * Tests what the operator of a simulated cluster sees when an application approaches a limit that
+ * all applications share.
+ */
 import { expect, test } from "bun:test";
 import { formatAddress } from "../../src/base/address.ts";
 import { millis, noIndex } from "../../src/base/ids.ts";
@@ -43,7 +46,7 @@ function startCluster({ servers = 1, memoryBytes = 1 << 30 } = {}) {
   return { cluster, capacity, client, send, messages, statuses, problem };
 }
 
-test("leases warn from 80 % on, in the diagnosis, the status, the metrics and once in the log", () => {
+test("from 80 percent of the lease limit, a warning appears in the diagnosis, the status, the metrics and once in the log", () => {
   const { cluster, send, messages, statuses, problem } = startCluster();
   const take = (lease: number, prefix: string): Operation[] => [
     { kind: "lease-grant", ttlMs: 1e6, lease },
@@ -67,7 +70,7 @@ test("leases warn from 80 % on, in the diagnosis, the status, the metrics and on
   expect(cluster.server(1).replica!.describe({ showsUsers: false })).not.toContain("web/");
 });
 
-test("sessions warn while their clients are recent", () => {
+test("the session limit warns only while the sessions' clients have been active recently", () => {
   const { cluster, problem } = startCluster();
   const clients = Array.from({ length: 8 }, () => cluster.client());
   for (const client of clients) client.submit({ kind: "noop" });
@@ -79,7 +82,7 @@ test("sessions warn while their clients are recent", () => {
   expect(problem()).toBeNull();
 });
 
-test("the largest prefix of a store is found in several steps", () => {
+test("the store's largest prefix is found even if measuring takes several steps", () => {
   const { send, statuses } = startCluster({ memoryBytes: 3_000_000 });
   send(
     batch(measuredKeysMax, (at) => put(`a/${at}`, 0)),
@@ -92,7 +95,7 @@ test("the largest prefix of a store is found in several steps", () => {
   expect(statuses()[0]!.limits[0]!.top?.name).toBe('prefix "b \\x28level 9)/"');
 });
 
-test("rate limits warn before they are refused", () => {
+test("the space for rate limits triggers a warning before it runs out", () => {
   const { send, problem } = startCluster({ memoryBytes: 10_000 });
   const key = (at: number) => `rate-limit/ip/${at}`;
   send(batch(8, (at) => ({ kind: "admit", key: key(at), limit: 1, windowMs: 1e6, cost: 1 })));
@@ -101,7 +104,7 @@ test("rate limits warn before they are refused", () => {
   );
 });
 
-test("the named key that is nearest to its quota is named, with its present size", () => {
+test("the diagnosis reports the named key closest to its quota, with its current usage", () => {
   const { send, problem } = startCluster();
   const create = (name: string): Operation => {
     const key = { id: name.repeat(32), secret: 1, createdAt: 0, expiresAt: null };
@@ -122,7 +125,7 @@ test("the named key that is nearest to its quota is named, with its present size
   expect(problem()).toBeNull();
 });
 
-test("a small disk warns, although it does not set the quota", () => {
+test("a nearly full disk triggers a warning even if it does not determine the quota", () => {
   const { cluster, capacity, send, problem } = startCluster({ servers: 3 });
   cluster.server(2).capacity = { ...capacity, diskBytes: 1000 };
   send(put("k", 738));
@@ -131,7 +134,7 @@ test("a small disk warns, although it does not set the quota", () => {
   );
 });
 
-test("a node counts watches and recent channels, and knows their users", () => {
+test("a node counts watches and recently used channels, and reports their top user", () => {
   const { cluster, client, statuses } = startCluster();
   for (const prefix of ["a", "b", "c"])
     client.watch({ prefix, isExact: false, from: 1 }, { onEvents() {}, onEnded() {} });
@@ -147,34 +150,37 @@ test("a node counts watches and recent channels, and knows their users", () => {
   expect(used().channels).toBe(1);
 });
 
-test.each([true, false])("sizes by prefix (the node can measure: %p)", async (canMeasure) => {
-  const bench = new SessionStore();
-  bench.write(batch(1500, (at) => put(`user/${1000 + at}/name`, at === 70 ? 500 : 0)));
-  for (const key of ["a", "user/0", "user/z", "user/1070/mail", "user0"])
-    bench.write(put(key, 100));
-  const source = {
-    list: async (operation) => readStore(bench.store, operation),
-    sizes: async (operation) => {
-      if (canMeasure) return readStore(bench.store, operation);
-      throw { code: "level-too-low" };
-    },
-  };
-  const own = { prefix: "user/", keys: 2, bytes: 2 * 272 };
-  const largest = { prefix: "user/1070/", keys: 2, bytes: 2 * 188 + 600 };
-  expect(await readPrefixSizes(source, { prefix: "user/", count: 2, readable: null })).toEqual({
-    items: [largest, own],
-    total: { prefix: "user/", keys: 1503, bytes: 1501 * 188 + 600 + own.bytes },
-    isPartial: false,
-  });
-  const readable = rightsOf(prefixGrants({ read: ["user/1070/", "a"], write: [] })).read;
-  expect(await readPrefixSizes(source, { prefix: "", count: 5, readable })).toMatchObject({
-    items: [
-      { ...largest, prefix: "user/" },
-      { prefix: "", keys: 1, bytes: 262 },
-    ],
-    isPartial: true,
-  });
-});
+test.each([true, false])(
+  "sizes are reported by prefix (the node can measure them: %p)",
+  async (canMeasure) => {
+    const bench = new SessionStore();
+    bench.write(batch(1500, (at) => put(`user/${1000 + at}/name`, at === 70 ? 500 : 0)));
+    for (const key of ["a", "user/0", "user/z", "user/1070/mail", "user0"])
+      bench.write(put(key, 100));
+    const source = {
+      list: async (operation) => readStore(bench.store, operation),
+      sizes: async (operation) => {
+        if (canMeasure) return readStore(bench.store, operation);
+        throw { code: "level-too-low" };
+      },
+    };
+    const own = { prefix: "user/", keys: 2, bytes: 2 * 272 };
+    const largest = { prefix: "user/1070/", keys: 2, bytes: 2 * 188 + 600 };
+    expect(await readPrefixSizes(source, { prefix: "user/", count: 2, readable: null })).toEqual({
+      items: [largest, own],
+      total: { prefix: "user/", keys: 1503, bytes: 1501 * 188 + 600 + own.bytes },
+      isPartial: false,
+    });
+    const readable = rightsOf(prefixGrants({ read: ["user/1070/", "a"], write: [] })).read;
+    expect(await readPrefixSizes(source, { prefix: "", count: 5, readable })).toMatchObject({
+      items: [
+        { ...largest, prefix: "user/" },
+        { prefix: "", keys: 1, bytes: 262 },
+      ],
+      isPartial: true,
+    });
+  },
+);
 
 test.each([
   [
@@ -183,18 +189,21 @@ test.each([
     /^the quota of key "web" is 9\d % used \(.* of 1 MiB; queue "web\/q" \[mostly failed jobs: `rusty-boat client queue discard web\/q --all` .*\] has 90\d KiB\)\.$/,
   ],
   ["hardly uses", 50, /^the quota of key "web" is 9\d % used \(\d+ KiB of 1 MiB\)\.$/],
-])("the diagnosis of a named key's quota, if one of its queues %s it", (_, kib, expected) => {
-  const { send, problem } = startCluster();
-  const key = { id: "a".repeat(32), secret: 1, createdAt: 0, expiresAt: null };
-  const grants = prefixGrants({ read: [], write: ["web/"] });
-  send(
-    {
-      kind: "access",
-      change: { kind: "create-key", name: "web", grants, key, quotaBytes: 1 << 20 },
-    },
-    put("queue/foreign/:failed/1", 1000 * 1024),
-    put("queue/web/q/:failed/1", kib * 1024),
-    put("web/data", (950 - kib) * 1024),
-  );
-  expect(problem()).toMatch(expected);
-});
+])(
+  "the diagnosis of a named key's quota names a queue only if it is the cause: a queue that %s it",
+  (_, kib, expected) => {
+    const { send, problem } = startCluster();
+    const key = { id: "a".repeat(32), secret: 1, createdAt: 0, expiresAt: null };
+    const grants = prefixGrants({ read: [], write: ["web/"] });
+    send(
+      {
+        kind: "access",
+        change: { kind: "create-key", name: "web", grants, key, quotaBytes: 1 << 20 },
+      },
+      put("queue/foreign/:failed/1", 1000 * 1024),
+      put("queue/web/q/:failed/1", kib * 1024),
+      put("web/data", (950 - kib) * 1024),
+    );
+    expect(problem()).toMatch(expected);
+  },
+);

@@ -1,4 +1,7 @@
-/** A few runs of the simulator with all faults and checkers. tests/long/simulation/seeds.test.ts runs more. */
+/**
+ * Runs a few simulator seeds with all faults and checkers. tests/long/simulation/seeds.test.ts runs
+ * more.
+ */
 import { expect, test } from "bun:test";
 import { runAndVerify, runSeed } from "../simulator/run.ts";
 
@@ -11,7 +14,7 @@ test.each([41, 42, 43, 44, 45, 46, 47, 48])(
   },
 );
 
-test("the same seed gives the same events", () => {
+test("the same seed produces the same events", () => {
   for (const seed of [3, 8]) {
     const [one, other] = [runSeed(seed, { steps }), runSeed(seed, { steps })];
     expect(other.hash).toBe(one.hash);

@@ -1,9 +1,12 @@
-/** On a slow or dead link to the cluster, a call of the library takes as long as its caller allows. */
+/**
+ * Checks that on a slow or dead link to the cluster, a library call waits exactly as long as its
+ * caller allows.
+ */
 import { expect, spyOn, test } from "bun:test";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { testCluster } from "../../src/testing.ts";
 
-/** Only the links of clients are slow. */
+/** Starts a cluster in which only the clients' links are slow. */
 async function clusterBehindLink(roundTripMs: number) {
   using start = spyOn(SimCluster.prototype, "start");
   const cluster = await testCluster();
@@ -18,30 +21,33 @@ async function clusterBehindLink(roundTripMs: number) {
   return Object.assign(cluster, { link });
 }
 
-/** The simulated time until the call has settled. */
+/** Returns the simulated time that the call takes to settle. */
 async function durationOf(cluster, call: Promise<unknown>): Promise<number> {
   const startedAt = cluster.now;
   await call.catch(() => undefined);
   return cluster.now - startedAt;
 }
 
-test.each([450, 700, 3000])("a watch is served over a round trip of %d ms", async (roundTripMs) => {
-  await using cluster = await clusterBehindLink(roundTripMs);
-  const boat = await cluster.connect({ timeoutMs: 20 * roundTripMs });
-  const watch = boat.watch({ key: "a" });
-  await watch.ready;
-  await boat.put("a", "1");
-  expect((await watch.next()).value.text()).toBe("1");
-  expect(watch.connected).toBe(true);
-});
+test.each([450, 700, 3000])(
+  "a watch works with a round-trip time of %d ms",
+  async (roundTripMs) => {
+    await using cluster = await clusterBehindLink(roundTripMs);
+    const boat = await cluster.connect({ timeoutMs: 20 * roundTripMs });
+    const watch = boat.watch({ key: "a" });
+    await watch.ready;
+    await boat.put("a", "1");
+    expect((await watch.next()).value.text()).toBe("1");
+    expect(watch.connected).toBe(true);
+  },
+);
 
-test("a mirror's timeout replaces a shorter one of its client", async () => {
+test("a mirror's timeout overrides its client's shorter timeout", async () => {
   await using cluster = await clusterBehindLink(700);
   const boat = await cluster.connect({ timeoutMs: 300 });
   expect((await boat.mirror({ timeoutMs: 30_000 })).isCurrent).toBe(true);
 });
 
-test("a mirror whose watch is not served within its timeout has the listed keys, and catches up", async () => {
+test("if its watch does not start within the timeout, a mirror opens with the listed keys and catches up later", async () => {
   await using cluster = await clusterBehindLink(2);
   const boat = await cluster.connect({ timeoutMs: 30_000 });
   await boat.put("a", "1");
@@ -62,7 +68,7 @@ test.each([
   ["metrics", (boat, options) => boat.metrics(options)],
   ["mirror", (boat, options) => boat.mirror(options)],
   ["transact", (boat, options) => boat.transact((tx) => tx.put("app/a", "1"), options)],
-])("%s under a named key ends at its timeout if nothing arrives", async (_, call) => {
+])("with a named key, %s returns at its timeout if no response arrives", async (_, call) => {
   await using cluster = await clusterBehindLink(2);
   const secret = await (await cluster.connect()).createKey("app", { write: "" });
   const boat = await cluster.connect({ secret, timeoutMs: 30_000 });

@@ -1,6 +1,7 @@
 /**
- * The specification docs/spec/raft.tla: a small model has no violation, and simulated runs are behaviours of it. Skipped without
- * Java, or if TLC cannot be downloaded.
+ * Tests the specification in docs/spec/raft.tla. A small model must violate no invariant, and
+ * simulated runs must be valid behaviors of the specification. The tests are skipped if Java is
+ * missing or TLC cannot be downloaded.
  */
 import { expect, test } from "bun:test";
 import { must } from "../../src/base/assert.ts";
@@ -53,14 +54,20 @@ specTest("a step with another result is rejected", async () => {
 type Removal = {
   /** The servers whose reads wait for a heartbeat round that n2 never answers. */
   readonly waiting: readonly number[];
-  /** What else the leader receives in the turn in which it appends C-new. */
+  /** Any other input that the leader receives in the turn in which it appends C-new. */
   readonly arriving: "nothing" | "read" | "repeated-request";
-  /** Without a learner, the leader has no follower left and sends no heartbeats. */
+  /**
+   * Whether a learner remains. Without a learner, the leader has no followers left and sends no
+   * heartbeats.
+   */
   readonly keepsLearner: boolean;
   readonly isHeartbeatDue: boolean;
 };
 
-/** n1 removes the other voter, n2. The flush that appends C-new completes all reads. */
+/**
+ * Records a run in which n1 removes the other voter, n2. The flush that appends C-new completes all
+ * reads.
+ */
 function recordRemoval({ waiting, arriving, keepsLearner, isHeartbeatDue }: Removal): RaftTrace {
   const cluster = new RecordedCluster({ voters: 2, servers: 3 });
   cluster.electFirstServer();
@@ -192,7 +199,7 @@ specTest("a sync in the same turn releases what waits only for the term", async 
     cluster.turn(1, [{ kind: "tick" }]);
     for (const id of [2, 3]) cluster.turn(id, cluster.take(id, "vote-request"));
     cluster.turn(1, cluster.take(1, "vote-response"));
-    // The sync covers the term and the vote of n2, but not the new entry.
+    // The sync covers n2's term and vote, but not the new entry.
     const received = [...cluster.take(2, "heartbeat"), ...cluster.take(2, "append-request")];
     const { messages } = cluster.turn(2, [...received, ...syncs]);
     const message = must(

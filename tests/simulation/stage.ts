@@ -1,7 +1,7 @@
 /**
  * A cluster of Raft states for scripted scenarios. The script decides which timeouts expire and
  * which packets are delivered, lost or delayed. The safety checker runs after every step. `end`
- * ends all faults and checks that the cluster converges.
+ * clears all faults and checks that the cluster converges.
  */
 import { assert } from "../../src/base/assert.ts";
 import { logIndex } from "../../src/base/ids.ts";
@@ -12,8 +12,8 @@ import { converge } from "../harness/converge.ts";
 import { shortKind } from "../harness/notation.ts";
 
 /**
- * Selects packets; every field is optional. `name` as in the scenarios: "vote?", "vote!",
- * "append?", …
+ * A packet filter in which every field is optional. `name` uses the same short names as the text
+ * scenarios, such as "vote?", "vote!" and "append?".
  */
 export type Which = { readonly from?: number; readonly to?: number; readonly name?: string };
 
@@ -34,13 +34,13 @@ export class Stage {
     return this.state(id).role.kind;
   }
 
-  /** The terms of its log. */
+  /** Returns the term of each entry in a server's log. */
   terms(id: number): readonly number[] {
     const { log } = this.state(id);
     return Array.from({ length: log.lastIndex }, (_, at) => log.entryAt(logIndex(at + 1)).term);
   }
 
-  /** The election timeout of a server expires. */
+  /** Advances time until a server's election timeout expires. */
   timeout(id: number): void {
     const { cluster } = this;
     cluster.wait(Math.max(0, nextDeadline(this.state(id)) - cluster.now));
@@ -48,7 +48,7 @@ export class Stage {
   }
 
   /**
-   * Advances the time until no server remembers a recent leader, so that none ignores vote
+   * Advances time until no server remembers a recent leader, so that no server ignores vote
    * requests.
    */
   forgetLeader(): void {
@@ -69,7 +69,10 @@ export class Stage {
     this.cluster.restart(id);
   }
 
-  /** The server times out and is connected only to the given servers; it must become leader. */
+  /**
+   * Makes a server time out and exchange votes with only the given voters, and asserts that it
+   * becomes leader.
+   */
   elect(id: number, voters: readonly number[]): void {
     this.timeout(id);
     this.exchange([id, ...voters], ["prevote?", "prevote!", "vote?", "vote!"]);
@@ -95,7 +98,7 @@ export class Stage {
     for (const packet of this.packets(which)) this.cluster.drop(packet);
   }
 
-  /** Holds packets back; `release` returns them. */
+  /** Removes packets from the network and returns them. `release` puts them back. */
   keep(which: Which): readonly Packet[] {
     const packets = this.packets(which);
     assert(packets.length > 0, `such a packet is in flight: ${JSON.stringify(which)}`);
@@ -108,8 +111,8 @@ export class Stage {
   }
 
   /**
-   * Delivers all packets between these servers (default: all), and the responses, until none is
-   * left.
+   * Delivers all packets between the given servers (by default, all servers), including the
+   * responses, until no packets remain.
    */
   exchange(
     among: readonly number[] = [...this.cluster.servers.keys()],

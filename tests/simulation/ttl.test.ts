@@ -1,4 +1,7 @@
-/** TTLs of keys through the library: downtime, moments, reads that must not see an overdue key, and backups. */
+/**
+ * Tests key TTLs through the library, covering downtime, absolute expiry times, reads that must not
+ * see an expired key, and backups.
+ */
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { Backup } from "../../src/backup/backup.ts";
 import { BatchWriter } from "../../src/backup/batch-writer.ts";
@@ -34,7 +37,7 @@ async function start(nodes = 1, level?: number) {
   return { ...world, options, expiries, source: new Destination("the export", options).source };
 }
 
-test("every write takes a moment, and entries, history and watches show it", async () => {
+test("every kind of write accepts `expiresAt`, and entries, history and watches report it", async () => {
   const { cluster, boat, expiries } = await start();
   const expiresAt = cluster.timeOfDay + 4 * weekMs;
   const watch = boat.watch({ key: "a" }, { after: 1 });
@@ -63,7 +66,7 @@ test("every write takes a moment, and entries, history and watches show it", asy
     expect(await boat.put("a", "", options).catch(String)).toContain("`expiresAt`");
 });
 
-test("after a downtime, no request sees an overdue key, while locks and leases go on", async () => {
+test("after downtime, no request sees an expired key, while locks and leases stay valid", async () => {
   const { cluster, boat } = await start(3);
   const lease = await boat.lease({ ttlMs: 60_000 });
   await boat.put("member", "", { lease });
@@ -92,7 +95,10 @@ test("after a downtime, no request sees an overdue key, while locks and leases g
   expect(await boat.get("member")).not.toBeNull();
 });
 
-/** As behind a large backlog, the node then deletes only the expired keys that a request waits for. */
+/**
+ * Runs `write` and restarts the node a day later. The node then deletes only the expired keys that
+ * a request is waiting for, as it would with a large backlog.
+ */
 async function afterDowntime(write: (boat) => Promise<unknown>) {
   const { cluster, boat } = await start();
   await boat.put("plain", "");
@@ -109,7 +115,7 @@ async function afterDowntime(write: (boat) => Promise<unknown>) {
   return boat;
 }
 
-test("after a downtime, no later read of a transaction or a queue sees an overdue key", async () => {
+test("after downtime, neither a transaction's later reads nor a queue's reads see an expired key", async () => {
   const boat = await afterDowntime(async (one) => {
     for (const key of ["get", "list/1", "written", "replaced"])
       await one.put(key, "old", { ttlMs: hourMs });
@@ -142,7 +148,7 @@ test("after a downtime, no later read of a transaction or a queue sees an overdu
   expect([seen, counts.failed, list, job]).toEqual([["valid old"], 0, [], null]);
 });
 
-test("keys that are refreshed or deleted all the time let a reading transaction end", async () => {
+test("a read-only transaction finishes even if keys are constantly refreshed or deleted", async () => {
   const { boat } = await start();
   const runsOf = async (change) => {
     let runs = 0;
@@ -158,7 +164,7 @@ test("keys that are refreshed or deleted all the time let a reading transaction 
   expect(await runsOf((key) => boat.delete(key))).toBe(2);
 });
 
-test("after a downtime, no node serves an overdue key before the leader has set the time", async () => {
+test("after downtime, no node serves an expired key before the leader has set the time", async () => {
   const { cluster, boat, servers } = await start(3);
   await boat.put("token", "", { ttlMs: hourMs });
   const readers = [];
@@ -170,7 +176,7 @@ test("after a downtime, no node serves an overdue key before the leader has set 
   }
   for (const node of [1, 2, 3]) cluster.kill(node);
   await cluster.skip("1w");
-  // The clocks disagree, so the leader waits for that of the third node.
+  // The two clocks disagree, so the leader waits for the third node's clock.
   servers[0].skewMs = weekMs;
   for (const node of [1, 2]) cluster.restart(node);
   const [end, served] = [cluster.now + 3000, []];
@@ -181,7 +187,7 @@ test("after a downtime, no node serves an overdue key before the leader has set 
   expect([served.length > 100, served.filter(Boolean)]).toEqual([true, []]);
 });
 
-test("a follower that is cut off does not serve a key after its TTL", async () => {
+test("a follower that is cut off does not serve a key after its TTL has expired", async () => {
   const { cluster, boat } = await start(3);
   await boat.put("token", "", { ttlMs: 2000 });
   await boat.put("plain", "");
@@ -197,7 +203,7 @@ test("a follower that is cut off does not serve a key after its TTL", async () =
   await expect(boat.get("token", stale)).rejects.toMatchObject({ applied: "no" });
 });
 
-test("a clock that is a year ahead hides no key from stale reads", async () => {
+test("a clock that is a year ahead does not hide keys from stale reads", async () => {
   const { cluster, boat, servers } = await start(3);
   await boat.put("token", "", { ttlMs: hourMs });
   const follower = ((await cluster.leader()) % 3) + 1;
@@ -207,7 +213,7 @@ test("a clock that is a year ahead hides no key from stale reads", async () => {
   expect(await boat.get("token", { linearizable: false })).not.toBeNull();
 });
 
-test("etcd's clients and named keys see the lease of a TTL, as far as they may", async () => {
+test("etcd clients and named keys can see the lease behind a TTL, within their rights", async () => {
   const { cluster, boat, store } = await start();
   const own = await cluster.connect({ secret: await boat.createKey("web", { write: "web/" }) });
   const steps = Array.from({ length: 10_000 }, (_, at) => ({
@@ -249,7 +255,7 @@ async function writeSessions() {
 
 const leftOut = (name: string) => [`${name} skips 1 key whose TTL has expired: "s/short"`];
 
-test("a restore keeps the moments, and names the keys that have expired meanwhile", async () => {
+test("a restore preserves expiry times, and reports the keys that have expired since the backup", async () => {
   const { old, remaining } = await writeSessions();
   const target = await backUp(old.source);
   const { cluster, boat, options, expiries } = await start();
@@ -267,7 +273,7 @@ test("a restore keeps the moments, and names the keys that have expired meanwhil
   expect(await expiries()).toEqual(remaining);
 });
 
-test.each([3, 2])("an import at level %d keeps the remaining times", async (level) => {
+test.each([3, 2])("an import at level %d preserves the remaining TTLs", async (level) => {
   const { old, remaining } = await writeSessions();
   using copy = await old.source.copy({ ...listAllKeys, includeValues: true });
   const lines = new ExportLines();

@@ -1,9 +1,10 @@
 /**
- * Intercepts datagrams between the servers' sockets and the simulated network: counts them by kind
- * and bytes, and loses or delays them like the network of MIT's course. A request is lost with
- * probability 1/10 and delayed by 0 to 26 ms, and so are responses. With "long reordering", two of
- * three responses are delayed by up to 2.2 s more. Addresses can be disconnected or separated into
- * groups.
+ * Intercepts datagrams between the servers' sockets and the simulated network. It counts datagrams
+ * and bytes by kind, and drops or delays datagrams the way the MIT course's network does.
+ *
+ * Requests and responses are each lost with probability 1/10, and otherwise delayed by 0 to 26 ms.
+ * With "long reordering", two out of three responses are delayed by up to another 2.2 s. Addresses
+ * can also be disconnected or partitioned into groups.
  */
 import { type Address, formatAddress } from "../../src/base/address.ts";
 import { addMs } from "../../src/base/ids.ts";
@@ -33,7 +34,10 @@ const answers: ReadonlySet<DatagramKind> = new Set([
 
 export const isAnswer = (kind: DatagramKind): boolean => answers.has(kind);
 
-/** A stream hides the kinds of its messages. Between servers, nearly all of them are appends. */
+/**
+ * Returns the kind to count a datagram as. A stream hides the kinds of its messages, but between
+ * servers nearly all of them are appends.
+ */
 function kindOnLink(kind: VisibleKind | null, from: Address, to: Address): DatagramKind | null {
   const isBetweenServers = Math.max(from.port, to.port) < 20_000;
   if (kind === "stream") return isBetweenServers ? "append-request" : "client-chunk";
@@ -45,9 +49,12 @@ export class Wiretap {
   reliability: Reliability = "reliable";
   /** Addresses that are disconnected. */
   readonly off = new Set<string>();
-  /** Addresses in a group reach only their own group; an address in no group reaches all. */
+  /**
+   * The partition group of each address. Addresses in different groups cannot reach each other, and
+   * an address without a group reaches all others.
+   */
   sides = new Map<string, number>();
-  /** All opened addresses, in order. */
+  /** All addresses that have been opened, in order. */
   readonly opened: string[] = [];
   onSend: (kind: DatagramKind, bytes: Uint8Array) => void = () => {};
   readonly #random: Random;
@@ -72,7 +79,7 @@ export class Wiretap {
     };
   }
 
-  /** Datagrams sent since the last call. */
+  /** Returns the traffic since the previous call, and resets the counts. */
   takeCounts(): Traffic {
     const counts = this.#counted;
     this.#counted = new Map();
@@ -81,7 +88,7 @@ export class Wiretap {
 
   #pass(from: Address, { to, bytes }: OutgoingDatagram, send: () => void): void {
     const kind = kindOnLink(kindOfDatagram(bytes), from, to);
-    // Handshakes are not part of the course.
+    // The course has no handshakes, so let them through without counting them.
     if (kind === null) return send();
     this.#count(kind, bytes);
     if (this.#isCut(formatAddress(from), formatAddress(to))) return;
@@ -123,7 +130,10 @@ export class Traffic {
     this.#counts = counts;
   }
 
-  /** An RPC of the course is a request and its response between servers. */
+  /**
+   * The number of requests between servers. A request and its response make up one RPC in the
+   * course.
+   */
   get requests(): number {
     return this.#sum(({ datagrams }, kind) => (!isAnswer(kind) ? datagrams : 0));
   }
@@ -140,7 +150,7 @@ export class Traffic {
     return this.#counts.get(kind)?.datagrams ?? 0;
   }
 
-  /** Between servers; client traffic is not counted. */
+  /** Sums `value` over the traffic between servers. Client traffic is not counted. */
   #sum(
     value: (counted: { datagrams: number; bytes: number }, kind: DatagramKind) => number,
   ): number {

@@ -74,11 +74,12 @@ function scenario(name: string, work: (tools) => Promise<void>, settings = {}): 
   });
 }
 
-scenario("a key for a/ sees and changes nothing of b/, with any kind of request", ({ target }) =>
-  checkAllKinds(target),
+scenario(
+  "a key for a/ cannot see or change anything under b/ with any kind of request",
+  ({ target }) => checkAllKinds(target),
 );
 
-scenario("a refused write does not reach the log", async ({ operator, open, leader }) => {
+scenario("a denied write does not reach the log", async ({ operator, open, leader }) => {
   const client = await open(await createKey(operator, "a", { write: ["a/"], read: ["c/"] }));
   await replyOf(client, put("a/1"));
   const { lastIndex } = leader.replica.state.log;
@@ -87,7 +88,7 @@ scenario("a refused write does not reach the log", async ({ operator, open, lead
   expect(leader.replica.state.log.lastIndex).toBe(lastIndex);
 });
 
-scenario("a write behind a revocation in the log has no effect", async (tools) => {
+scenario("a write that follows its key's revocation in the log has no effect", async (tools) => {
   const { operator, open, leader } = tools;
   const client = await open(await createKey(operator, "a", { write: ["a/"] }));
   await replyOf(client, put("a/1"));
@@ -102,44 +103,50 @@ scenario("a write behind a revocation in the log has no effect", async (tools) =
   expect([...storeOf(leader.replica).keys.keysFrom("")]).toEqual(["a/1"]);
 });
 
-scenario("a lease is checked again when the command is applied", async ({ operator, open }) => {
-  const client = await open(await createKey(operator, "a", { write: ["a/"] }));
-  await replyOf(client, put("a/1"));
-  const [, result] = await Promise.all([
-    replyOf(operator, { ...grant, lease: 77 }),
-    request(client, { kind: "lease-revoke", lease: 77 }),
-  ]);
-  expect(denialOf(result)).toEqual({ kind: "lease", name: "a", lease: 77 });
-});
-
-scenario("the request id of another key gives no reply, and cancels nothing", async (tools) => {
-  const { operator, open } = tools;
-  const parent = await createKey(operator, "a", { write: ["a/"] });
-  const [one, sibling] = [1, 2].map(() => childOf(parent, { write: ["a/"] }));
-  const other = await createKey(operator, "b", { write: ["a/", "b/"] });
-  const owner = await open(one);
-  const { requestId } = await request(owner, put("a/1"));
-  const { requestId: ofRole } = await request(operator, put("b/1"));
-  for (const keys of [parent, sibling, other]) {
-    const client = await open(keys);
-    await replyOf(client, put("a/2"));
-    for (const retryOf of [requestId, ofRole])
-      for (const operation of [{ kind: "noop" }, put("a/1")])
-        expect(await request(client, operation, { retryOf })).toMatchObject({
-          kind: "unknown",
-          denial: { kind: "session" },
-        });
-    // The owner's write is still pending when the other client's request arrives.
-    const retryOf = { ...requestId, sequence: ++requestId.sequence };
-    const results = await Promise.all([
-      request(owner, put("a/3")),
-      request(client, { kind: "noop" }, { retryOf }),
+scenario(
+  "access to a lease is checked again when the command is applied",
+  async ({ operator, open }) => {
+    const client = await open(await createKey(operator, "a", { write: ["a/"] }));
+    await replyOf(client, put("a/1"));
+    const [, result] = await Promise.all([
+      replyOf(operator, { ...grant, lease: 77 }),
+      request(client, { kind: "lease-revoke", lease: 77 }),
     ]);
-    expect(results.map(({ kind }) => kind)).toEqual(["committed", "unknown"]);
-  }
-  const again = await replyOf(await open(one), { kind: "noop" }, { retryOf: requestId });
-  expect(again.kind).toBe("written");
-});
+    expect(denialOf(result)).toEqual({ kind: "lease", name: "a", lease: 77 });
+  },
+);
+
+scenario(
+  "reusing another key's request ID neither reveals the reply nor cancels the request",
+  async (tools) => {
+    const { operator, open } = tools;
+    const parent = await createKey(operator, "a", { write: ["a/"] });
+    const [one, sibling] = [1, 2].map(() => childOf(parent, { write: ["a/"] }));
+    const other = await createKey(operator, "b", { write: ["a/", "b/"] });
+    const owner = await open(one);
+    const { requestId } = await request(owner, put("a/1"));
+    const { requestId: ofRole } = await request(operator, put("b/1"));
+    for (const keys of [parent, sibling, other]) {
+      const client = await open(keys);
+      await replyOf(client, put("a/2"));
+      for (const retryOf of [requestId, ofRole])
+        for (const operation of [{ kind: "noop" }, put("a/1")])
+          expect(await request(client, operation, { retryOf })).toMatchObject({
+            kind: "unknown",
+            denial: { kind: "session" },
+          });
+      // The owner's write is still pending when the other client's request arrives.
+      const retryOf = { ...requestId, sequence: ++requestId.sequence };
+      const results = await Promise.all([
+        request(owner, put("a/3")),
+        request(client, { kind: "noop" }, { retryOf }),
+      ]);
+      expect(results.map(({ kind }) => kind)).toEqual(["committed", "unknown"]);
+    }
+    const again = await replyOf(await open(one), { kind: "noop" }, { retryOf: requestId });
+    expect(again.kind).toBe("written");
+  },
+);
 
 scenario("a client whose key file changes continues with a new session", async (tools) => {
   const { operator, open, sleep } = tools;
@@ -153,47 +160,56 @@ scenario("a client whose key file changes continues with a new session", async (
   expect(items.map(({ author }) => author)).toEqual(["new", "old"]);
 });
 
-scenario("no client chooses its author, and only an operator acts for others", async (tools) => {
-  const { operator, open, target, leader, cluster } = tools;
-  const named = await createKey(operator, "a", { write: ["a/"] });
-  await createKey(operator, "b", { write: ["b/"] });
-  const { serial } = storeOf(leader.replica).access.byName.get("b");
-  const author = { serial, name: "b", child: null, isOnBehalf: true };
-  const ids = { session: 1, sequence: 1, acknowledged: 1 };
-  const command = encodeCommand({ kind: "request", ...ids, operation: put("b/1"), author });
-  const forged = () => packRequests([{ id: 1, body: { kind: "write", command } }], 1000)[0];
-  for (const keys of [named, roleKeys("client")]) {
-    const to = cluster.addressOf(leader.id);
-    const { body } = await exchange({ ...target, keys }, to, [["request-batch", forged]]);
-    expect(storeCodec.decodeResponses(body)[0].outcome).toMatchObject({ reason: "malformed" });
-    for (const operation of [put("b/1"), getOperation("b/1")])
-      expect((await request(await open(keys), operation, { onBehalfOf: "b" })).kind).toBe(
-        "rejected",
-      );
-  }
-  await replyOf(operator, put("b/1"), { onBehalfOf: "b" });
-  await replyOf(operator, put("b/1"));
-  const { items } = await replyOf(operator, { kind: "history", key: "b/1", before: 0, limit: 9 });
-  expect(items.map(({ author }) => author)).toEqual([undefined, "b"]);
-  const unknown = await request(operator, put("b/1"), { onBehalfOf: "c" });
-  expect(denialOf(unknown)).toEqual({ kind: "unknown", name: "c" });
-});
+scenario(
+  "a client cannot choose a write's author, and only an operator can act on behalf of others",
+  async (tools) => {
+    const { operator, open, target, leader, cluster } = tools;
+    const named = await createKey(operator, "a", { write: ["a/"] });
+    await createKey(operator, "b", { write: ["b/"] });
+    const { serial } = storeOf(leader.replica).access.byName.get("b");
+    const author = { serial, name: "b", child: null, isOnBehalf: true };
+    const ids = { session: 1, sequence: 1, acknowledged: 1 };
+    const command = encodeCommand({ kind: "request", ...ids, operation: put("b/1"), author });
+    const forged = () => packRequests([{ id: 1, body: { kind: "write", command } }], 1000)[0];
+    for (const keys of [named, roleKeys("client")]) {
+      const to = cluster.addressOf(leader.id);
+      const { body } = await exchange({ ...target, keys }, to, [["request-batch", forged]]);
+      expect(storeCodec.decodeResponses(body)[0].outcome).toMatchObject({ reason: "malformed" });
+      for (const operation of [put("b/1"), getOperation("b/1")])
+        expect((await request(await open(keys), operation, { onBehalfOf: "b" })).kind).toBe(
+          "rejected",
+        );
+    }
+    await replyOf(operator, put("b/1"), { onBehalfOf: "b" });
+    await replyOf(operator, put("b/1"));
+    const { items } = await replyOf(operator, { kind: "history", key: "b/1", before: 0, limit: 9 });
+    expect(items.map(({ author }) => author)).toEqual([undefined, "b"]);
+    const unknown = await request(operator, put("b/1"), { onBehalfOf: "c" });
+    expect(denialOf(unknown)).toEqual({ kind: "unknown", name: "c" });
+  },
+);
 
-scenario("only an operator manages named keys, and no seed reaches the log", async (tools) => {
-  const client = await tools.open(roleKeys("client"));
-  const issue = { kind: "access-read", query: { kind: "issue", seed: new Uint8Array(32) } };
-  for (const operation of [revoke("a"), issue])
-    expect(denialOf(await request(client, operation))?.needs).toBe("operator");
-  expect((await request(tools.operator, issue, { consistency: "logged" })).kind).toBe("rejected");
-});
+scenario(
+  "only an operator can manage named keys, and a key's seed never reaches the log",
+  async (tools) => {
+    const client = await tools.open(roleKeys("client"));
+    const issue = { kind: "access-read", query: { kind: "issue", seed: new Uint8Array(32) } };
+    for (const operation of [revoke("a"), issue])
+      expect(denialOf(await request(client, operation))?.needs).toBe("operator");
+    expect((await request(tools.operator, issue, { consistency: "logged" })).kind).toBe("rejected");
+  },
+);
 
-scenario("a child with a right that its parent lacks has none", async ({ operator, open }) => {
-  const parent = await createKey(operator, "a", { read: ["a/"] });
-  const client = await open(childOf(parent, { write: ["a/"] }));
-  for (const operation of [put("a/1"), getOperation("a/1")])
-    expect(denialOf(await request(client, operation))).toMatchObject({ kind: "child" });
-  expect(denialOf(await request(await open(parent), grant))?.kind).toBe("role");
-});
+scenario(
+  "a child key that claims a right its parent lacks has no rights at all",
+  async ({ operator, open }) => {
+    const parent = await createKey(operator, "a", { read: ["a/"] });
+    const client = await open(childOf(parent, { write: ["a/"] }));
+    for (const operation of [put("a/1"), getOperation("a/1")])
+      expect(denialOf(await request(client, operation))).toMatchObject({ kind: "child" });
+    expect(denialOf(await request(await open(parent), grant))?.kind).toBe("role");
+  },
+);
 
 scenario("a node without a leader stops serving named keys, but not role keys", async (tools) => {
   const { operator, open, follower, sleep, isolate } = tools;
@@ -223,7 +239,7 @@ scenario("a node without a leader stops serving named keys, but not role keys", 
   expect((await read(role, { deadline: role.now + 5000 })).kind).toBe("committed");
 });
 
-scenario("a node that is behind does not call a new key revoked", async (tools) => {
+scenario("a lagging node does not report a new key as revoked", async (tools) => {
   const { operator, open, follower, isolate, cluster } = tools;
   const old = await open(await createKey(operator, "old", { read: [""] }), { nodes: [follower] });
   await replyOf(old, getOperation("a/1"), { consistency: "anywhere" });
@@ -239,7 +255,7 @@ scenario("a node that is behind does not call a new key revoked", async (tools) 
 });
 
 scenario(
-  "after a revocation, a watch gets no further change, and no query an answer",
+  "after a key is revoked, its watches receive no more changes and its queries are denied",
   async (tools) => {
     const { operator, open, follower } = tools;
     const client = await open(await createKey(operator, "a", { read: ["a/"] }));
@@ -255,7 +271,7 @@ scenario(
   },
 );
 
-scenario("a key of another cluster with the same secret is not valid", async ({ open }) => {
+scenario("a key from another cluster with the same secret is not valid", async ({ open }) => {
   const issued = issueKey(keysOf(secret).of("peer")[0], new Uint8Array(32));
   const keyInfo = { id: issued.id, name: "a", child: null };
   const client = await open(keysOf({ kind: "named", bytes: issued.bytes, keyInfo }));
@@ -263,7 +279,7 @@ scenario("a key of another cluster with the same secret is not valid", async ({ 
 });
 
 scenario(
-  "at feature level 1, no key is created",
+  "named keys cannot be created at feature level 1",
   async ({ operator }) => {
     expect(await createKey(operator, "a", { read: [""] }).catch(String)).toContain("level-too-low");
   },
