@@ -14,7 +14,8 @@ export const timeStepsMs = [
  * used, because it pads a single sample to the range from 0 to twice its timestamp.
  */
 export function timeRange(times: ArrayLike<number>): [number, number] | [null, null] {
-  const [first, last] = [times[0], times[times.length - 1]];
+  const first = times[0];
+  const last = times[times.length - 1];
   if (first === undefined || last === undefined) return [null, null];
   return [first, Math.max(last, first + spanMsMin)];
 }
