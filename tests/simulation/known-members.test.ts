@@ -168,7 +168,7 @@ describe("etcd's raft", () => {
 });
 
 describe("CCF", () => {
-  test("check_quorum_012_0, check_quorum_0_012: in a joint configuration a leader without either majority steps down", () => {
+  test("check_quorum_012_0, check_quorum_0_012: in a joint configuration, a leader that loses either majority steps down", () => {
     for (const [from, to] of [
       [[1, 2, 3], [1]],
       [[1], [1, 2, 3]],

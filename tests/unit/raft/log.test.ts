@@ -95,7 +95,7 @@ for (const [terms, asked, hint] of [
     [2, 2],
   ],
 ] as const) {
-  test(`in [${terms}], the last entry not above (${asked}) is (${hint})`, () => {
+  test(`in a log with terms [${terms}], the last entry whose index and term are at most (${asked}) is (${hint})`, () => {
     const found = logOf(...terms).findConflictByTerm(logIndex(asked[0]), term(asked[1]));
     expect(found).toEqual(entryId(hint[0], hint[1]));
   });
@@ -173,7 +173,7 @@ for (const [sizes, limit, count] of [
   [[10, 5000, 10], 200, 1],
   [[], 100, 0],
 ] as const) {
-  test(`of commands of ${sizes} bytes, ${count} fit ${limit} (one at least)`, () => {
+  test(`for commands of [${sizes}] bytes and a limit of ${limit} bytes, entriesFrom returns ${count}`, () => {
     const entries = sizes.map((bytes, at) => sized(at + 1, bytes));
     const slice = new Log(zeroEntryId, entries).entriesFrom(logIndex(1), limit);
     expect(slice).toEqual(entries.slice(0, count));

@@ -32,7 +32,7 @@ test("a lost append is resent even under a constant load of reads", () => {
   expect(cluster.server(3).live.log.lastIndex).toBe(cluster.server(1).live.log.lastIndex);
 });
 
-test("a lost probe is repeated at the same index, not at the beginning of the log", () => {
+test("a lost probe is resent at the same index, not at the beginning of the log", () => {
   const leader = new Solo({ log: Array.from({ length: 50 }, () => 1) });
   const [first] = messagesOfKind(leader.winElection(), "append-request");
   expect(first?.previous).toEqual(entryId(50, 1));

@@ -225,7 +225,7 @@ test("only a change of voters needs a joint configuration", () => {
   expect(solo.state.membership.current).toEqual({ ...voting(1, 2), outgoing: ids(1, 2, 3) });
 });
 
-test("no change starts before an entry of the leader's term is committed (P19), and only one at a time", () => {
+test("a leader starts a change only after committing an entry in its own term (P19), and only one at a time", () => {
   const solo = new Solo();
   expect(membershipChangeRefusal(solo.state, null)).toBe("not-leader");
   solo.winElection();

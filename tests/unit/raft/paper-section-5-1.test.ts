@@ -152,7 +152,7 @@ const roles = {
 
 for (const [name, make] of Object.entries(roles)) {
   for (const [what, message] of newer) {
-    test(`5.1: a ${name} that sees a newer term in ${what} adopts it and becomes follower`, () => {
+    test(`5.1: a ${name} that sees a newer term in ${what} adopts it and becomes a follower`, () => {
       const solo = make();
       solo.receive(message);
       expect(Number(solo.state.term)).toBe(7);
@@ -162,7 +162,7 @@ for (const [name, make] of Object.entries(roles)) {
 }
 
 for (const [name, make] of Object.entries(roles)) {
-  test(`5.1: a ${name} rejects requests of a stale term and keeps its role`, () => {
+  test(`5.1: a ${name} rejects requests with a stale term and keeps its role`, () => {
     const solo = make();
     const { log, role, votedFor } = solo.state;
     const before = { last: log.lastIndex, kind: role.kind, votedFor };

@@ -14,7 +14,7 @@ import {
   voteRequest,
 } from "../../harness/solo.ts";
 
-test("5.2: servers start as followers, also after a crash as leader", () => {
+test("5.2: servers start as followers, even a leader that restarts after a crash", () => {
   expect(new Solo({ term: 3, votedFor: 1, log: [1, 3] }).state.role.kind).toBe("follower");
 });
 
@@ -67,7 +67,7 @@ test("5.2: a follower that hears nothing for an election timeout starts an elect
   expect(solo.state.role.kind).toBe("candidate");
 });
 
-test("5.2: to start an election, it increments its term, votes for itself and requests votes from all others", () => {
+test("5.2: to start an election, a follower increments its term, votes for itself and requests votes from all others", () => {
   const solo = new Solo({ of: 5, log: [1, 2] });
   const requests = messagesOfKind(solo.triggerElectionTimeout(), "vote-request");
   expect(Number(solo.state.term)).toBe(3);
@@ -103,7 +103,7 @@ const elections = [
 
 for (const { of, yes, no, outcome } of elections) {
   const answers = `${yes.length} others for it and ${no.length} against`;
-  test(`5.2: of ${of} servers, ${answers}: a ${outcome}`, () => {
+  test(`5.2: with ${of} servers and ${answers}, a candidate ends up as a ${outcome}`, () => {
     const solo = new Solo({ of });
     solo.triggerElectionTimeout();
     for (const id of yes) solo.receive(voteGranted(id, 1, 1));
@@ -147,7 +147,7 @@ const ballots = [
 ] as const;
 
 for (const { votedFor, asks, answer } of ballots) {
-  test(`5.2: one vote per term, first-come-first-served: voted for ${votedFor}, request of ${asks}`, () => {
+  test(`5.2: a server votes once per term, first come, first served: voted for ${votedFor ?? "no server"}, request from ${asks}`, () => {
     const solo = new Solo({ term: 1, ...(votedFor === undefined ? {} : { votedFor }) });
     const [response] = messagesOfKind(solo.receive(voteRequest(asks, 1)), "vote-response");
     expect(response?.answer).toBe(answer);
@@ -175,7 +175,7 @@ for (const t of [1, 2]) {
     ["append", appendRequest(2, t, {})],
     ["heartbeat", heartbeat(2, t)],
   ] as const) {
-    test(`5.2: a candidate of term 1 recognizes the leader of term ${t} by its ${what}`, () => {
+    test(`5.2: a candidate in term 1 follows the leader of term ${t} after receiving its ${what}`, () => {
       const solo = new Solo();
       solo.triggerElectionTimeout();
       solo.receive(message);
@@ -205,7 +205,7 @@ test("5.2: a candidate without a majority times out and starts a new election in
   expect(again.map(({ term }) => Number(term))).toEqual([2, 2]);
 });
 
-test("5.2: election timeouts are random in a fixed interval", () => {
+test("5.2: election timeouts are chosen randomly from a fixed interval", () => {
   const timing = { heartbeatMs: 5, electionMsMin: 50, electionMsMax: 70 };
   const solo = new Solo({ term: 1, timing });
   const waits = new Set<number>();
@@ -217,7 +217,7 @@ test("5.2: election timeouts are random in a fixed interval", () => {
   expect([...waits].sort((a, b) => a - b)).toEqual(interval);
 });
 
-test("5.2: a candidate draws a new timeout for each election", () => {
+test("5.2: a candidate picks a new timeout for each election", () => {
   const solo = new Solo();
   const waits = new Set<number>();
   for (let election = 0; election < 50; election++) {
@@ -227,7 +227,7 @@ test("5.2: a candidate draws a new timeout for each election", () => {
   expect(waits.size).toBeGreaterThan(20);
 });
 
-test("5.2: in most cases a single server times out first, clearly before the others", () => {
+test("5.2: in most cases a single server times out well before the others", () => {
   let conflicts = 0;
   const rounds = 1000;
   for (let seed = 1; seed <= rounds; seed++) {

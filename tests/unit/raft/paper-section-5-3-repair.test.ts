@@ -38,7 +38,7 @@ const checks = [
 ];
 
 for (const { index, t, fits } of checks) {
-  const verb = fits ? "takes" : "refuses";
+  const verb = fits ? "accepts" : "rejects";
   test(`5.3: a follower with terms [1 2] ${verb} entries after index ${index} of term ${t}`, () => {
     const solo = new Solo({ log: [1, 2], term: 3 });
     const previous = entryId(index, t);
@@ -74,7 +74,7 @@ const overwrites = [
 ] as const;
 
 for (const { log, previous, entries, outcome } of overwrites) {
-  const title = `[${log}] with [${entries}] after ${previous[0]} is [${outcome}]`;
+  const title = `appending [${entries}] to [${log}] after index ${previous[0]} gives [${outcome}]`;
   test(`5.3: only conflicting entries and those after them are truncated: ${title}`, () => {
     const solo = new Solo({ log, term: 4 });
     const request = appendRequest(2, 4, { previous: entryId(previous[0], previous[1]), entries });

@@ -65,7 +65,7 @@ const acknowledgements = [
 
 for (const { of, by, committed } of acknowledgements) {
   const is = committed ? "is" : "is not";
-  test(`5.3: an entry that ${by.length} other servers of ${of} have ${is} committed`, () => {
+  test(`5.3: with ${of} servers, an entry acknowledged by ${by.length} followers ${is} committed`, () => {
     const solo = settledLeader({ of });
     solo.propose();
     for (const id of by) solo.receive(appendAccepted(id, 1, 2));
@@ -100,7 +100,7 @@ test("5.3: the leader retries until every follower has every entry, even after t
 });
 
 for (const log of [[1], [1, 2], [1, 2, 2]]) {
-  test(`5.3: committing an entry also commits all entries before it, including those of former leaders: ${log}`, () => {
+  test(`5.3: committing an entry also commits all entries before it, including entries from previous leaders: ${log}`, () => {
     const solo = new Solo({ log });
     solo.winElection();
     expect(Number(solo.state.commitIndex)).toBe(0);
@@ -144,7 +144,7 @@ for (const { entries, commit, outcome } of commitments) {
   });
 }
 
-test("5.3: entries after those of the message are not committed, because they may conflict (P8)", () => {
+test("5.3: entries beyond the end of an append are not committed, because they may conflict (P8)", () => {
   const solo = new Solo({ log: [1, 1, 1], term: 2 });
   solo.receive(appendRequest(2, 2, { previous: entryId(1, 1), commitIndex: 3 }));
   expect(Number(solo.state.commitIndex)).toBe(1);

@@ -38,7 +38,7 @@ const upToDate = [
 ] as const;
 
 for (const { log, last, granted } of upToDate) {
-  const verb = granted ? "votes for" : "refuses";
+  const verb = granted ? "votes for" : "rejects";
   const title = `with log [${log}], ${verb} one that ends at index ${last[0]} of term ${last[1]}`;
   test(`5.4.1: a voter ${title}`, () => {
     const solo = new Solo({ log, term: 3 });
@@ -98,7 +98,7 @@ for (const { held, commit } of [
   { held: 2, commit: 0 },
   { held: 3, commit: 3 },
 ]) {
-  test(`5.4.2: with entries up to ${held} on a majority, a leader of term 3 commits ${commit}`, () => {
+  test(`5.4.2: if a majority has the entries up to ${held}, the commit index of the term 3 leader is ${commit}`, () => {
     const solo = new Solo({ log: [1, 2] });
     solo.winElection();
     expect(solo.terms).toEqual([1, 2, 3]);

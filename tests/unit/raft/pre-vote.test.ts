@@ -107,7 +107,7 @@ test("a message from the leader cancels the pre-vote", () => {
   expect(Number(solo.state.term)).toBe(3);
 });
 
-test("a single server elects itself at once", () => {
+test("a single server elects itself immediately", () => {
   const solo = new Solo({ of: 1, preVote: true });
   solo.triggerElectionTimeout();
   expect(solo.state.role.kind).toBe("leader");

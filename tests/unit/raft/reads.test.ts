@@ -61,7 +61,7 @@ test("a read that arrives during a round waits for the next one", () => {
   expect(readIds(solo)).toEqual([1, 2]);
 });
 
-test("a duplicated response counts once", () => {
+test("a duplicate response counts only once", () => {
   const solo = reader();
   const round = roundOf(ask(solo, 1));
   for (let copy = 0; copy < 4; copy++) solo.receive(heartbeatResponse(2, 1, round));
