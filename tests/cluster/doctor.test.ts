@@ -18,7 +18,7 @@ const doctor = () => cluster.runClusterCommand("doctor");
 
 test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, or is stopped", async () => {
   await step(
-    "a follower asks for a read index after its start, by which it knows that it has caught up",
+    "a follower requests a read index after it starts, to find out when it has caught up",
     async () => {
       const client = await cluster.client();
       // Query the nodes in rotation, because the first leader never requests a read index, and
@@ -42,7 +42,7 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
     },
   );
 
-  await step("all nodes follow", async () => {
+  await step("all nodes are healthy and follow the leader", async () => {
     const leader = await cluster.leader();
     const others = [1, 2, 3].filter((id) => id !== leader);
     // Right after startup, a node may not have received a probe yet.
@@ -55,7 +55,7 @@ test("doctor diagnoses a cluster that is healthy, has a killed or damaged node, 
     );
   });
 
-  await step("a killed node, then one with a damaged journal", async () => {
+  await step("one node is killed, and then its journal is damaged", async () => {
     const leader = await cluster.leader();
     const [victim] = [1, 2, 3].filter((id) => id !== leader) as [number];
     await cluster.runClusterCommand("kill", `${victim}`);

@@ -59,8 +59,8 @@ describe("a planned stop", () => {
   });
 
   test.each([
-    [3, "with its vote, which decides the election", ["vote-response", "stop-notice"]],
-    [5, "only when that leads", ["vote-response"]],
+    [3, "together with its vote, which decides the election", ["vote-response", "stop-notice"]],
+    [5, "only after the successor has become leader", ["vote-response"]],
   ])("with %i servers, the leader announces its successor %s", (servers, _, withVote) => {
     const { cluster, leader, write } = start({ servers });
     const { replica } = leader();

@@ -65,12 +65,12 @@ describe("a single-node cluster", () => {
 
   test.each([
     [
-      "a jump of its monotonic clock ends no TTL",
+      "a jump of its monotonic clock does not expire a TTL",
       true,
       (server) => server.changeClock((time) => time.jump(2 * hourMs)),
     ],
     [
-      "a suspension of its machine counts for a TTL",
+      "time during which its machine is suspended counts toward a TTL",
       false,
       (server) => (server.skewMs = 2 * hourMs),
     ],

@@ -188,7 +188,7 @@ test.each([
     900,
     /^the quota of key "web" is 9\d % used \(.* of 1 MiB; queue "web\/q" \[mostly failed jobs: `rusty-boat client queue discard web\/q --all` .*\] has 90\d KiB\)\.$/,
   ],
-  ["hardly uses", 50, /^the quota of key "web" is 9\d % used \(\d+ KiB of 1 MiB\)\.$/],
+  ["barely uses", 50, /^the quota of key "web" is 9\d % used \(\d+ KiB of 1 MiB\)\.$/],
 ])(
   "the diagnosis of a named key's quota names a queue only if it is the cause: a queue that %s it",
   (_, kib, expected) => {

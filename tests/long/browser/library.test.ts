@@ -117,7 +117,7 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
   });
 
   test.each([
-    ["an address for UDP", "127.0.0.1:7101", "a browser cannot use UDP"],
+    ["a UDP address", "127.0.0.1:7101", "a browser cannot use UDP"],
     ["a secret file", { nodes: `ws://${gateway}`, secretFile: "key" }, "cannot read secretFile"],
     ["an invalid key", { nodes: `ws://${gateway}`, secret: "key" }, "is not a key"],
     ["no key", `ws://${gateway}`, "prints as the secret option"],

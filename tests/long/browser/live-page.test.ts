@@ -38,58 +38,63 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
   });
 
   test("lets an operator inject faults into the cluster", async () => {
-    await step("a leader is killed with a click, and the page explains the election", async () => {
-      const page = await open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
-      await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
-      expect(page.url()).toBe(address);
-      await button(page, "Kill the leader").click();
-      await button(page, "Kill it").click();
-      await headline(page, /^Node \d is the leader, but node \d does not respond/);
-      expect(await page.locator(".headline .badge").textContent()).toBe("Degraded");
-      expect(await page.locator(".link", { hasText: "×" }).count()).toBe(4);
-      await button(page, /^Pause node \d$/)
-        .and(page.locator(":enabled"))
-        .first()
-        .click();
-      await page.getByRole("dialog", { name: "Break the quorum?" }).press("Escape");
-      await page
-        .locator(".cluster-events li", { hasText: /became leader in term \d+It campaigned after/ })
-        .first()
-        .waitFor();
-      await button(page, /^Start node \d$/).click();
-      await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
+    await step(
+      "a leader is killed with a click, and the web UI explains the election",
+      async () => {
+        const page = await open(`#key=${readClusterFile(cluster.folder)?.supervisor?.token}`);
+        await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
+        expect(page.url()).toBe(address);
+        await button(page, "Kill the leader").click();
+        await button(page, "Kill it").click();
+        await headline(page, /^Node \d is the leader, but node \d does not respond/);
+        expect(await page.locator(".headline .badge").textContent()).toBe("Degraded");
+        expect(await page.locator(".link", { hasText: "×" }).count()).toBe(4);
+        await button(page, /^Pause node \d$/)
+          .and(page.locator(":enabled"))
+          .first()
+          .click();
+        await page.getByRole("dialog", { name: "Break the quorum?" }).press("Escape");
+        await page
+          .locator(".cluster-events li", {
+            hasText: /became leader in term \d+It campaigned after/,
+          })
+          .first()
+          .waitFor();
+        await button(page, /^Start node \d$/).click();
+        await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
 
-      const leader = (await cluster.leader())!;
-      await button(page, `Stop node ${leader}`).click();
-      await page.locator(".command", { hasText: `rusty-boat cluster stop ${leader}` }).waitFor();
-      await page
-        .locator(".cluster-events li", { hasText: `Node ${leader} transferred its leadership.` })
-        .waitFor();
-      await button(page, `Start node ${leader}`).click();
-      await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
+        const leader = (await cluster.leader())!;
+        await button(page, `Stop node ${leader}`).click();
+        await page.locator(".command", { hasText: `rusty-boat cluster stop ${leader}` }).waitFor();
+        await page
+          .locator(".cluster-events li", { hasText: `Node ${leader} transferred its leadership.` })
+          .waitFor();
+        await button(page, `Start node ${leader}`).click();
+        await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
 
-      await button(page, "Put").click();
-      await page.locator(".entry", { hasText: "put hello" }).waitFor();
-      await page.locator(".summary", { hasText: /^Committed after .* had it on disk/ }).waitFor();
-      expect(await page.locator(".way tbody tr").count()).toBe(3);
+        await button(page, "Put").click();
+        await page.locator(".entry", { hasText: "put hello" }).waitFor();
+        await page.locator(".summary", { hasText: /^Committed after .* had it on disk/ }).waitFor();
+        expect(await page.locator(".way tbody tr").count()).toBe(3);
 
-      await button(page, "Copy link").click();
-      await page.waitForURL(/#at=\d+&key=/);
-      const moment = await open(new URL(page.url()).hash);
-      await headline(moment, /^Node \d is the leader/);
-      await button(moment, "Now").click();
-      expect(moment.url()).not.toContain("key");
-      expect(await button(moment, /^(Kill|Stop|Put|Elect)/).count()).toBe(0);
+        await button(page, "Copy link").click();
+        await page.waitForURL(/#at=\d+&key=/);
+        const moment = await open(new URL(page.url()).hash);
+        await headline(moment, /^Node \d is the leader/);
+        await button(moment, "Now").click();
+        expect(moment.url()).not.toContain("key");
+        expect(await button(moment, /^(Kill|Stop|Put|Elect)/).count()).toBe(0);
 
-      const withoutKey = await open("");
-      await withoutKey
-        .getByLabel("Key")
-        .fill(`${readClusterFile(cluster.folder)?.supervisor?.token}`);
-      await button(withoutKey, "Open").click();
-      await headline(withoutKey, /^Node \d is the leader/);
-      expect(browser.problems).toEqual([]);
-      for (const opened of [page, moment, withoutKey]) await opened.close();
-    });
+        const withoutKey = await open("");
+        await withoutKey
+          .getByLabel("Key")
+          .fill(`${readClusterFile(cluster.folder)?.supervisor?.token}`);
+        await button(withoutKey, "Open").click();
+        await headline(withoutKey, /^Node \d is the leader/);
+        expect(browser.problems).toEqual([]);
+        for (const opened of [page, moment, withoutKey]) await opened.close();
+      },
+    );
 
     await step(
       "a node is paused, isolated and elected with the keyboard, and each control shows its command",

@@ -174,7 +174,7 @@ describe.each([...systems])("three members of %s", (system) => {
   });
 
   test("a member counts its calls, reports the loss of quorum, and remembers URLs after a restart", async () => {
-    await step("a call is counted once, also if its client leaves", async () => {
+    await step("a call is counted once, even if its client disconnects", async () => {
       for (let call = 0; call < 3; call++)
         await members.post(1, "lease/grant", { ID: 7, TTL: 600 });
       const leaving = new AbortController();
@@ -195,7 +195,7 @@ describe.each([...systems])("three members of %s", (system) => {
     });
 
     await step(
-      "without a quorum, a member knows no leader, and lists the members unless the list is to be linearizable",
+      "without a quorum, a member reports no leader, and serves the member list unless it must be linearizable",
       async () => {
         await Promise.all([members.kill(2), members.kill(3)]);
         type Status = { leader?: string; errors?: string[] };
@@ -232,23 +232,29 @@ describe.each([...systems])("three members of %s", (system) => {
         expect(await probe("/readyz")).toMatch(/^503 .*\[-\]linearizable_read failed/);
     });
 
-    await step("without a quorum, the metrics have what the standard alerts select", async () => {
-      // etcd reports round trips only after its first measurement, which takes seconds.
-      const ofEtcd = { ...alerts, ...alertsOnlyOfEtcd, etcdMemberCommunicationSlow: [] };
-      const patterns = Object.values(system === "etcd" ? ofEtcd : alerts);
-      const metrics = await eventually("messages to a member have failed", async () => {
-        const text = await (await fetch(`${members.url(1)}/metrics`)).text();
-        return alerts["etcdMembersDown"]![0]!.test(text) ? text : null;
-      });
-      expect(patterns.flat().filter((pattern) => !pattern.test(metrics))).toEqual([]);
-    });
+    await step(
+      "without a quorum, the metrics include the series that the standard alerts use",
+      async () => {
+        // etcd reports round trips only after its first measurement, which takes seconds.
+        const ofEtcd = { ...alerts, ...alertsOnlyOfEtcd, etcdMemberCommunicationSlow: [] };
+        const patterns = Object.values(system === "etcd" ? ofEtcd : alerts);
+        const metrics = await eventually("messages to a member have failed", async () => {
+          const text = await (await fetch(`${members.url(1)}/metrics`)).text();
+          return alerts["etcdMembersDown"]![0]!.test(text) ? text : null;
+        });
+        expect(patterns.flat().filter((pattern) => !pattern.test(metrics))).toEqual([]);
+      },
+    );
 
-    await step("the URL of a stopped member is known after a restart of all others", async () => {
-      await members.kill(1);
-      for (const n of [1, 2]) members.start(n);
-      for (const n of [1, 2]) await members.waitFor(n, "/health");
-      for (const n of [1, 2]) expect(await members.clientUrls(n)).toEqual(allUrls());
-    });
+    await step(
+      "a stopped member's URL is still known after all other members restart",
+      async () => {
+        await members.kill(1);
+        for (const n of [1, 2]) members.start(n);
+        for (const n of [1, 2]) await members.waitFor(n, "/health");
+        for (const n of [1, 2]) expect(await members.clientUrls(n)).toEqual(allUrls());
+      },
+    );
     members.start(3);
     for (const n of members.numbers) await members.waitFor(n, "/health");
   });

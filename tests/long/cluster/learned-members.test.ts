@@ -123,7 +123,7 @@ test("`status` at the interactive prompt reports the surviving nodes", async () 
 });
 
 test("the gateways can still transfer leadership and remove a member", async () => {
-  await step("the members and a leadership transfer in etcd's API", async () => {
+  await step("the etcd API lists the members and transfers leadership", async () => {
     const { members } = (await (await post("cluster/member/list", {})).json()) as { members: [] };
     expect(members).toHaveLength(3);
     const targetID = 5 - (await cluster.leader(1));

@@ -123,7 +123,7 @@ test("a cluster survives adding, replacing, removing and moving nodes", async ()
   });
 
   await step(
-    "a node that is restarted with another address announces it and stays a member",
+    "a node that restarts with a new address announces it and stays a member",
     async () => {
       const folder = cluster.folder;
       const [follower] = (await cluster.status()).nodes.filter(({ role }) => role !== "leader");
@@ -159,7 +159,7 @@ test("a cluster survives adding, replacing, removing and moving nodes", async ()
   );
 
   await step(
-    "if `cluster add` times out, it does not advise a second run, which would start another node",
+    "if `cluster add` times out, it does not suggest running it again, which would start another node",
     async () => {
       const { exit, stderr } = await cluster.runClusterCommand("add", "--timeout", "1ms");
       expect(exit).toBe(5);

@@ -43,7 +43,7 @@ const largePut = ["client", "put", "large", "x".repeat(2000)];
 
 test("a store fills up, reports that it is full, and accepts writes again after a delete", async () => {
   await step(
-    "a client that writes without end gets the error, and can still take and release a lock",
+    "a client that keeps writing gets the error, and can still acquire and release a lock",
     async () => {
       // The TTL is long because, if the lock expired on a busy machine, the writes would use up the
       // space that releasing it is meant to free.
@@ -65,7 +65,7 @@ test("a store fills up, reports that it is full, and accepts writes again after 
   );
 
   await step(
-    "the command line, etcd's API, doctor and the metrics say that the store is full",
+    "the CLI, the etcd API, doctor and the metrics report that the store is full",
     async () => {
       const refused = await runExecutable([...largePut, "--data", cluster.folder]);
       expect([refused.exit, refused.stderr]).toEqual([
@@ -102,7 +102,7 @@ test("a store fills up, reports that it is full, and accepts writes again after 
   );
 
   if (!lacksRelease("f6f3598a"))
-    await step("a client of f6f3598a learns that nothing was written", async () => {
+    await step("a client from f6f3598a is told that nothing was written", async () => {
       const { executable } = await buildRelease("f6f3598a");
       const { exit, stderr } = await runProgram(executable, [
         ...largePut,
@@ -113,7 +113,7 @@ test("a store fills up, reports that it is full, and accepts writes again after 
     });
 
   if (!lacksLinux())
-    await step("overwrites stay within the memory", async () => {
+    await step("overwrites stay within the memory limit", async () => {
       const keys = Array.from({ length: 10 }, (_, at) => `k/${at}`);
       const overwrite = async (key: string): Promise<void> => {
         for (let count = 0; count < 300; count++) await boat.put(key, value);
@@ -123,7 +123,7 @@ test("a store fills up, reports that it is full, and accepts writes again after 
       expect(Number(/VmHWM:\s+(\d+)/.exec(status)?.[1]) / 1024).toBeLessThan(memoryMib);
     });
 
-  await step("a full store starts again, and writes resume after a delete", async () => {
+  await step("a full store restarts, and writes resume after a delete", async () => {
     await cluster.runClusterCommand("restart", "1");
     const options = { timeoutMs: 30_000 };
     await expect(boat.put("new", value, options)).rejects.toMatchObject({ code: "store-full" });

@@ -57,7 +57,7 @@ function startNode1(...flags: readonly string[]): Promise<ExecutableResult> {
 
 test("a node refuses to start from copied files, but a whole cluster folder can be moved", async () => {
   await step(
-    "a node whose files were overwritten by an older copy does not start, exit 6",
+    "a node whose files were overwritten by an older copy refuses to start and exits with 6",
     async () => {
       await cluster.runClusterCommand("stop", "1");
       // Skip the location files of the other nodes, which are running and may replace those files
@@ -94,7 +94,7 @@ test("a node refuses to start from copied files, but a whole cluster folder can 
     },
   );
 
-  await step("`cluster replace` replaces the node by a new one", async () => {
+  await step("`cluster replace` replaces the node with a new one", async () => {
     const { exit, stdout, stderr } = await cluster.runClusterCommand("replace", "1", "--json");
     expect(exit, stderr).toBe(0);
     expect(JSON.parse(stdout).voters).toEqual([2, 3, 4]);
@@ -102,7 +102,7 @@ test("a node refuses to start from copied files, but a whole cluster folder can 
   });
 
   await step(
-    "a renamed cluster folder can be used directly, a copied one after --accept-copied-data",
+    "a renamed cluster folder works as is, and a copied folder works after --accept-copied-data",
     async () => {
       client.close();
       expect(await cluster.interrupt()).toBe(0);

@@ -119,7 +119,7 @@ for (const release of releases)
         expect(unexpectedResults(await released.get(release)!)).toEqual([]);
       });
 
-    withRelease("print each JSON field of that release, with the same type", async () => {
+    withRelease("print every JSON field that the release printed, with the same type", async () => {
       const isLost = (path: string) =>
         lostFieldsOf(release).some((name) => path.endsWith(`.${name}`));
       const changed = (await pairs()).flatMap(([old, current]) =>
@@ -129,7 +129,7 @@ for (const release of releases)
       for (const name of lostFieldsOf(release)) expect(document).toContain(`\`${name}\``);
     });
 
-    withRelease("print each field of the s-expressions of that release", async () => {
+    withRelease("print every s-expression field that the release printed", async () => {
       const missing = (await pairs()).flatMap(([old, current]) =>
         old.sexprFields
           .filter((name) => !current.sexprFields.includes(name))
@@ -139,7 +139,7 @@ for (const release of releases)
       expect(missing).toEqual(release === "c388a25" ? ["cluster status --sexpr: node"] : []);
     });
 
-    withRelease("fail with the same error code, unless the document lists it", async () => {
+    withRelease("fail with the same error code, unless the change is documented", async () => {
       const renamed = (await pairs()).flatMap(([old, current]) => {
         const [was, is] = [old.errorCodes, current.errorCodes];
         return was === is ? [] : [`\`${was}\` → \`${is}\``];

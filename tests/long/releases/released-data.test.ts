@@ -88,7 +88,7 @@ for (const { name, release, hasSnapshots, basePort } of fixtures) {
 
   // The next test uses the same data as the fixture, but in files that have not been copied.
   if (!isSoak && !hasSnapshots) continue;
-  const title = `a folder that ${release} writes ${hasSnapshots ? "with" : "without"} snapshots opens`;
+  const title = `a folder written by ${release} ${hasSnapshots ? "with" : "without"} snapshots can be opened`;
   test.skipIf(lacksRelease(release))(title, async () => {
     const folder = newFolder();
     const secret = join(parent, "secret");

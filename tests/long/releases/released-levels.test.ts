@@ -78,7 +78,7 @@ describe.each([...recordings])("the files written by $release", (recording) => {
 
       if (level === 2)
         await step(
-          "has turned the leases of puts into TTLs with their remaining times",
+          "has converted the leases of puts into TTLs, keeping their remaining times",
           async () => {
             await using boat = await connect({ nodes, secretFile });
             const ttls = recorded.keys.filter(({ key }) => /\/ttl(-\w+)?$/.test(key));
@@ -92,7 +92,7 @@ describe.each([...recordings])("the files written by $release", (recording) => {
           },
         );
 
-      await step("has the named keys with their rights, and not the revoked ones", async () => {
+      await step("has the named keys with their rights, and rejects revoked keys", async () => {
         await using boat = await connect({ nodes, secretFile });
         expect(JSON.parse(JSON.stringify(await boat.namedKeys()))).toMatchObject(
           recorded.namedKeys,
@@ -114,7 +114,7 @@ describe.each([...recordings])("the files written by $release", (recording) => {
       });
 
       await step(
-        "has etcd's users with their passwords and roles, and authentication is on",
+        "has the etcd users with their passwords and roles, and authentication is enabled",
         async () => {
           expect(await (await etcd.logIn("root")).usersAndRoles()).toEqual(recorded.etcd);
           expect((await etcd.put("first/by-user", "2")).body["message"]).toContain(
@@ -131,17 +131,20 @@ describe.each([...recordings])("the files written by $release", (recording) => {
       );
 
       if (level >= 3)
-        await step("has every kind of queue key, and an import continues at its mark", async () => {
-          const names: string[] = recorded.keys.map(({ key }) => key.split("/:")[1] ?? "");
-          const kinds = [...queueKeyKinds, ...(level >= 4 ? level4QueueKeyKinds : [])];
-          expect(kinds.filter((kind) => !names.some((name) => kind.test(name)))).toEqual([]);
-          await using boat = await connect({ nodes, secretFile });
-          const queue = boat.queue("imported");
-          expect(await queue.cancel("a")).toBe(true);
-          await run(["client", "import", join(recording.folder, "queue.jsonl")]);
-          expect((await queue.list({ state: "waiting" })).map(({ id }) => id)).toEqual(["b"]);
-          expect(await boat.get("queue/imported/:import")).toBeNull();
-        });
+        await step(
+          "has every kind of queue key, and an interrupted import resumes at its mark",
+          async () => {
+            const names: string[] = recorded.keys.map(({ key }) => key.split("/:")[1] ?? "");
+            const kinds = [...queueKeyKinds, ...(level >= 4 ? level4QueueKeyKinds : [])];
+            expect(kinds.filter((kind) => !names.some((name) => kind.test(name)))).toEqual([]);
+            await using boat = await connect({ nodes, secretFile });
+            const queue = boat.queue("imported");
+            expect(await queue.cancel("a")).toBe(true);
+            await run(["client", "import", join(recording.folder, "queue.jsonl")]);
+            expect((await queue.list({ state: "waiting" })).map(({ id }) => id)).toEqual(["b"]);
+            expect(await boat.get("queue/imported/:import")).toBeNull();
+          },
+        );
 
       await step("has the jobs and the rate limits", async () => {
         await using boat = await connect({ nodes, secretFile });
@@ -186,8 +189,12 @@ describe.each([...recordings])("the files written by $release", (recording) => {
   const backup = parent === undefined ? restore : [...restore, `--store=${parent}`];
 
   test.each([
-    ["the backup is restored with its changes", backup, recorded],
-    ["the backup is restored at its full copy", [...backup, `--at=${fullCopy.revision}`], fullCopy],
+    ["the backup is restored, including its changes", backup, recorded],
+    [
+      "the backup is restored to the revision of its full copy",
+      [...backup, `--at=${fullCopy.revision}`],
+      fullCopy,
+    ],
     [
       "the export is imported",
       ["client", "import", join(recording.folder, "export.jsonl")],

@@ -154,7 +154,7 @@ for (const { commit, version, level } of releases)
 
     test("can be upgraded while applications of both releases are running", async () => {
       await step(
-        "is upgraded node by node, with a rollback, while applications of both releases share their work",
+        "is upgraded node by node, with a rollback, while applications on both releases share the work",
         async () => {
           await using admin = await old.connect({ nodes: url, secretFile, timeoutMs });
           const secret = await admin.createKey("app", { write: ["app/"] });
@@ -218,7 +218,7 @@ for (const { commit, version, level } of releases)
       );
 
       await step(
-        "serves new connections of the old library and the old etcd server afterwards",
+        "still accepts new connections from the old library and the old etcd server",
         async () => {
           await using boat = await old.connect({ nodes: url, secretFile, timeoutMs });
           const lease = await boat.lease({ ttlMs: timeoutMs });
@@ -235,7 +235,7 @@ for (const { commit, version, level } of releases)
       );
 
       await step(
-        "lets the old library, command line and etcd server use the lease of a TTL",
+        "lets the old library, CLI and etcd server use the lease of a key with a TTL",
         async () => {
           await using boat = await old.connect({ nodes: url, secretFile, timeoutMs });
           const client = async (...words: string[]) =>
@@ -264,7 +264,7 @@ for (const { commit, version, level } of releases)
 
       if (hasLowerLevel)
         await step(
-          "is not opened by the old executable or the old embedded node afterwards",
+          "can no longer be opened by the old executable or the old embedded node",
           async () => {
             await cluster.caughtUp(2);
             await cluster.caughtUp(3);

@@ -72,13 +72,16 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
   }
 
   test("can be upgraded, and then works with old clients but not with old nodes", async () => {
-    await step("serves the new library, which says if a call needs a higher level", async () => {
-      await expectAllCallsToWork(connect, "new/");
-      await expectLevelTooLow();
-    });
+    await step(
+      "serves the new library, which reports when a call needs a higher feature level",
+      async () => {
+        await expectAllCallsToWork(connect, "new/");
+        await expectLevelTooLow();
+      },
+    );
 
     await step(
-      "is upgraded node by node, with a rollback, while an old client counts without an error",
+      "is upgraded node by node, with a rollback, while an old client increments a counter without errors",
       async () => {
         await using boat = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
         const counts: number[] = [];
@@ -137,7 +140,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
     );
 
     await step(
-      "has the commands of level 2 afterwards, and still serves the old clients",
+      "supports the level 2 commands afterwards, and still serves old clients",
       async () => {
         await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
         await boat.put("k", "v", { ttlMs: 60_000 });
@@ -157,7 +160,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
     );
 
     await step(
-      "tells the old clients of data that they cannot decode, which the new ones read, watch and back up",
+      "returns an error to old clients for data that they cannot decode, while new clients read, watch and back it up",
       async () => {
         await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
         await using old = await oldLibrary.connect({ nodes: url, secretFile, timeoutMs: 30_000 });
@@ -204,7 +207,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
     );
 
     await step(
-      "is not opened by the old executable afterwards, which changes nothing",
+      "can no longer be opened by the old executable, and the attempt changes nothing",
       async () => {
         await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
         for (const entries of [0, 600]) {
@@ -221,7 +224,7 @@ describe.skipIf(lacksRelease("f6f3598a"))("a cluster running f6f3598a", () => {
     );
 
     await step(
-      "does not add an old node afterwards, but the same one with the new executable",
+      "rejects a new member that runs the old executable, but accepts it with the new one",
       async () => {
         start(4, released.executable);
         const leaderSays = async () =>

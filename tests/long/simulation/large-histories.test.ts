@@ -19,9 +19,14 @@ const base: Mixture = {
 const mixtures: readonly (Partial<Mixture> & { readonly name: string })[] = [
   { name: "few processes, one key", processes: 3 },
   { name: "a hundred processes, one key", processes: 100 },
-  { name: "four times as many, hardly ever two at once", operations: 10_000, rest: 1000 },
-  { name: "many that never return", processes: 20, lostPercent: 30 },
-  { name: "no value written twice, some never return", values: 0, processes: 20, lostPercent: 10 },
+  { name: "four times as many operations, rarely concurrent", operations: 10_000, rest: 1000 },
+  { name: "many operations that never return", processes: 20, lostPercent: 30 },
+  {
+    name: "unique values, and some operations that never return",
+    values: 0,
+    processes: 20,
+    lostPercent: 10,
+  },
   { name: "a hundred keys", keys: 100, processes: 50, lostPercent: 5 },
   { name: "deletes", verbs: ["read", "write", "cas", "delete"], lostPercent: 5 },
   {

@@ -58,25 +58,25 @@ const regressionSeeds = [
   { seed: 17, was: "the same, in the first batch of a journal" },
   {
     seed: 11920,
-    was: "the bit-rot fault treated data as unproven although a batch header after a gap proves it durable",
+    was: "the bit-rot fault treated data as possibly unsynced, although a batch header after a gap proved that it was durable",
   },
   {
     seed: 793,
-    was: "a leader that became the only voter during a heartbeat round answered no more reads",
+    was: "a leader that became the only voter during a heartbeat round stopped answering reads",
   },
-  { seed: 70, was: "a vote went to a corrupted node id, which never campaigns" },
+  { seed: 70, was: "a vote went to a corrupted node ID, which never campaigns" },
   { seed: 201, was: "initial members that lost their data formed a second cluster" },
   {
     seed: 753,
-    was: "a leader outside the core kept its role over faulty links, and one log did not catch up",
+    was: "a leader outside the core stayed leader over faulty links, and one log did not catch up",
   },
   {
     seed: 17981102693992,
-    was: "a client with a long response timeout asked at many addresses that servers had left",
+    was: "a client with a long response timeout tried many addresses that servers no longer used",
   },
   {
     seed: 17981102694504,
-    was: "heartbeats to several addresses of silent servers counted as too many datagrams of an idle cluster",
+    was: "heartbeats to several addresses of unresponsive servers exceeded the datagram limit for an idle cluster",
   },
   {
     seed: 1580317891,
@@ -84,7 +84,7 @@ const regressionSeeds = [
   },
   {
     seed: 1580330028,
-    was: "late batches of a watch counted as those of an older store, and the watch ended",
+    was: "late watch batches were mistaken for batches from an older store, which ended the watch",
   },
   {
     seed: 179816242402014,
@@ -96,7 +96,7 @@ const regressionSeeds = [
   },
   {
     seed: 179816242401678,
-    was: "the checker missed a reset of matchIndex that an acknowledgement followed in the same turn",
+    was: "the checker missed a matchIndex reset that was followed by an acknowledgement in the same turn",
   },
   {
     seed: 179819364511434,
@@ -105,23 +105,23 @@ const regressionSeeds = [
   { seed: 179819622819553, was: "a late vote for its earlier incarnation elected a wiped server" },
   {
     seed: 179823041703813,
-    was: "a request from the instant of the healing was not dropped, and promoted a server that stayed down",
+    was: "a request sent at the instant of healing was not dropped, and promoted a server that stayed down",
   },
   {
     seed: 9317250052,
-    was: "the checker took the retry of a write that a no-op had cancelled for a committed one",
+    was: "the checker treated a retried write as committed although a no-op had cancelled it",
   },
   {
     seed: 1201,
-    was: "a watch took a server with a stopped clock for an older store, and asked no other one",
+    was: "a watch mistook a server with a stopped clock for an older store, and tried no other server",
   },
   {
     seed: 414628856,
-    was: "a follower sent the acknowledgements of a stream to an address that the leader had left",
+    was: "a follower sent stream acknowledgements to the leader's old address",
   },
   {
     seed: 902001109,
-    was: "the checker of real time missed an entry that a leader appended in the turn in which it stepped down",
+    was: "the real-time checker missed an entry that a leader appended in the same turn in which it stepped down",
   },
 ];
 

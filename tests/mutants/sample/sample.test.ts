@@ -74,7 +74,7 @@ test("--since finds new and changed lines, and no line for a removal", () => {
 
 describe("a failure", () => {
   const cases = [
-    ["counts if it comes and goes with the mutant", ["failed", "passed", "failed"], "detected"],
+    ["counts if the test fails only with the mutant", ["failed", "passed", "failed"], "detected"],
     ["counts if the test hangs only with the mutant", ["hung", "passed", "hung"], "detected"],
     ["does not count if the test is broken", ["failed", "failed"], "survived"],
     ["does not count if the test is flaky", ["failed", "passed", "passed"], "survived"],

@@ -17,7 +17,7 @@ test("node-cron: only one instance executes each run, even if another instance a
 
 test.each([
   ["the first one to ask", true],
-  ["not the first one", false],
+  ["not the first one to ask", false],
 ])(
   "node-cron: an instance whose response was lost still finds out that it was %s",
   async (_, isFirst) => {

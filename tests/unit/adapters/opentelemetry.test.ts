@@ -135,7 +135,11 @@ test.each([
     continued("request > send q"),
   ],
   ["a delay", (q) => q.add(0, { delayMs: 1 }), linked("request > send q")],
-  ["a moment", (q) => q.add(0, { runAt: t.cluster.timeOfDay + 100 }), linked("request > send q")],
+  [
+    "a fixed start time",
+    (q) => q.add(0, { runAt: t.cluster.timeOfDay + 100 }),
+    linked("request > send q"),
+  ],
   [
     "reschedule",
     async (q) => q.reschedule((await q.add(0)).id, { delayMs: 100 }),
@@ -296,7 +300,7 @@ test("a transaction that adds a traced job is retried after a conflict and adds 
 });
 
 test.each([
-  ["after its end", () => stop()],
+  ["after it is stopped", () => stop()],
   ["without a provider", () => trace.disable()],
 ])(
   "the instrumentation stores no trace context and sends no extra request %s",

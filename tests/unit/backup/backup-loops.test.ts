@@ -110,57 +110,67 @@ const due = { isFullDue: true };
 const withFile = { ...due, neededFiles: () => [{ name: "file" }] };
 
 test.each([
-  ["a listing takes 1 % of the time", { list: [30] }, {}, { list: [2000, 5100] }],
+  ["listing uses 1% of the time", { list: [30] }, {}, { list: [2000, 5100] }],
   ["a slow listing is repeated after 10 s", { list: [200] }, {}, { list: [2000, 12_200] }],
   [
-    "a listing after a failure does not count as slow",
+    "a listing after a failure is not treated as slow",
     { list: [down, 200] },
     {},
     { list: [2000, 3000, 5200] },
   ],
   ["a failed write is followed by a listing", { store: [[50, down]] }, {}, { list: [100] }],
   [
-    "a slow write that has failed is repeated at once",
+    "a slow write that fails is retried immediately",
     { store: [[2000, down]] },
     {},
     { store: [0, 2000] },
   ],
-  ["the users take 10 % of the time", { saveAccess: [30] }, {}, { saveAccess: [0, 300] }],
-  ["slow users are read after 10 s", { saveAccess: [2000] }, {}, { saveAccess: [0, 10_000] }],
-  ["a failed step is repeated after 1 s", { fetch: [[500, down]] }, {}, { fetch: [0, 1000] }],
+  ["saving the users uses 10% of the time", { saveAccess: [30] }, {}, { saveAccess: [0, 300] }],
   [
-    "a failed removal is repeated",
+    "if reading the users is slow, they are read again after 10 s",
+    { saveAccess: [2000] },
+    {},
+    { saveAccess: [0, 10_000] },
+  ],
+  ["a failed step is retried after 1 s", { fetch: [[500, down]] }, {}, { fetch: [0, 1000] }],
+  [
+    "a failed removal is retried",
     { removeObsolete: [down] },
     due,
     { removeObsolete: [0, 1000], writeFull: [100] },
   ],
   [
-    "failed copies take 25 % of the time",
+    "failing full copies use 25% of the time",
     { writeFull: [[500, down]] },
     due,
     { writeFull: [100, 2100] },
   ],
   [
-    "a slow copy is repeated after 10 s",
+    "a slow full copy that fails is retried after 10 s",
     { writeFull: [[3000, down]] },
     due,
     { writeFull: [100, 10_100] },
   ],
-  ["a copy waits for the users", { saveAccess: [[250, down]] }, due, { writeFull: [300] }],
   [
-    "a copy waits for room",
+    "a full copy waits until the users are saved",
+    { saveAccess: [[250, down]] },
+    due,
+    { writeFull: [300] },
+  ],
+  [
+    "a full copy waits until obsolete files are removed",
     { removeObsolete: [250] },
     due,
     { writeFull: [300], removeObsolete: [0, 350] },
   ],
   [
-    "files are read first",
+    "existing files are verified first",
     { verify: [250] },
     withFile,
     { verify: [0], removeObsolete: [300], writeFull: [350] },
   ],
   [
-    "files with a gap are not read",
+    "files with a gap are not verified",
     {},
     { ...withFile, isCovered: false },
     { verify: [], removeObsolete: [100] },
@@ -206,7 +216,7 @@ test.each([
   ["a restore", new RestoreMarkError(), true, true],
   ["wrong credentials", new TargetError("list", "b", new RefusedError("no")), false, true],
   ["a wrong key", failure("not-permitted"), false, true],
-  ["another store", other, false, false],
+  ["a different store", other, false, false],
   ["a bug", new Error("bug"), false, false],
 ])(
   "the backup retries or stops as appropriate for %s, both at startup and later",
@@ -228,9 +238,9 @@ test.each(["no-leader", "no-quorum", "no-answer", "busy"])(
 
 test.each([
   ["is replaced", new StoreChangedError(), false, [0, 100, 1100, 2100, 2100]],
-  ["is another one", other, false, [0, 100, 1100, 2100, 2100]],
-  ["is another one, until an abort", other, true, [0, 100, 1100]],
-  ["has met a bug", new Error("bug"), false, [0, 100]],
+  ["turns out to be a different store", other, false, [0, 100, 1100, 2100, 2100]],
+  ["turns out to be a different store, if the backup is aborted", other, true, [0, 100, 1100]],
+  ["triggers a bug", new Error("bug"), false, [0, 100]],
 ])(
   "the number of attempts to save the remaining changes is limited for a store that %s",
   async (_, error, aborts, times) => {
@@ -243,10 +253,10 @@ test.each([
 );
 
 test.each([
-  ["a new store is waited for", 7, other, true],
-  ["a store without an id ends the backup", 0, other, false],
-  ["an older store ends the backup", 7, new OlderStoreError({}, {}), false],
-  ["a bug ends the backup", 7, new Error("bug"), false],
+  ["the backup waits for a new store", 7, other, true],
+  ["a store without an ID stops the backup", 0, other, false],
+  ["an older store stops the backup", 7, new OlderStoreError({}, {}), false],
+  ["a bug stops the backup", 7, new Error("bug"), false],
 ])("after the store is replaced, %s", async (_, id, error, waits) => {
   const plan = { fetch: [new StoreChangedError()], saveAccess: [down], open: [0, error] };
   const { follow, backup, time, at } = create(plan, { id });

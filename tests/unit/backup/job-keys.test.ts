@@ -16,7 +16,7 @@ const real = (ms) => realTimeMin + ms;
 
 test.each([
   ["a waiting job", [waiting(real(0))], 2000, [waiting(real(3000))]],
-  ["a job before the start of real time", [waiting(real(1))], 9000, [waiting(real(0))]],
+  ["a job from before real time started", [waiting(real(1))], 9000, [waiting(real(0))]],
   ["a running job", [running(real(0), real(1))], 0, [running(real(5000), real(5001))]],
   ["a lease in cluster time", [running(9, 7)], 0, [running(0, 7)]],
   ["a lease with its clock", [queue.clock, running(9, 7)], 0, []],

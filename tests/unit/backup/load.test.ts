@@ -240,7 +240,10 @@ test("a target without a full copy is not a backup", async () => {
 });
 
 const damages = {
-  "is cut": [({ files }, name) => files.set(name, files.get(name).slice(0, -3)), "is damaged"],
+  "is truncated": [
+    ({ files }, name) => files.set(name, files.get(name).slice(0, -3)),
+    "is damaged",
+  ],
   "comes from a different cluster": [
     ({ changes }) => changes(5, [6], { cluster: 8 }),
     /does not belong to this backup.*comes from a different cluster than the full copy/,

@@ -121,7 +121,7 @@ test.each([
   ["silence", silence],
   ["a lost response", lostResponse],
   [
-    "a body that stalls",
+    "a stalled response body",
     () => new Response(new ReadableStream({ start: (to) => to.enqueue("<") })),
   ],
 ] as [string, Fault][])("every kind of request is retried after %s", async (_, fault) => {

@@ -123,7 +123,7 @@ const withBytes = (edit: (bytes: Uint8Array) => Uint8Array) => (result) =>
   answer({ kind: "data", bytes: edit(result.response.answer.bytes) });
 
 test.each([
-  ["does not answer for its snapshot", "snapshot", () => silence],
+  ["does not respond to the snapshot request", "snapshot", () => silence],
   ["does not send a chunk", "chunk", () => silence],
   ["has removed the snapshot", "chunk", () => answer({ kind: "gone" })],
   ["sends a short file", "chunk", withBytes((bytes) => bytes.subarray(0, -1))],

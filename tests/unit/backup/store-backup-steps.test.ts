@@ -112,8 +112,8 @@ test.each([0, 5000])(
 );
 
 test.each([
-  ["another id", { id: 77 }, "store-replaced"],
-  ["the mark of a restore", { restoreMark: {} }, "restore-incomplete"],
+  ["a different ID", { id: 77 }, "store-replaced"],
+  ["a restore mark", { restoreMark: {} }, "restore-incomplete"],
 ])(
   "a store with %s is not read, and data that was already being read is discarded",
   async (_, fields, code) => {
