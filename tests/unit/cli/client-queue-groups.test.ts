@@ -50,6 +50,18 @@ test("a group that floods a queue can be found, capped, paused and cancelled", a
   expect(await queue.groups()).toMatchObject([{ group: "b\x1b", waiting: 1 }]);
 });
 
+test.each(["limits hoks", "limits hoks --running 1"])(
+  "%s fails, and creates no queue",
+  async (line) => {
+    const { run } = await flood();
+    expect(await run(line)).toMatchObject({
+      exit: 1,
+      stderr: expect.stringContaining('error[no-such-queue]: queue "hoks" does not exist'),
+    });
+    expect(await t.boat.count({ prefix: "queue/hoks/" })).toBe(0);
+  },
+);
+
 test.each([
   [
     "cancel hooks --group acme --state waiting",

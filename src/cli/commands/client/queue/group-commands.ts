@@ -3,7 +3,6 @@
  * limits.
  */
 import { parseDuration } from "../../../../base/duration.ts";
-import { keysOfQueue } from "../../../../library/recipes/queue/jobs.ts";
 import { listGroups } from "../../../../library/recipes/queue/queue-groups.ts";
 import {
   type QueueLimits,
@@ -16,14 +15,7 @@ import { countIn, option, parseCount, type ValueType } from "../../../args/flag-
 import { command } from "../../../command.ts";
 import { clientArgs } from "../context.ts";
 import { countNames, formatCountsLine } from "./format-jobs.ts";
-import {
-  name,
-  onlyAsFlag,
-  printDone,
-  warnIfMissing,
-  withKeyCalls,
-  withQueue,
-} from "./queue-calls.ts";
+import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
 
 const groupsCommand = command({
   description: "List the groups of a queue, those with the most waiting and delayed jobs first.",
@@ -100,19 +92,14 @@ const limitsCommand = command({
     "rusty-boat client queue limits hooks --rate none": "",
   },
   run: (call) =>
-    withKeyCalls(call, async (root) => {
+    withQueue(call, async (calls, keys) => {
       const { args, context } = call;
-      const calls = { root, unixMs: Date.now };
-      const keys = keysOfQueue(args.name);
       const changes = Object.entries({
         running: args.running,
         runningPerGroup: args["running-per-group"],
         waitingPerGroup: args["waiting-per-group"],
         rate: args.rate,
       }).filter(([, value]) => value !== undefined);
-      // Limits can be set before a queue has its first job, so an unknown queue name causes only a
-      // warning.
-      const missing = await warnIfMissing(context, root, args.name);
       const merged: Record<string, unknown> = {
         ...(await readLimits(calls, keys, {})),
         ...Object.fromEntries(changes),
@@ -121,7 +108,7 @@ const limitsCommand = command({
         Object.entries(merged).filter(([, value]) => value !== "none"),
       );
       const text = describeLimits({ limits }).join(", ") || "no limits";
-      const fields = { name: args.name, limits, ...missing };
+      const fields = { name: args.name, limits };
       if (changes.length === 0)
         return await context.output.print({
           text: () => text,
