@@ -259,3 +259,15 @@ test("a group stops counting as open when its last job is removed", () => {
   queue.run(remove({ key }));
   expect([before, countOpen()]).toEqual([2, 1]);
 });
+
+test("deleting the delayed run of a schedule wakes the workers for the run behind it", () => {
+  const queue = new Queue();
+  const group = groupOfSchedule("s");
+  const [key] = queue.add([
+    { id: 1, group, delayMs: 1e6 },
+    { id: 2, group },
+  ]);
+  expect([queue.take(9).ids, queue.store.keys.has(keys.wake)]).toEqual([[], false]);
+  queue.run(remove({ key }));
+  expect([queue.store.keys.has(keys.wake), queue.take(9).ids]).toEqual([true, [2]]);
+});

@@ -46,6 +46,8 @@ test.each([
   // The worker starts watching for new jobs only after a request has emptied the queue.
   await t.cluster.advance(50);
   expect(startedAtWatch).toHaveLength(1);
+  if (Object.keys(limits).length > 0)
+    expect(startedAtWatch[0]).toBeGreaterThanOrEqual(jobCount - 100);
 });
 
 test("a worker held back by a limit sends at most one take request per slow job", async () => {

@@ -4,7 +4,11 @@
  */
 import { expect, test } from "bun:test";
 import { stateOf } from "../../../../src/library/recipes/queue/worker/worker-state.ts";
-import { jobsToTake, step } from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
+import {
+  hasOutrunTake,
+  jobsToTake,
+  step,
+} from "../../../../src/library/recipes/queue/worker/worker-steps.ts";
 import { stateWith } from "./worker-states.ts";
 
 test.each([
@@ -95,4 +99,17 @@ test("a suspect job that waits for space lets the next suspect be claimed, and a
     [{ kind: "stopped" }],
     [],
   ]);
+});
+
+test("a worker has outrun its request only when the last of its handlers returns during it", () => {
+  const { state, jobs } = stateWith(["committing", "running", "running"], 3);
+  step(state, { kind: "take-sent" }, 0);
+  const answers = jobs.slice(1).map((job) => {
+    step(state, { kind: "handled", job, waitsForSpace: false }, 1);
+    return hasOutrunTake(state);
+  });
+  expect(answers).toEqual([false, true]);
+  step(state, { kind: "take-failed" }, 2);
+  step(state, { kind: "take-sent" }, 3);
+  expect(hasOutrunTake(state)).toBe(false);
 });
