@@ -51,8 +51,8 @@ test.each([
   ["a key that has expired", true, restored(latest, [{ session: null }])],
   ["a lock", true, restored(latest, [{ "lock/build/0123456789ab": "" }])],
   ["a new key in its first file", false, restored({ ...latest, z: "" })],
-  ["another value", false, restored(latest, [{ a: "2" }])],
-  ["another value with a lease", false, restored(latest, [{ session: "t" }])],
+  ["a different value", false, restored(latest, [{ a: "2" }])],
+  ["a different value with a lease", false, restored(latest, [{ session: "t" }])],
   ["a deleted key", false, restored(latest, [{ a: null }])],
 ])(
   "whether a successor store with %s counts as an unchanged copy: %p",

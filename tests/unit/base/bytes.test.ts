@@ -16,10 +16,10 @@ test("a slice of a large message is a copy", () => {
 
 test.each([
   ["a large buffer", [freedBytesMin, 0, freedBytesMin], true],
-  ["one with a spare byte", [freedBytesMin + 1, 0, freedBytesMin], true],
-  ["a small one", [freedBytesMin - 1, 0, freedBytesMin - 1], false],
-  ["the beginning of a larger one", [freedBytesMin + 2, 0, freedBytesMin], false],
-  ["the end of a larger one", [freedBytesMin + 1, 1, freedBytesMin + 1], false],
+  ["a buffer with one spare byte", [freedBytesMin + 1, 0, freedBytesMin], true],
+  ["a small buffer", [freedBytesMin - 1, 0, freedBytesMin - 1], false],
+  ["the start of a larger buffer", [freedBytesMin + 2, 0, freedBytesMin], false],
+  ["the end of a larger buffer", [freedBytesMin + 1, 1, freedBytesMin + 1], false],
 ])(
   "freeBytes frees only a large buffer that is passed whole: %s %j -> %p",
   (_, [length, from, to], isFreed) => {

@@ -15,29 +15,53 @@ import { fc } from "../../harness/properties.ts";
 import { anySexp } from "./arbitrary.ts";
 
 const cases: readonly (readonly [claim: string, value: Sexp, text: string])[] = [
-  ["plain numbers and texts stand for themselves", tagged("put", "color", 3), '(put "color" 3)'],
+  [
+    "plain numbers and strings are printed as they are",
+    tagged("put", "color", 3),
+    '(put "color" 3)',
+  ],
   ["an empty list", list(), "()"],
   ["a pair", dottedList([symbol("Get")], "k"), '(Get . "k")'],
-  ["a dot before a list is that list", dottedList([symbol("a")], list(symbol("b"), 1)), "(a b 1)"],
-  ["a dot before a pair joins it", dottedList([1], dottedList([2], 3)), "(1 2 . 3)"],
-  ["a dot before nothing is a list", dottedList([1], list()), "(1)"],
+  [
+    "a dotted tail that is a list is merged into the list",
+    dottedList([symbol("a")], list(symbol("b"), 1)),
+    "(a b 1)",
+  ],
+  [
+    "a dotted tail that is a pair is merged into the list",
+    dottedList([1], dottedList([2], 3)),
+    "(1 2 . 3)",
+  ],
+  ["an empty dotted tail gives a plain list", dottedList([1], list()), "(1)"],
   ["quotes and backslashes are escaped", list('a"b\\c'), '("a\\"b\\\\c")'],
-  ["line ends and tabs have short escapes", list("a\nb\tc\rd"), '("a\\nb\\tc\\rd")'],
-  ["letters of any language stay as they are", list("grün 日本 🛶"), '("grün 日本 🛶")'],
-  ["controls are escaped", list("\0\x1b[31m\x7f"), '("\\u{0}\\u{1b}[31m\\u{7f}")'],
-  ["marks that reorder text are escaped", list("a\u202eb\u200b"), '("a\\u{202e}b\\u{200b}")'],
-  ["a single surrogate is escaped", list("\ud83d!"), '("\\u{d83d}!")'],
+  ["newlines and tabs have short escapes", list("a\nb\tc\rd"), '("a\\nb\\tc\\rd")'],
+  ["letters in any script are not escaped", list("grün 日本 🛶"), '("grün 日本 🛶")'],
+  ["control characters are escaped", list("\0\x1b[31m\x7f"), '("\\u{0}\\u{1b}[31m\\u{7f}")'],
+  [
+    "bidirectional control characters are escaped",
+    list("a\u202eb\u200b"),
+    '("a\\u{202e}b\\u{200b}")',
+  ],
+  ["a lone surrogate is escaped", list("\ud83d!"), '("\\u{d83d}!")'],
   ["printable bytes become a string", stringOrBytes(encodeUtf8("blue\n")), '"blue\\n"'],
   ["empty bytes become an empty string", stringOrBytes(new Uint8Array(0)), '""'],
-  ["bytes that are not UTF-8 are hex", stringOrBytes(new Uint8Array([0, 255])), '#x"00ff"'],
-  ["invisible UTF-8 characters are hex", stringOrBytes(encodeUtf8("\ufeffa")), '#x"efbbbf61"'],
   [
-    "a text that is a valid symbol becomes a symbol",
+    "bytes that are not UTF-8 are printed as hex",
+    stringOrBytes(new Uint8Array([0, 255])),
+    '#x"00ff"',
+  ],
+  [
+    "invisible UTF-8 characters are printed as hex",
+    stringOrBytes(encodeUtf8("\ufeffa")),
+    '#x"efbbbf61"',
+  ],
+  [
+    "a string that is a valid symbol is printed as a symbol",
     list(symbolOrString("follower"), symbolOrString("a b")),
     '(follower "a b")',
   ],
-  ["a text of digits becomes a string", symbolOrString("12"), '"12"'],
-  ["minus zero is zero", list(-0), "(0)"],
+  ["a string of digits is quoted", symbolOrString("12"), '"12"'],
+  ["negative zero is printed as zero", list(-0), "(0)"],
 ];
 
 for (const [claim, value, text] of cases) {

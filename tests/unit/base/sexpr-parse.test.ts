@@ -16,12 +16,12 @@ const accepted: readonly (readonly [claim: string, text: string, canonical: stri
   ["the original's Set", '(Set "k" "v")', '(Set "k" "v")'],
   ["the original's Get is a pair", '(Get . "k")', '(Get . "k")'],
   ["the original's Noop", "(Noop)", "(Noop)"],
-  ["blanks, line ends and comments", " ; one\n( a\t; two\r\n b )\n;", "(a b)"],
-  ["a plus sign is an integer's", "+1", "1"],
+  ["whitespace, newlines and comments", " ; one\n( a\t; two\r\n b )\n;", "(a b)"],
+  ["an integer may have a plus sign", "+1", "1"],
   ["leading zeros", "-007", "-7"],
   ["a lone sign is a symbol", "(+ - 1)", "(+ - 1)"],
   ["digits with letters are a symbol", "(1a 5ms 127.0.0.1:7101)", "(1a 5ms 127.0.0.1:7101)"],
-  ["dots inside of a token", "(... .5 a.b)", "(... .5 a.b)"],
+  ["dots inside a token", "(... .5 a.b)", "(... .5 a.b)"],
   [
     "the largest integers",
     "(9007199254740991 -9007199254740991)",
@@ -29,11 +29,11 @@ const accepted: readonly (readonly [claim: string, text: string, canonical: stri
   ],
   ["a dotted list", "(a . (b c))", "(a b c)"],
   ["a dotted pair inside a dotted list", "(a . (b . c))", "(a b . c)"],
-  ["a dot beside brackets", "((a).(b))", "((a) b)"],
+  ["a dot next to parentheses", "((a).(b))", "((a) b)"],
   ["hex escapes", '"\\x41\\u{42}\\u{1F6F6}"', '"AB🛶"'],
-  ["a line end inside of a string", '"a\nb"', '"a\\nb"'],
+  ["a newline inside a string", '"a\nb"', '"a\\nb"'],
   ["upper-case hex bytes", '#x"00FF"', '#x"00ff"'],
-  ["values need no blank between brackets and strings", '(a"b"(c)"d")', '(a "b" (c) "d")'],
+  ["no whitespace is needed around parentheses and strings", '(a"b"(c)"d")', '(a "b" (c) "d")'],
 ];
 
 for (const [claim, text, canonical] of accepted) {

@@ -343,7 +343,11 @@ describe("client import", () => {
     ["a line that is not JSON", `${lines}nonsense\n`, "line 3 is not a JSON object"],
     ["a key that is a number", `${lines}{"key":7,"value":""}\n`, 'line 3 has no "key"'],
     ["an empty key", `${lines}{"key":"","value":""}\n`, "line 3 is invalid"],
-    ["bytes that are not base 64", `{"key":"k","value":{"b64":"?"}}\n`, 'line 1 has no "value"'],
+    [
+      "bytes that are not valid base64",
+      `{"key":"k","value":{"b64":"?"}}\n`,
+      'line 1 has no "value"',
+    ],
     [
       "an unknown version",
       '{"export":"rusty-boat","version":2}\n',

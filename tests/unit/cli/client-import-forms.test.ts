@@ -147,8 +147,8 @@ test("etcd records that are already decoded are imported as text, with a warning
 });
 
 test.each([
-  ["an object with a field toString", '{"toString":0}'],
-  ["a deep array", `${"[".repeat(100_000)}${"]".repeat(100_000)}`],
+  ["an object with a toString field", '{"toString":0}'],
+  ["a deeply nested array", `${"[".repeat(100_000)}${"]".repeat(100_000)}`],
 ])("%s in a revision or flags field is ignored", async (_, field) => {
   const records = [
     `{"header":{"revision":${field}}}`,

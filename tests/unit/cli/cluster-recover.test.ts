@@ -56,7 +56,12 @@ test.each([
   ["2 of 4 voters and a learner", false, membersOf(upTo(4), { learners: [5] }), [1, 2, 5]],
   ["half of the old voters", false, membersOf(upTo(3), { outgoing: upTo(4) }), [1, 2]],
   ["half of the new voters", false, membersOf(upTo(4), { outgoing: upTo(3) }), [1, 2]],
-  ["most old and new voters", true, membersOf(upTo(4), { outgoing: upTo(3) }), [1, 2, 4]],
+  [
+    "most of the old and most of the new voters",
+    true,
+    membersOf(upTo(4), { outgoing: upTo(3) }),
+    [1, 2, 4],
+  ],
 ])("whether the logs of %s form a majority: %p", async (_, hasMajority, members, readable) => {
   using old = Folder.of(...readable.map((node) => logOf(node, members)));
   const { stdout } = await recover(old, "--dry-run");

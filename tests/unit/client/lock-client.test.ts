@@ -161,8 +161,11 @@ describe("a lock client", () => {
 
   test.each<[string, RequestResult]>([
     ["there are too many leases", committed({ kind: "lease-limit", of: "leases" })],
-    ["it is invalid", { ...rejected, reason: { kind: "invalid", problem: "key-too-long" } }],
-    ["a node refuses it", { ...rejected, reason: { kind: "refused", refusal: "malformed" } }],
+    [
+      "the request is invalid",
+      { ...rejected, reason: { kind: "invalid", problem: "key-too-long" } },
+    ],
+    ["a node rejects it", { ...rejected, reason: { kind: "refused", refusal: "malformed" } }],
   ])("does not retry the enqueue request if %s", (_, result) => {
     const { client } = new Harness().step().respond("put", result);
     expect(client.state).toEqual({ kind: "ended", reason: "refused", result });

@@ -127,11 +127,15 @@ test("all pages are read at the same revision, and entries of locks with longer 
 });
 
 test.each<[string, number, (harness: Harness) => void]>([
-  ["a failed list", lockTiming.retryMs, (harness) => harness.respond("list", rejected)],
-  ["a silent watch", lockTiming.recheckMs, (harness) => harness.list([3, 7])],
-  ["a silent watch far back", 3 * lockTiming.recheckMs, (harness) => harness.list([3, 4, 5, 7])],
+  ["a failed list request", lockTiming.retryMs, (harness) => harness.respond("list", rejected)],
+  ["a watch without events", lockTiming.recheckMs, (harness) => harness.list([3, 7])],
   [
-    "a refused or compacted watch",
+    "a watch without events, far back in the queue",
+    3 * lockTiming.recheckMs,
+    (harness) => harness.list([3, 4, 5, 7]),
+  ],
+  [
+    "a rejected or compacted watch",
     lockTiming.retryMs,
     (harness) => [...harness.list([3, 7]).watches][0]!.onEnded(),
   ],

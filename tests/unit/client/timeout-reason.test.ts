@@ -89,7 +89,7 @@ test("a 1 ms timeout in a new client is reported as too short", () => {
 const down = { kind: "down", port: "silent" } as const;
 
 test.each([
-  ["no node leads", [], null, "no-leader", "no-leader", "know of a leader: 3 of 3"],
+  ["there is no leader", [], null, "no-leader", "no-leader", "know of a leader: 3 of 3"],
   [
     "the followers name a leader that is down",
     [1],

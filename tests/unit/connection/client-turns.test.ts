@@ -78,7 +78,7 @@ test.each([
   ["nothing", () => {}, ["lone"], [50]],
   ["its result", ({ core }) => Object.assign(core, { hasResults: true }), ["lone"], [0]],
   ["a second request", ({ client }) => client.submit({}), [], [0]],
-  ["the close", ({ client }) => client.close(), [], []],
+  ["closing the client", ({ client }) => client.close(), [], []],
 ])(
   "sends the right datagrams and sets the right timers when a lone request is followed by %s",
   async (_, follow, datagrams, delays) => {

@@ -70,8 +70,8 @@ const backupNodes = (access, timeoutMs: number) =>
   new BackupSource({ nodes: access, timeoutMs, throwIfAborted() {} }).servingNodes();
 
 test.each([
-  ["all nodes are far", [4000, 4000, 4000]],
-  ["only the leader is far", [4000, 1, 1]],
+  ["all nodes have high latency", [4000, 4000, 4000]],
+  ["only the leader has high latency", [4000, 1, 1]],
   ["another node is dead", [4000, 4000, Infinity]],
 ])("the leader is reached even if %s", async (_, responseMs) => {
   const { time } = playLinks(...responseMs);

@@ -27,7 +27,11 @@ test.each([
   ["a second node with a port", ["free"], { ...served, id: 3, hasPort: true, machine: null }],
   ["the executable", ["no-socket"], null],
   ["no process", ["free", "free"], unserved("which no application has open")],
-  ["a node that starts", [says({})], unserved("whose application is suspended or still starting")],
+  [
+    "a node that is still starting",
+    [says({})],
+    unserved("whose application is suspended or still starting"),
+  ],
 ])("the CLI detects that a folder is held by %s", async (_, answers, expected) => {
   const { time, access, states } = folder(answers);
   access.hasPort = expected?.hasPort;

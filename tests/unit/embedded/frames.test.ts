@@ -51,12 +51,12 @@ const { messageBytesMax, waitingBytesMax } = frameLimits;
 
 test.each([
   ["the longest message", header(messageBytesMax, 0), false],
-  ["a longer message", header(messageBytesMax + 1, 0), true],
+  ["a message that is too long", header(messageBytesMax + 1, 0), true],
   ["the longest batch", header(waitingBytesMax, 1), false],
-  ["a longer batch", header(waitingBytesMax + 1, 1), true],
+  ["a batch that is too long", header(waitingBytesMax + 1, 1), true],
   ["an empty frame", header(0, 0), true],
   ["an unknown kind", header(1, 2), true],
-  ["a message that is no JSON", Buffer.concat([header(1, 0), Buffer.from("{")]), true],
+  ["a message that is not JSON", Buffer.concat([header(1, 0), Buffer.from("{")]), true],
 ])("the stream is closed only if a frame is invalid: %s (case %#)", (_, bytes, isClosed) => {
   const { socket, frames } = open();
   frames.onDatagrams = () => {};

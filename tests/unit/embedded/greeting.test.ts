@@ -21,7 +21,7 @@ test.each([
   ["is suspended", [closes, closes, silent], "free", 250, "closed closed closed"],
   ["closes two connections", [closes, closes], "serving", 0, "closed closed open"],
   ["sends no valid hello", badHellos, "unshared", 0, "closed closed closed"],
-  ["may not be reached", [new Error("EACCES")], "permission", 0, ""],
+  ["denies access", [new Error("EACCES")], "permission", 0, ""],
 ])("the search for a folder's owner handles a process that %s", async (_, answers, ...expected) => {
   const { time, states } = folder(answers);
   const found = await time.finish(findServingProcess(place, AbortSignal.timeout(250)));

@@ -91,9 +91,9 @@ test.each(["runs", "restarts"])(
 );
 
 test.each([
-  ["before the start", 0, [], false],
-  ["before the admission", 1, ["waits"], false],
-  ["with the admission", 1, [], true],
+  ["before it starts", 0, [], false],
+  ["before it is admitted", 1, ["waits"], false],
+  ["just as it is admitted", 1, [], true],
 ])("stopping the node %s prevents any further start", async (_, count, starts, hasStarted) => {
   const { node, handles, ended } = hold({}, starts);
   if (count === 0) await expect(node.stop()).resolves.toBeUndefined();

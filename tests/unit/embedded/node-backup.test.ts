@@ -152,8 +152,8 @@ const bothReads = ["linearizable 1500", "stale 5000"];
 
 test.each([
   ["succeeds", [], bothReads.slice(0, 1), []],
-  ["has a bug", [new Error("bug")], bothReads.slice(0, 1), ["bug"]],
-  ["is refused", [failure("denied")], bothReads.slice(0, 1), ["denied (r)"]],
+  ["hits a bug", [new Error("bug")], bothReads.slice(0, 1), ["bug"]],
+  ["is denied", [failure("denied")], bothReads.slice(0, 1), ["denied (r)"]],
   ["finds no leader", [away], bothReads, []],
   ["is behind the target", [away, new OlderStoreError({}, {})], bothReads, []],
   ["fails twice", [away, new Error("down")], bothReads, ["down"]],

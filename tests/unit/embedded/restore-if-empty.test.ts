@@ -194,14 +194,14 @@ test("`open` waits while the store is unreadable, and logs the reason", async ()
 test.each([
   ["has files in the target", { identity, revision: 2 }, [saved(9), saved(5)], true],
   ["has no backup anywhere", { identity, revision: 2 }, [], true],
-  ["had no id", { identity: { ...identity, unnamedUntil: 2 }, revision: 2 }, [saved(0)], true],
+  ["once had no ID", { identity: { ...identity, unnamedUntil: 2 }, revision: 2 }, [saved(0)], true],
   [
-    "always had one",
+    "always had an ID",
     { identity: { ...identity, unnamedUntil: 1 }, revision: 2 },
     [saved(0)],
     false,
   ],
-  ["is another one", { identity, revision: 2 }, [saved(9)], false],
+  ["is not the one in the backup", { identity, revision: 2 }, [saved(9)], false],
   ["is new", { identity, revision: 1 }, [saved(5)], false],
   ["is being restored", { identity: { ...identity, restoreMark: "" }, revision: 2 }, [], false],
   ["does not respond", null, [saved(0)], false],

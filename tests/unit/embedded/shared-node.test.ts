@@ -240,7 +240,7 @@ const unshared = `node 3 is already running on /d: its process cannot share it, 
 
 test.each([
   ["different options", { welcome: { access: withPort } }, otherOptions],
-  ["no support for guests", { found: "unshared" }, unshared],
+  ["no support for sharing", { found: "unshared" }, unshared],
 ])(
   "a client rejects a node with %s, both on its first connection and on a reconnect",
   async (_, change, message) => {

@@ -34,7 +34,7 @@ const lackOf = (catalogs, currentRevision = async () => 20) =>
 test.each([
   ["its own files", [parent, saved(2, 1, 20)], null],
   [
-    "its later files",
+    "its own files, up to a later revision",
     [saved(2, 1, 21)],
     "the backup has revision 21, and the folder is at revision 20",
   ],

@@ -82,7 +82,7 @@ const addresses = [
 ];
 
 test.each([
-  ["is alone", {}, [serving({ cluster: 7, hasPort: false, hasPeers: false })]],
+  ["is the only member", {}, [serving({ cluster: 7, hasPort: false, hasPeers: false })]],
   [
     "has peers",
     { config: withPort, members: [1, 2] },
@@ -103,9 +103,9 @@ test.each([
     { task: { cluster: 7 }, files: ["node2.log"] },
     [failed({ details: { code: "folder-lost" } })],
   ],
-  ["finds its folder held", { error: held }, [failed({ message: "/d is held" })]],
+  ["finds its folder locked", { error: held }, [failed({ message: "/d is held" })]],
   [
-    "may share its folder",
+    "finds its folder locked and may share it",
     { error: held, task: { isShared: true } },
     [{ kind: "ready", result: { kind: "held", node: 1 } }, stopped],
   ],
@@ -170,14 +170,14 @@ test.each([
   ["an unknown level", { level: null }, false, true],
   ["an old level and peers", { level: 2, config: withPort, members: [1, 2] }, false, true],
   ["an old level", { level: 2 }, true, true],
-  ["a level that is undecided", { level: 2, raised: never }, true, false],
+  ["a level upgrade that is still pending", { level: 2, raised: never }, true, false],
   [
-    "a take-over",
+    "a takeover",
     { level: 2, raised: never, task: { cluster: 7 }, files: ["node1.log"] },
     true,
     true,
   ],
-  ["no admission", { admitted: never }, false, false],
+  ["a pending admission", { admitted: never }, false, false],
 ])(
   "the worker decides whether to raise the level and to serve before it is stopped, for a node with %s",
   async (_, given, raises, serves) => {

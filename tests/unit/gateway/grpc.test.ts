@@ -82,8 +82,8 @@ const gzip = { "grpc-encoding": "gzip" };
 describe("a put", () => {
   test.each<[string, Record<string, string>, Uint8Array]>([
     ["with gzip", gzip, zipped],
-    ["that announces gzip and does not use it", gzip, plain],
-    ["with a subtype", { "content-type": "application/grpc+proto" }, plain],
+    ["that announces gzip but does not use it", gzip, plain],
+    ["with a content subtype", { "content-type": "application/grpc+proto" }, plain],
     ["with the longest timeout", { "grpc-timeout": "99999999H" }, plain],
     ["with a second message", {}, Buffer.concat([plain, plain])],
     ["with the beginning of a second message", {}, Buffer.concat([plain, Buffer.alloc(2)])],

@@ -29,9 +29,9 @@ function namesIn(decoder: HeaderDecoder): string {
 
 test.each([
   ["three small entries fit", [], "cba"],
-  ["a fourth one evicts the oldest", added("d"), "dcb"],
-  ["a large one evicts several", added("d", "x".repeat(30)), "dc"],
-  ["a smaller table evicts several", resized(40), "c"],
+  ["a fourth entry evicts the oldest", added("d"), "dcb"],
+  ["a large entry evicts several", added("d", "x".repeat(30)), "dc"],
+  ["shrinking the table evicts several entries", resized(40), "c"],
 ])("in a table of 100 bytes, %s", (_, block, names) => {
   const decoder = new HeaderDecoder();
   decoder.decode(Uint8Array.from([resized(100), added("a"), added("b"), added("c")].flat()));

@@ -129,13 +129,13 @@ const failsOpen = (code: string) => `open 3, cancel, ${fails(code, 1)}`;
 const headersOf = (bytes: number) => encodeHeaders({ ...required, x: "x".repeat(bytes - 157) });
 
 const conversations = {
-  "4.1 an unknown type is ignored": [[frame(99, 255, 7, "?")], ""],
+  "4.1 an unknown frame type is ignored": [[frame(99, 255, 7, "?")], ""],
   "4.1 the reserved bit is ignored": [
     [open(2 ** 31 + 1), frame("DATA", 0, 1, "a")],
     "open 3, data 1",
   ],
   "4.2 the largest frame": [[frame(99, 0, 0, zeros(16_384))], ""],
-  "4.2 a larger frame": [[frame(99, 0, 0, zeros(16_385))], fails("size")],
+  "4.2 a frame that is too large": [[frame(99, 0, 0, zeros(16_385))], fails("size")],
   "4.3 headers that cannot be decoded": [
     [frame("HEADERS", endHeaders, 1, [0xbe])],
     fails("compression"),
@@ -143,11 +143,11 @@ const conversations = {
   "5.1 DATA on an idle stream": [[open(1), frame("DATA", 0, 3)], failsOpen("protocol")],
   "5.1 RST on an idle stream": [[frame("RST", 0, 1, u32(8))], fails("protocol")],
   "5.1 WINDOW on an idle stream": [[window(1, 1)], fails("protocol")],
-  "5.1 DATA after the end": [
+  "5.1 DATA after the end of the stream": [
     [open(1, endStream), frame("DATA", 0, 1), frame("DATA", 0, 1)],
     "open 3, end, cancel, RST 1 closed, RST 1 closed",
   ],
-  "5.1 HEADERS after the end": [
+  "5.1 HEADERS after the end of the stream": [
     [open(1, endStream), open(1, endStream)],
     `open 3, end, cancel, ${fails("protocol", 1)}`,
   ],
@@ -162,8 +162,8 @@ const conversations = {
     "open 3, cancel, RST 1 closed",
   ],
   "5.1 HEADERS after RST": [[open(1), frame("RST", 0, 1, u32(8)), open(1)], failsOpen("closed")],
-  "5.1.1 an even stream": [[open(2)], fails("protocol")],
-  "5.1.1 a lower stream": [[open(3), open(1)], `open 3, cancel, ${fails("closed", 3)}`],
+  "5.1.1 an even stream ID": [[open(2)], fails("protocol")],
+  "5.1.1 a decreasing stream ID": [[open(3), open(1)], `open 3, cancel, ${fails("closed", 3)}`],
   "5.4.1 nothing is read after an error": [
     [Buffer.concat([open(2), open(3)]), open(5)],
     fails("protocol"),
@@ -178,18 +178,18 @@ const conversations = {
     "open 3, data 3, data 0, end",
   ],
   "6.1 too much padding": [[open(1), frame("DATA", padded, 1, [2, 0])], failsOpen("protocol")],
-  "6.1 no length of the padding": [[open(1), frame("DATA", padded, 1)], failsOpen("protocol")],
+  "6.1 a missing pad length": [[open(1), frame("DATA", padded, 1)], failsOpen("protocol")],
   "6.2 padding and priority": [
     [frame("HEADERS", endHeaders | padded | priority, 1, [3], zeros(5), block, zeros(3))],
     "open 3",
   ],
   "6.3 PRIORITY": [[frame("PRIORITY", 0, 9, zeros(5))], ""],
   "6.3 PRIORITY without a stream": [[frame("PRIORITY", 0, 0, zeros(5))], fails("protocol")],
-  "6.3 PRIORITY of another size": [[frame("PRIORITY", 0, 1, zeros(4))], fails("size")],
-  "6.4 RST of another size": [[open(1), frame("RST", 0, 1, zeros(5))], failsOpen("size")],
+  "6.3 PRIORITY with the wrong size": [[frame("PRIORITY", 0, 1, zeros(4))], fails("size")],
+  "6.4 RST with the wrong size": [[open(1), frame("RST", 0, 1, zeros(5))], failsOpen("size")],
   "6.5 an acknowledgement": [[frame("SETTINGS", ack, 0)], ""],
   "6.5 an acknowledgement with settings": [[frame("SETTINGS", ack, 0, zeros(6))], fails("size")],
-  "6.5 SETTINGS of a stream": [[frame("SETTINGS", 0, 1)], fails("protocol")],
+  "6.5 SETTINGS on a stream": [[frame("SETTINGS", 0, 1)], fails("protocol")],
   "6.5 a truncated setting": [[frame("SETTINGS", 0, 0, zeros(7))], fails("size")],
   "6.5 an invalid second setting": [
     [frame("SETTINGS", 0, 0, [0, 9], u32(0), [0, 2], u32(2))],
@@ -213,14 +213,14 @@ const conversations = {
     ]),
   ),
   "6.6 PUSH": [[frame("PUSH", 0, 1, u32(2))], fails("protocol")],
-  "6.7 an answer to no ping": [[frame("PING", ack, 0, "stopping")], ""],
-  "6.7 PING of a stream": [[frame("PING", 0, 1, zeros(8))], fails("protocol")],
-  "6.7 PING of another size": [[frame("PING", 0, 0, zeros(7))], fails("size")],
+  "6.7 an unsolicited PING acknowledgement": [[frame("PING", ack, 0, "stopping")], ""],
+  "6.7 PING on a stream": [[frame("PING", 0, 1, zeros(8))], fails("protocol")],
+  "6.7 PING with the wrong size": [[frame("PING", 0, 0, zeros(7))], fails("size")],
   "6.8 GOAWAY": [[frame("GOAWAY", 0, 0, zeros(8)), open(1)], "open 3"],
-  "6.8 GOAWAY of a stream": [[frame("GOAWAY", 0, 1, zeros(8))], fails("protocol")],
-  "6.9 WINDOW of another size": [[frame("WINDOW", 0, 0, zeros(3))], fails("size")],
-  "6.9 no increment for the connection": [[window(0, 0)], fails("flow-control")],
-  "6.9 no increment for a stream": [
+  "6.8 GOAWAY on a stream": [[frame("GOAWAY", 0, 1, zeros(8))], fails("protocol")],
+  "6.9 WINDOW with the wrong size": [[frame("WINDOW", 0, 0, zeros(3))], fails("size")],
+  "6.9 a zero increment for the connection": [[window(0, 0)], fails("flow-control")],
+  "6.9 a zero increment for a stream": [
     [open(1), window(1, 0), frame("DATA", 0, 1)],
     "open 3, cancel, RST 1 protocol, RST 1 closed",
   ],
@@ -228,18 +228,24 @@ const conversations = {
     [open(1), window(0, windowMax - 65_535), window(1, windowMax - 65_535)],
     "open 3",
   ],
-  "6.9.1 too much for the connection": [[window(0, windowMax - 65_534)], fails("flow-control")],
-  "6.9.1 too much for a stream": [
+  "6.9.1 an overflow of the connection window": [
+    [window(0, windowMax - 65_534)],
+    fails("flow-control"),
+  ],
+  "6.9.1 an overflow of a stream window": [
     [open(1), window(1, windowMax - 65_534)],
     "open 3, cancel, RST 1 flow-control",
   ],
   "6.9.1 half of the window is used": [[open(1), data(1, 2 << 20)], "open 3"],
-  "6.9.1 more than half is used": [
+  "6.9.1 more than half of the window is used": [
     [open(1), open(3), data(3, 100), data(1, 2 << 20), data(1, 200), data(1, 300)],
     "open 3, open 3, WINDOW 0 2097252, WINDOW 1 2097352",
   ],
-  "6.10 headers in parts": [[continued(1, block, 7), frame("DATA", 0, 1)], "open 3, data 0"],
-  "6.10 the end of the stream in the first part": [
+  "6.10 headers split across frames": [
+    [continued(1, block, 7), frame("DATA", 0, 1)],
+    "open 3, data 0",
+  ],
+  "6.10 END_STREAM on the first frame of split headers": [
     [
       frame("HEADERS", endStream, 1),
       frame("CONTINUATION", 0, 1, block),
@@ -247,12 +253,15 @@ const conversations = {
     ],
     "open 3, end",
   ],
-  "6.10 CONTINUATION alone": [[frame("CONTINUATION", endHeaders, 1, block)], fails("protocol")],
-  "6.10 CONTINUATION of another stream": [
+  "6.10 CONTINUATION without HEADERS": [
+    [frame("CONTINUATION", endHeaders, 1, block)],
+    fails("protocol"),
+  ],
+  "6.10 CONTINUATION on a different stream": [
     [frame("HEADERS", 0, 1), frame("CONTINUATION", endHeaders, 3, block)],
     fails("protocol"),
   ],
-  "6.10 another frame between the parts": [
+  "6.10 another frame in the middle of split headers": [
     [frame("HEADERS", 0, 1), frame(99, 0, 1)],
     fails("protocol"),
   ],
@@ -274,8 +283,11 @@ const conversations = {
   "8.3.1 an empty path": [[open(1, 0, { ":path": "" })], "RST 1 protocol"],
   "8.3.1 an empty authority": [[open(1, 0, { ":authority": "" })], "open 4"],
   "10.5.1 the largest headers": [[continued(1, headersOf(64 << 10))], "open 4"],
-  "10.5.1 larger headers": [[continued(1, headersOf((64 << 10) + 1))], "RST 1 size"],
-  "10.5.1 a block without an end": [[continued(1, headersOf(257 << 10))], fails("protocol")],
+  "10.5.1 headers that are too large": [[continued(1, headersOf((64 << 10) + 1))], "RST 1 size"],
+  "10.5.1 a header block that is far too large": [
+    [continued(1, headersOf(257 << 10))],
+    fails("protocol"),
+  ],
 };
 
 test.each(Object.entries(conversations))(

@@ -67,11 +67,11 @@ describe("a message", () => {
   });
 
   test.each([
-    ["an integer as bytes", "0a0101"],
-    ["a message as an integer", "1801"],
-    ["an integer as bytes, in an inner message", "1a030a0101"],
-    ["a text that is not in UTF-8", "1201ff"],
-    ["an inner message that ends in a field", "1a010801"],
+    ["an integer encoded as bytes", "0a0101"],
+    ["a message encoded as an integer", "1801"],
+    ["an integer encoded as bytes in a nested message", "1a030a0101"],
+    ["a string that is not valid UTF-8", "1201ff"],
+    ["a nested message that ends in the middle of a field", "1a010801"],
   ])("is rejected if it contains %s", (_, hex) => {
     expect(() => decode(hex)).toThrow(DecodeError);
   });

@@ -8,9 +8,9 @@ import { listenerCount, ManualClock } from "./support.ts";
 afterEach(restoreStubs);
 
 test.each([
-  ["its time", ({ clock }) => clock.advance(70), false],
+  ["its timer", ({ clock }) => clock.advance(70), false],
   ["its signal", ({ aborting }) => aborting.abort(), false],
-  ["the close", ({ closing }) => closing.abort(), false],
+  ["the client closing", ({ closing }) => closing.abort(), false],
   ["a result", ({ until }) => until.resolve(), true],
   ["an error", ({ until }) => until.reject(), true],
 ])("a sleep ends and cleans up when woken by %s", async (_, end, hasSettled) => {

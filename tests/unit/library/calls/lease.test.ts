@@ -33,25 +33,25 @@ describe("a lease", () => {
 
   const ended = "BoatError lease-lost unknown: lease 7 may have expired";
   test.each([
-    ["its revocation", ({ lease }) => lease[Symbol.asyncDispose](), undefined, 1],
-    ["a disposal", ({ holdings }) => holdings.releaseAll(), ended, 1],
+    ["it is revoked", ({ lease }) => lease[Symbol.asyncDispose](), undefined, 1],
+    ["the client is disposed of", ({ holdings }) => holdings.releaseAll(), ended, 1],
     [
-      "a disposal during its revocation",
+      "the client is disposed of during its revocation",
       ({ holdings, lease }) => Promise.all([lease.revoke(), holdings.releaseAll()]),
       undefined,
       2,
     ],
-    ["the close", ({ closing }) => closing.abort(), ended, 0],
-    ["its TTL", ({ clock }) => clock.advance(clock.delays[0]), ended, 0],
+    ["the client is closed", ({ closing }) => closing.abort(), ended, 0],
+    ["its TTL expires", ({ clock }) => clock.advance(clock.delays[0]), ended, 0],
     [
-      "a refused renewal",
+      "a renewal is rejected",
       ({ renewers: [[renewer, wake]] }) =>
         wake(Object.defineProperty(renewer, "isLost", { value: true })),
       ended,
       0,
     ],
     [
-      "its revocation in another store",
+      "it is revoked after the store was replaced",
       ({ lease, sent }) => {
         sent[0].pin.store = { isReplaced: true };
         return lease.revoke();

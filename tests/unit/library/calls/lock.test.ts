@@ -112,11 +112,15 @@ describe("a lock", () => {
   });
 
   test.each([
-    ["a loss", ({ holder }) => holder.onLost(), lostText],
-    ["an end", ({ holder }) => holder.onEnd({ kind: "lost" }), lostText],
-    ["a close", ({ closing }) => closing.abort(), lostText],
+    ["the lock is reported as lost", ({ holder }) => holder.onLost(), lostText],
     [
-      "a disposal",
+      "the holder ends because the lock was lost",
+      ({ holder }) => holder.onEnd({ kind: "lost" }),
+      lostText,
+    ],
+    ["the client is closed", ({ closing }) => closing.abort(), lostText],
+    [
+      "the client is disposed of",
       ({ holdings }) => holdings.releaseAll(),
       lostText.replace(/lost$/, "released because its client was disposed of"),
     ],

@@ -41,9 +41,12 @@ test.each([
   ["history", (calls) => reads.history(calls, "k", {})],
   ["put", (calls) => writes.put(calls, entry, {})],
   ["delete", (calls) => writes.deleteKeys(calls, "k", {})],
-  ["delete of a revision", (calls) => writes.deleteKeys(calls, "k", { ifRevision: 1 })],
-  ["delete of a range", (calls) => writes.deleteKeys(calls, { from: "k" }, {})],
-  ["delete in parts", (calls) => writes.deleteKeys(calls, { from: "k" }, { inParts: true })],
+  ["a delete with `ifRevision`", (calls) => writes.deleteKeys(calls, "k", { ifRevision: 1 })],
+  ["a range delete", (calls) => writes.deleteKeys(calls, { from: "k" }, {})],
+  [
+    "a delete with `inParts`",
+    (calls) => writes.deleteKeys(calls, { from: "k" }, { inParts: true }),
+  ],
   ["txn", (calls) => transact(calls, { do: [] }, {})],
 ])("%s throws the store's rejection unchanged", async (_, call) => {
   const { code, message } = await errorOf(call(answering(compacted)));
