@@ -16,11 +16,11 @@ async function msOfSkip(cluster: TestCluster): Promise<number> {
 
 const faults: Record<string, (cluster: TestCluster, leader: number) => void> = {
   nothing: () => undefined,
-  "the death of the leader": (cluster, leader) => cluster.kill(leader),
-  "the death of a follower": (cluster, leader) => cluster.kill(others(leader)[0]!),
-  "a pause of the leader": (cluster, leader) => cluster.pause(leader),
-  "a partition of the leader": (cluster, leader) => cluster.partition([leader], others(leader)),
-  "a restart of all nodes": (cluster) => times(3, (at) => cluster.restart(at + 1)),
+  "the leader crashes": (cluster, leader) => cluster.kill(leader),
+  "a follower crashes": (cluster, leader) => cluster.kill(others(leader)[0]!),
+  "the leader is paused": (cluster, leader) => cluster.pause(leader),
+  "the leader is partitioned": (cluster, leader) => cluster.partition([leader], others(leader)),
+  "all nodes restart": (cluster) => times(3, (at) => cluster.restart(at + 1)),
 };
 
 describe.each(Object.entries(faults))("with the injected fault: %s", (_, fault) => {

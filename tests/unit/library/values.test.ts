@@ -42,18 +42,18 @@ test.each<[string, unknown, string]>([
   ["a Map with toJSON", Object.assign(new Map(), { toJSON: () => [1] }), "[1]"],
   ["undefined fields", { a: undefined, b: [undefined] }, '{"b":[null]}'],
   ["an instance with fields", new Point(), '{"x":1}'],
-  ["an instance with a method pipe", Object.assign(new Point(), { pipe() {} }), '{"x":1}'],
-  ["an instance with a method on", Object.assign(new Point(), { on() {} }), '{"x":1}'],
+  ["an instance with a `pipe` method", Object.assign(new Point(), { pipe() {} }), '{"x":1}'],
+  ["an instance with an `on` method", Object.assign(new Point(), { on() {} }), '{"x":1}'],
   ["a function with toJSON", Object.assign(() => 1, { toJSON: () => null }), "null"],
   ["boxed values", [Object(1), Object("a"), Object(true)], '[1,"a",true]'],
-  ["one object twice", [shared, { shared }], '[{"a":1},{"shared":{"a":1}}]'],
+  ["the same object twice", [shared, { shared }], '[{"a":1},{"shared":{"a":1}}]'],
   ["a nested Buffer", [Buffer.of(1)], '[{"type":"Buffer","data":[1]}]'],
   [
-    "objects of another realm",
+    "objects from another realm",
     runInNewContext("({ a: [{}], b: new Date(0) })"),
     '{"a":[{}],"b":"1970-01-01T00:00:00.000Z"}',
   ],
-  ["an ArrayBuffer of another realm", runInNewContext("Uint8Array.of(104, 105).buffer"), "hi"],
+  ["an ArrayBuffer from another realm", runInNewContext("Uint8Array.of(104, 105).buffer"), "hi"],
 ])("a value can be stored: %s", (_, value, text) => expect(stored(value)).toBe(text));
 
 const lossy: readonly (readonly [string, unknown])[] = [

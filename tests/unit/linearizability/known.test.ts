@@ -32,22 +32,22 @@ const registers: readonly {
   readonly verdict: "linearizable" | "not-linearizable";
 }[] = [
   {
-    claim: "a register holds nil at first",
+    claim: "a register initially holds nil",
     history: log("0 :invoke :read nil", "0 :ok :read nil"),
     verdict: "linearizable",
   },
   {
-    claim: "a read after a write has returned sees it",
+    claim: "a read that starts after a write has returned sees that write",
     history: log("0 :invoke :write 1", "0 :ok :write 1", "1 :invoke :read nil", "1 :ok :read nil"),
     verdict: "not-linearizable",
   },
   {
-    claim: "a read beside a write may see either",
+    claim: "a read that is concurrent with a write may see the old or the new value",
     history: log("0 :invoke :write 1", "1 :invoke :read nil", "1 :ok :read nil", "0 :ok :write 1"),
     verdict: "linearizable",
   },
   {
-    claim: "a write that timed out may happen long after it",
+    claim: "a write that timed out may take effect much later",
     history: log(
       ...["0 :invoke :write 1", "0 :info :write :timed-out", "1 :invoke :read nil"],
       ...["1 :ok :read nil", "1 :invoke :read nil", "1 :ok :read 1"],
@@ -55,7 +55,7 @@ const registers: readonly {
     verdict: "linearizable",
   },
   {
-    claim: "but not twice",
+    claim: "a write that timed out cannot take effect twice",
     history: log(
       ...["0 :invoke :write 1", "0 :info :write :timed-out", "1 :invoke :read nil"],
       ...["1 :ok :read 1", "1 :invoke :write 2", "1 :ok :write 2"],
@@ -64,19 +64,20 @@ const registers: readonly {
     verdict: "not-linearizable",
   },
   {
-    claim: "a write that failed has not happened",
+    claim: "a write that failed has no effect",
     history: log("0 :invoke :write 1", "0 :fail :write 1", "1 :invoke :read nil", "1 :ok :read 1"),
     verdict: "not-linearizable",
   },
   {
-    claim: "a compare-and-set is not refused by what it expects",
+    claim: "a compare-and-set cannot fail if the register holds the expected value",
     history: log(
       ...["0 :invoke :write 1", "0 :ok :write 1", "1 :invoke :cas [1 2]", "1 :fail :cas [1 2]"],
     ),
     verdict: "not-linearizable",
   },
   {
-    claim: "one that timed out happens only if it finds what it expects",
+    claim:
+      "a compare-and-set that timed out takes effect only if the register holds the expected value",
     history: log(
       ...[
         "0 :invoke :write 1",
@@ -121,17 +122,17 @@ describe("malformed input is reported with its line number", () => {
   const get = '{:process 0, :type :invoke, :f :get, :key "k", :value nil}';
   const bad: readonly (readonly [string, string, number])[] = [
     ["an empty file", "\n\n", 1],
-    ["a line of something else", `${good}\nhello`, 2],
+    ["an unrelated line", `${good}\nhello`, 2],
     ["an unknown operation", `${good}\nINFO  jepsen.util - 1\t:invoke\t:swap\t1`, 2],
     ["an unknown type", `${good}\n\nINFO  jepsen.util - 1\t:maybe\t:read\tnil`, 3],
     ["a return without a call", `${good}\nINFO  jepsen.util - 1\t:ok\t:read\t1`, 2],
-    ["a return of something else", `${good}\nINFO  jepsen.util - 0\t:ok\t:write\t1`, 2],
-    ["a compare-and-set of one value", "INFO  jepsen.util - 0\t:invoke\t:cas\t3", 1],
-    ["a pair that does not end", "INFO  jepsen.util - 0\t:invoke\t:cas\t[3 4", 1],
-    ["a map that does not end", `${get}\n{:process 1, :type :invoke`, 2],
-    ["a text that does not end", `${get}\n{:process 1, :type :invoke, :f :get, :key "k}`, 2],
+    ["a return that does not match its call", `${good}\nINFO  jepsen.util - 0\t:ok\t:write\t1`, 2],
+    ["a compare-and-set with only one value", "INFO  jepsen.util - 0\t:invoke\t:cas\t3", 1],
+    ["an unterminated pair", "INFO  jepsen.util - 0\t:invoke\t:cas\t[3 4", 1],
+    ["an unterminated map", `${get}\n{:process 1, :type :invoke`, 2],
+    ["an unterminated string", `${get}\n{:process 1, :type :invoke, :f :get, :key "k}`, 2],
     ["an event without a key", `${get}\n{:process 1, :type :invoke, :f :get}`, 2],
-    ["the other notation", `${get}\n${good}`, 2],
+    ["a mix of both notations", `${get}\n${good}`, 2],
   ];
   test.each([...bad])("%s", (_, text, line) => {
     expect(parseHistory(text)).toMatchObject({ kind: "malformed", line });

@@ -89,7 +89,7 @@ test.each<[string, Record<string, string>, number]>([
     totalmem(),
   ],
   [
-    "the limit of a parent",
+    "a limit on its parent cgroup",
     {
       "proc/self/cgroup": "0::/a/b\n",
       "sys/fs/cgroup/a/b/memory.max": "9000\n",
@@ -98,7 +98,7 @@ test.each<[string, Record<string, string>, number]>([
     7000,
   ],
   [
-    "a throttle below its limit",
+    "a throttling threshold below its limit",
     {
       "proc/self/cgroup": "0::/\n",
       "sys/fs/cgroup/memory.max": "5000\n",
@@ -107,7 +107,7 @@ test.each<[string, Record<string, string>, number]>([
     4000,
   ],
   [
-    "version 1 in a container",
+    "cgroup v1 in a container",
     {
       "proc/self/cgroup": "11:cpu:/\n10:memory:/docker/1f\n0::/\n",
       "sys/fs/cgroup/memory/memory.limit_in_bytes": "5000\n",
@@ -121,7 +121,7 @@ test.each<[string, Record<string, string>, number]>([
 test.each([
   ["no cgroups", {}, 0],
   [
-    "version 2, and a limit on its parent",
+    "cgroup v2 and a limit on its parent",
     {
       "proc/self/cgroup": "0::/a/b\n",
       "sys/fs/cgroup/a/b/cpu.stat": "nr_periods 90\nnr_throttled 3\nthrottled_usec 700\n",
@@ -131,7 +131,7 @@ test.each([
     43,
   ],
   [
-    "version 1 in a container",
+    "cgroup v1 in a container",
     {
       "proc/self/cgroup": "11:cpu,cpuacct:/docker/1f\n10:cpuset:/\n",
       "sys/fs/cgroup/cpu/cpu.stat": "nr_periods 90\nnr_throttled 12\n",

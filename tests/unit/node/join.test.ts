@@ -18,19 +18,35 @@ type Case = {
 };
 
 const cases: readonly [claim: string, Case, expected: boolean][] = [
-  ["is promoted as a voter of a committed configuration", { voters: [1, 2, 4] }, true],
-  ["is not promoted before that is committed", { voters: [1, 2, 4], commit: 9 }, false],
-  ["is not promoted as a learner", { voters: [1, 2], learners: [4] }, false],
-  ["is not promoted if it is not a member", { voters: [1, 2] }, false],
-  ["is promoted when the replaced node is removed", { voters: [1, 2, 4], replaces: 3 }, true],
-  ["is not promoted while the replaced node votes", { voters: [1, 3, 4], replaces: 3 }, false],
   [
-    "is not promoted while the replaced node is an outgoing voter",
+    "counts as promoted once it is a voter in a committed configuration",
+    { voters: [1, 2, 4] },
+    true,
+  ],
+  [
+    "does not count as promoted until that configuration is committed",
+    { voters: [1, 2, 4], commit: 9 },
+    false,
+  ],
+  ["does not count as promoted while it is a learner", { voters: [1, 2], learners: [4] }, false],
+  ["does not count as promoted if it is not a member", { voters: [1, 2] }, false],
+  [
+    "counts as promoted once the replaced node is removed",
+    { voters: [1, 2, 4], replaces: 3 },
+    true,
+  ],
+  [
+    "does not count as promoted while the replaced node is a voter",
+    { voters: [1, 3, 4], replaces: 3 },
+    false,
+  ],
+  [
+    "does not count as promoted while the replaced node is an outgoing voter",
     { voters: [1, 2, 4], outgoing: [1, 2, 3], replaces: 3 },
     false,
   ],
   [
-    "is not promoted while the replaced node is a learner",
+    "does not count as promoted while the replaced node is a learner",
     { voters: [1, 2, 4], learners: [3], replaces: 3 },
     false,
   ],

@@ -91,9 +91,9 @@ describe.skipIf(lacks("root", canChangeOwners()))("when running as root", () => 
   });
 
   test.each([
-    ["a volume that a group writes", 0o775, 0o600, userName],
-    ["a volume without a private file of the user", 0o775, 0o644, rootName],
-    ["a folder that only root writes", 0o755, 0o600, rootName],
+    ["a group-writable volume", 0o775, 0o600, userName],
+    ["a volume where the user has no private file", 0o775, 0o644, rootName],
+    ["a folder that only root can write to", 0o755, 0o600, rootName],
     ["a folder that all users share", 0o1777, 0o600, rootName],
   ])(
     "in a folder that root owns, a new file's owner is inferred from the permissions and existing files: %s",

@@ -40,7 +40,7 @@ test("large syncs use the thread pool and do not affect the policy for small syn
 });
 
 test.each([
-  ["a fast disk whose syncs a busy processor prolongs", [0.4, 1.5, 2.5, 4, 1, 12], "inline"],
+  ["a fast disk whose syncs are slowed down by a busy CPU", [0.4, 1.5, 2.5, 4, 1, 12], "inline"],
   ["a disk that is rarely fast", [0.4, ...Array(15).fill(2)], "thread-pool"],
   ["a disk that is often fast, but slow on average", [0.4, 0.4, 20], "thread-pool"],
 ])("chooses the right sync mode for %s", (_, durationsMs, mode) => {

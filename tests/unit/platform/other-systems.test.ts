@@ -214,10 +214,10 @@ onLinux("the parents of a data folder", () => {
 });
 
 test.each([
-  ["both families", ["127.0.0.1", "::1"], "127.0.0.1", "::"],
+  ["both IPv4 and IPv6", ["127.0.0.1", "::1"], "127.0.0.1", "::"],
   ["only IPv4", ["127.0.0.1", "10.0.0.1"], "127.0.0.1", "0.0.0.0"],
   ["only IPv6", ["::1", "fd00::1"], "::1", "::"],
-  ["addresses that it does not tell", [], "127.0.0.1", "::"],
+  ["no known addresses", [], "127.0.0.1", "::"],
 ])("chooses the loopback and wildcard hosts for a machine with %s", (_, own, loopback, all) => {
   expect([loopbackHost(own), hostToBind("localhost", own), hostToReach("::", own)]).toEqual(
     Array(3).fill(loopback),

@@ -103,10 +103,14 @@ describe("an entry", () => {
     ["kind 0", command, (bytes) => bytes.fill(0, 18, 19)],
     ["an unknown kind", command, (bytes) => bytes.fill(4, 18, 19)],
     ["a reserved byte that is not 0", command, (bytes) => bytes.fill(1, 19, 20)],
-    ["a body beyond the limit", command, (b) => writeU32(b, 20, entryLimits.bodyBytesMax + 1)],
+    [
+      "a body that exceeds the limit",
+      command,
+      (b) => writeU32(b, 20, entryLimits.bodyBytesMax + 1),
+    ],
     ["a noop with a body", command, (bytes) => bytes.fill(1, 18, 19)],
     ["node 0", configuration, (bytes) => writeU16(bytes, 30, 0)],
-    ["ids that do not ascend", configuration, (bytes) => writeU16(bytes, 32, 1)],
+    ["IDs that are not in ascending order", configuration, (bytes) => writeU16(bytes, 32, 1)],
     ["a voter count that is too large", configuration, (bytes) => writeU16(bytes, 24, 3)],
     ["a voter count that is too small", configuration, (bytes) => writeU16(bytes, 24, 1)],
     [

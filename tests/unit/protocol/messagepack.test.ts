@@ -15,9 +15,9 @@ const library = new Packr({ useRecords: false, moreTypes: false });
 const bytes = (hex: string): Uint8Array => fromHex(hex.replaceAll(" ", ""))!;
 
 const malformed: readonly (readonly [string, string])[] = [
-  ["the definition of a record", "91 d4 72 40 91 a1 61 01"],
-  ["the definition of a record, two bytes wide", "91 d5 72 40 00 91 a1 61 01"],
-  ["a record defined and used", "94 d4 72 40 91 a1 61 01 40 02 40 03 40 04"],
+  ["a record definition", "91 d4 72 40 91 a1 61 01"],
+  ["a two-byte record definition", "91 d5 72 40 00 91 a1 61 01"],
+  ["a record that is defined and then used", "94 d4 72 40 91 a1 61 01 40 02 40 03 40 04"],
   ["a map", "91 81 a1 61 01"],
   ["a map with __proto__", "91 81 a9 5f 5f 70 72 6f 74 6f 5f 5f 81 a1 61 01"],
   ["a wide map", "91 de 00 01 a1 61 01"],
@@ -26,11 +26,11 @@ const malformed: readonly (readonly [string, string])[] = [
   ["a big integer", "91 c7 01 42 05"],
   ["a 64-bit integer", "91 cf 00 00 ff ff ff ff ff ff"],
   ["a set", "91 d4 73 00 91 01"],
-  ["an expression", "91 d4 78 00 92 a1 61 a1 67"],
+  ["a regular expression", "91 d4 78 00 92 a1 61 a1 67"],
   ["an error", "91 d4 65 00 92 a5 45 72 72 6f 72 a1 61"],
   ["a typed array", "91 c7 03 74 01 02 03"],
   ["a bundle of strings", "91 d6 62 00 00 00 01 a1 61 a1 61"],
-  ["an id and a pointer to it", "92 d6 69 00 00 00 01 91 01 d6 70 00 00 00 01"],
+  ["an ID and a pointer to it", "92 d6 69 00 00 00 01 91 01 d6 70 00 00 00 01"],
   ["the undefined extension", "91 d4 00 00"],
   ["the byte that MessagePack does not use", "91 c1"],
   ["a float 32", "91 ca 3f 80 00 00"],

@@ -75,7 +75,7 @@ describe("a sender", () => {
     ["three round trips", 40, 120],
     ["the minimum timeout on a fast link", 1, senderTiming.timeoutMsMin],
     [
-      "the first timeout if only retransmitted chunks were acknowledged",
+      "the initial timeout if only retransmitted chunks were acknowledged",
       210,
       senderTiming.firstTimeoutMs,
     ],

@@ -86,12 +86,12 @@ describe("the decoder rejects", () => {
     test(description, () => expect(repairRequestSchema.decode(packValue(fields))).toBe(null));
   }
   const badResponses: Readonly<Record<string, readonly unknown[]>> = {
-    "an incomplete snapshot id": [1, [[40, 0], 0, 0], [0, 0]],
+    "an incomplete snapshot ID": [1, [[40, 0], 0, 0], [0, 0]],
     "an unknown reason": [1, snapshot, [0, 4]],
     "no entries": [1, snapshot, [1, new Uint8Array(0)]],
     "a chunk without a snapshot": [1, null, [4, 0, encodeUtf8("x")]],
     "a chunk that extends beyond the end": [1, snapshot, [4, 999, encodeUtf8("xy")]],
-    "an extra field after diverged": [1, snapshot, [3, 0]],
+    "an extra field after `diverged`": [1, snapshot, [3, 0]],
     "a committed entry of term 0": [1, snapshot, [2, [4, 0]]],
     "an unknown kind of answer": [1, snapshot, [5]],
   };

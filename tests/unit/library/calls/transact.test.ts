@@ -138,7 +138,7 @@ describe("a transact call", () => {
   test.each([
     ["waits for reservations", true, null, update, 1],
     ["has no reads", false, null, (tx) => tx.put("k", ""), 1],
-    ["waits for reservations under which its key changes", true, "k", update, 3],
+    ["waits for reservations while its key changes", true, "k", update, 3],
   ])(
     "that %s does not count failed commits toward making a reservation",
     async (_, wasReserved, key, work, runs) => {
@@ -432,7 +432,7 @@ describe("a transaction run", () => {
 
 test.each([
   ["nothing", () => {}, null],
-  ["a new last key", ({ stored }) => stored.set("p3", { key: "p3", revision: 2 }), "n/p3"],
+  ["an added last key", ({ stored }) => stored.set("p3", { key: "p3", revision: 2 }), "n/p3"],
   ["a deleted first key", ({ stored }) => stored.delete("p1"), "n/p1"],
   ["a deleted last key", ({ stored }) => stored.delete("p2"), "n/p2"],
   ["a key outside the namespace", ({ change }) => change("job"), "job"],

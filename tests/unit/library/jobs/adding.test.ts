@@ -54,7 +54,7 @@ test("`addMany` preserves job order and options, and reports duplicate IDs as no
 });
 
 test.each([
-  ["no job", () => [], 0],
+  ["no jobs", () => [], 0],
   ["2,000 jobs", () => jobsOf(2000), 1],
   ["2,001 jobs", () => jobsOf(2001), 2],
   ["five jobs of 400 kB", () => jobsOf(5, large), 3],

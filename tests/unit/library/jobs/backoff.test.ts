@@ -36,13 +36,17 @@ test.each([
       return () => next()[0];
     },
   ],
-  ["a time by the system clock", "completed", () => untilPassedMoment(Date.now)],
   [
-    "a time by the simulated clock",
+    "a deadline that has passed on the system clock",
+    "completed",
+    () => untilPassedMoment(Date.now),
+  ],
+  [
+    "a deadline that has passed on the simulated clock",
     "completed",
     () => untilPassedMoment(() => Math.floor(t.cluster.now)),
   ],
-  ["a time with jitter", "completed", () => answers(-1, 60_000)],
+  ["a delay with jitter", "completed", () => answers(-1, 60_000)],
 ])("if backoffMs returns -1 because of %s, the job ends up %s", async (_, state, createBackoff) => {
   const queue = t.boat.queue("q");
   await queue.add(null, { id: "a" });

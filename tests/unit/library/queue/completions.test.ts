@@ -37,15 +37,27 @@ test.each([
   ["2,000 steps", [deletes("a", 1999), deletes("b", 1), deletes("c", 2)], [2000, 2]],
   ["256 KiB", [[put("a", 255 << 10)], [put("b", 1 << 10)], [put("c", 1)]], [2, 1]],
   [
-    "no text value, and no other step",
+    "steps other than writes of string values do not force a split",
     [[{ get: "a" }], [{ schedule: "a", value: {} }], [{ get: "a" }]],
     [3],
   ],
-  ["one of two counters", [[put("a")], [{ increment: "b" }, { increment: "a" }]], [1, 2]],
-  ["one that is larger", [[put("a", 257 << 10)], [put("b")]], [1, 1]],
-  ["a key that is written twice", [[put("a")], [put("b")], [{ delete: "a" }]], [2, 1]],
-  ["a counter that is written", [[{ increment: "a" }], [{ increment: "a" }], [put("a")]], [2, 1]],
-  ["a key that is raised", [[put("a")], [{ increment: "b" }], [{ increment: "a" }]], [2, 1]],
+  [
+    "one of two counters was written by an earlier completion",
+    [[put("a")], [{ increment: "b" }, { increment: "a" }]],
+    [1, 2],
+  ],
+  ["a completion exceeds the batch size", [[put("a", 257 << 10)], [put("b")]], [1, 1]],
+  ["a key is written twice", [[put("a")], [put("b")], [{ delete: "a" }]], [2, 1]],
+  [
+    "a counter is incremented and then written",
+    [[{ increment: "a" }], [{ increment: "a" }], [put("a")]],
+    [2, 1],
+  ],
+  [
+    "a key is written and then incremented",
+    [[put("a")], [{ increment: "b" }], [{ increment: "a" }]],
+    [2, 1],
+  ],
 ])("completions are split into batches only where necessary: %s", async (_, waiting, sizes) => {
   expect(await batchesOf(...waiting)).toEqual(sizes);
 });

@@ -36,11 +36,11 @@ test.each([
 
 test.each([
   ["a new job", true, added, 6, "running"],
-  ["a job that the request has seen", false, added, 5, undefined],
+  ["a job that the take has already seen", false, added, 5, undefined],
   ["a deleted job", false, { ...added, type: "delete" }, 6, undefined],
-  ["a new job behind a rate", false, added, 6, "rate"],
-  ["the end of a pause", true, resumed, 6, "rate"],
-  ["a freed place", true, { type: "put", key: keys.wake }, 6, "rate"],
+  ["a new job that is blocked by a rate limit", false, added, 6, "rate"],
+  ["resuming the queue", true, resumed, 6, "rate"],
+  ["a freed slot", true, { type: "put", key: keys.wake }, 6, "rate"],
 ])(
   "whether %s wakes a worker, even before the reply to its take arrives: %p",
   async (_, isNews, change, revision, blockedBy) => {
@@ -78,8 +78,8 @@ test("the watch closes after 200 changes without the queue running empty, unless
 
 test.each([
   ["a compaction", failure("compacted"), false],
-  ["another store", failure("replaced"), true],
-  ["a foreign error", Object.assign(new Error(), { code: "compacted" }), true],
+  ["a replaced store", failure("replaced"), true],
+  ["an error from outside the library", Object.assign(new Error(), { code: "compacted" }), true],
 ])(
   "after a watch fails with %s, the next watch starts without the old revisions",
   async (_, error, isReported) => {

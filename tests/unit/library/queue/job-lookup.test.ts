@@ -16,7 +16,7 @@ const queue = () => new Queue(s.host, "q", undefined);
 
 test.each([
   ["waits", [pointer, waiting], "queued", 3],
-  ["was given back without a label", [pointer, entry(keys.waiting + stamp(0))], "queued", 3],
+  ["was requeued without a label", [pointer, entry(keys.waiting + stamp(0))], "queued", 3],
   [
     "has a rank",
     [entry(idKey, `${stamp(1)}-80000000`), entry(`${keys.ranked}later/${stamp(1)}-80000000`)],
@@ -25,13 +25,13 @@ test.each([
   ],
   ["runs", [pointer, running, entry(runningKey(900, 2))], "running", 4],
   [
-    "runs under another arrival",
+    "is running with a different arrival",
     [pointer, entry(keys.running + stamp(9, 2)), entry(runningKey(900, 3, due))],
     "running",
     4,
   ],
   [
-    "has left its key to another",
+    "had its key reused by another job",
     [pointer, entry(waiting.key, { ...job, id: "b" })],
     "completed",
     3,

@@ -45,40 +45,56 @@ const readFails =
 const compacted = failure("compacted");
 
 test.each([
-  ["the job is kept", put(completed(idKey)), 7],
+  ["the completed job is retained", put(completed(idKey)), 7],
   ["the result is announced", put(completed(resultKey)), 7],
   ["the job fails", put(entry(failedKey)), "job-failed"],
-  ["the job waits again", put(pointer), stillWaits],
+  ["the job is requeued", put(pointer), stillWaits],
   ["an earlier result expires", emit(resultKey, deleted), stillWaits],
   ["an earlier failure is deleted", emit(failedKey, deleted), stillWaits],
-  ["the id goes with a result", emit(idKey, deleted, completed(resultKey, 12)), 7],
   [
-    "the id goes with a malformed result",
+    "the ID key is deleted as a result is written",
+    emit(idKey, deleted, completed(resultKey, 12)),
+    7,
+  ],
+  [
+    "the ID key is deleted as a malformed result is written",
     emit(idKey, deleted, entry(resultKey, "", 12)),
     "job-cancelled",
   ],
   [
-    "the id goes after an earlier result",
+    "the ID key is deleted and only an earlier result exists",
     emit(idKey, deleted, completed(resultKey)),
     "job-cancelled",
   ],
-  ["the id goes with a failed job", emit(idKey, deleted, entry(failedKey)), "job-failed"],
+  [
+    "the ID key is deleted and the job has failed",
+    emit(idKey, deleted, entry(failedKey)),
+    "job-failed",
+  ],
   ["a read times out", readFails(timeout("no-answer")), 7],
-  ["a read is refused", readFails(timeout("refused")), "refused"],
+  ["a read is rejected", readFails(timeout("refused")), "refused"],
   ["a read is forbidden", readFails(failure("forbidden")), "forbidden"],
-  ["a read is too late", readFails(failure("revision-unavailable")), "job-cancelled"],
+  [
+    "a read's revision is no longer available",
+    readFails(failure("revision-unavailable")),
+    "job-cancelled",
+  ],
   ["a watch fails", emit(idKey, failure("replaced")), "replaced"],
   [
-    "a watch has a foreign error",
+    "a watch fails with an error from outside the library",
     emit(idKey, Object.assign(new Error(), { code: "compacted" })),
     "compacted",
   ],
   ["a compaction hides nothing", emit(idKey, compacted, pointer, waiting), stillWaits],
   ["a compaction hides the completion", emit(idKey, compacted, completed(idKey)), 7],
   ["a compaction hides the deletion", emit(idKey, compacted), "job-cancelled"],
-  ["only the job's key shows its end", emit(waiting.key, deleted, pointer), "result-not-kept"],
+  [
+    "only the deletion of the job's key shows that it has finished",
+    emit(waiting.key, deleted, pointer),
+    "result-not-kept",
+  ],
   ["the job's key is written", emit(waiting.key, { type: "put" }, pointer), stillWaits],
-  ["the watch of the id is behind", emit(waiting.key, deleted), stillWaits],
+  ["the watch on the ID key lags behind", emit(waiting.key, deleted), stillWaits],
 ])(
   "`result` reacts correctly and leaks no watch, timer or listener when %s",
   async (_, happen, expected) => {

@@ -61,12 +61,12 @@ const kept = new TextEncoder().encode("kept");
 const recent = { keepIdMs: 0, isRecent: true };
 
 test.each([
-  ["of a level 2 producer", {}, kept, "pointer", null],
+  ["from a level 2 producer", {}, kept, "pointer", null],
   ["with `keepIdMs` 0", { keepIdMs: 0 }, kept, undefined, null],
   ["with `keepIdMs` 9", { keepIdMs: 9 }, kept, "kept", [keys.done, 9, "a"]],
   ["with `keepIdMs` 9 in a full store", { keepIdMs: 9 }, null, "pointer", [keys.done, 9, "a"]],
-  ["with a random id", recent, kept, "kept", [keys.recent, 300_000, '["a"]']],
-  ["with a random id in a full store", recent, null, undefined, null],
+  ["with a random ID", recent, kept, "kept", [keys.recent, 300_000, '["a"]']],
+  ["with a random ID in a full store", recent, null, undefined, null],
 ])(
   "a completed job %s leaves the expected keys for the expected time",
   async (_, fields, value, id, note) => {

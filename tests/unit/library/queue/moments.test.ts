@@ -21,10 +21,10 @@ const time = (shiftedMs?: number) => ({ realTime, unixMs: epoch, shiftedMs });
 
 test.each([
   ["the level is too low", failure("level-too-low"), null, 2000, 0],
-  ["the node tells no shift", time(), null, 2000, 0],
+  ["the node reports no shift", time(), null, 2000, 0],
   ["the clocks drift", time(3000), null, 2000, 0],
-  ["the clocks are set", time(3001), null, 3001, 4],
-  ["another worker has checked", time(9000), "8000", 8000, 0],
+  ["the clocks are changed", time(3001), null, 3001, 4],
+  ["another worker has already checked", time(9000), "8000", 8000, 0],
   ["the last check is outdated", time(9000), "7999", 9000, 4],
 ])(
   "delayed jobs are scanned only after a clock shift that has not been handled yet: %s",

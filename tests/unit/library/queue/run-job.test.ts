@@ -118,9 +118,9 @@ test.each([
 );
 
 test.each([
-  ["has room", () => s.answer("txn", committed()), []],
-  ["has a conflict", () => s.answer("txn", conflict), [returned]],
-  ["is full when the worker stops", () => s.answer("txn", full).then(s.abort), [returned]],
+  ["has space", () => s.answer("txn", committed()), []],
+  ["reports a conflict", () => s.answer("txn", conflict), [returned]],
+  ["is still full when the worker stops", () => s.answer("txn", full).then(s.abort), [returned]],
 ])(
   "a job waits for space without rerunning its handler, until the store %s",
   async (_, end, last) => {
@@ -239,7 +239,7 @@ test.each([
 );
 
 test.each([
-  ["is cut off", cut],
+  ["is interrupted", cut],
   ["loses its client", () => s.close()],
 ])(
   "a job that %s while its completion is in flight causes no warning from the run",
@@ -251,8 +251,12 @@ test.each([
 );
 
 test.each([
-  ["whose lease has ended goes back, also before its timer", { waitedMs: 30_000 }, returned],
-  ["that is malformed is failed", { fields: { id: 5 } }, "put failed, put failure"],
+  [
+    "whose lease has expired is requeued, even before its timer fires",
+    { waitedMs: 30_000 },
+    returned,
+  ],
+  ["that is malformed is marked as failed", { fields: { id: 5 } }, "put failed, put failure"],
 ])("the handler is not called, and a job %s", async (_, options, steps) => {
   await run(s.onError, options);
   await s.answer("txn", committed());

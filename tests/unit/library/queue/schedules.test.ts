@@ -183,9 +183,14 @@ const runTick = (ms = 0, prefix = keys.trigger) =>
 
 test.each([
   ["has been removed", () => undefined, true, []],
-  ["has another time", (store) => store.put(key, { ...schedule, nextAt: 1 }), true, []],
+  ["has a different next run", (store) => store.put(key, { ...schedule, nextAt: 1 }), true, []],
   ["is reserved", (store) => store.put(reserved), false, [tick()]],
-  ["is created meanwhile", (store) => s.beforeTxn(() => store.put(key, schedule)), true, [tick()]],
+  [
+    "is created in the meantime",
+    (store) => s.beforeTxn(() => store.put(key, schedule)),
+    true,
+    [tick()],
+  ],
 ])(
   "a stale trigger whose schedule %s adds no job (settled: %p)",
   async (_, prepare, isSettled, triggers) => {

@@ -49,13 +49,16 @@ test("`summary` counts each key once, and sends only one list request for an emp
 
 const old = realTime - 50;
 test.each([
-  ["by the clock key", [queued(cluster - 50), queued(cluster)]],
-  ["of the first priority", [queued(old, 1), queued(realTime, 2)]],
-  ["of the last priority", [queued(realTime, 1), queued(old, 2), queued(realTime, 2)]],
-  ["not sorted yet", [queued(old, 1, "later")]],
-  ["not sorted into its group", [queued(old, 1, "later", "g")]],
-  ["of an open group", [queued(old, 1, "ready", "g"), turn("open"), `${keys.turns}open/x`]],
-  ["of a full group", [queued(old, 1, "ready", "g"), turn("full")]],
+  ["a job that is timed by the clock key", [queued(cluster - 50), queued(cluster)]],
+  ["a job with the first priority", [queued(old, 1), queued(realTime, 2)]],
+  ["a job with the last priority", [queued(realTime, 1), queued(old, 2), queued(realTime, 2)]],
+  ["a job that is not sorted yet", [queued(old, 1, "later")]],
+  ["a job that is not sorted into its group yet", [queued(old, 1, "later", "g")]],
+  [
+    "a job in a group with a free slot",
+    [queued(old, 1, "ready", "g"), turn("open"), `${keys.turns}open/x`],
+  ],
+  ["a job in a full group", [queued(old, 1, "ready", "g"), turn("full")]],
 ])("`summary` finds the oldest waiting job by reading only a few keys: %s", async (_, names) => {
   s.store(...[...names, keys.clock].map((key) => entry(key)));
   expect((await queue().summary({ timeoutMs: 7 })).oldestWaitingMs).toBe(50);

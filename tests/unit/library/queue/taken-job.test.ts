@@ -255,10 +255,10 @@ test.each([
 
 test.each([
   ["it is still waiting", true, () => undefined],
-  ["another worker has taken it", false, takeNext],
+  ["another worker has claimed it", false, takeNext],
   ["its condition fails", false, writeK],
   [
-    "another worker takes it between the read and the commit",
+    "another worker claims it between the read and the commit",
     false,
     (store) => {
       s.replies.get = (key) => store.calls.get(key).finally(takeNext);
@@ -285,8 +285,8 @@ const error = { attempt: 2, message: "no" };
 
 test.each([
   ["keeps its error", {}, error, 0, ["first", error]],
-  ["in a full store does not keep its error", {}, error, 1, ["first"]],
-  ["without an error costs no attempt", { failures: 2 }, undefined, 0, ["first"]],
+  ["does not keep its error if the store is full", {}, error, 1, ["first"]],
+  ["does not use up an attempt if it has no error", { failures: 2 }, undefined, 0, ["first"]],
 ])("a retried job %s", async (_, fields, given, refusals, errors) => {
   const { store, taken } = await takeStored({ ...fields, progress: 1, errors: ["first"] });
   s.beforeTxn(() => failure("store-full"), refusals);

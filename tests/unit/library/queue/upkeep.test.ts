@@ -194,9 +194,9 @@ const largeJobBytes = (256 << 10) - itemBytes(keys.recent.length + 32, 0);
 
 test.each([
   ["fit", [16], 16],
-  ["are three too many", [1, 2, 1, 15], 16],
-  ["are three too many, but the oldest note has four", [4, 15], 19],
-  ["are more than one read returns", [...Array(102).fill(1), 16], 16],
+  ["exceed the limit by three", [1, 2, 1, 15], 16],
+  ["exceed the limit by three but the oldest record has four", [4, 15], 19],
+  ["do not fit in one read", [...Array(102).fill(1), 16], 16],
 ])(
   "if the recent jobs %s, trimming the oldest of the records %j leaves %d jobs",
   async (_, counts, left) => {

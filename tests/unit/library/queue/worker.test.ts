@@ -151,8 +151,8 @@ test("an invalid handler and an unknown `stop` option are rejected", async () =>
 test.each([
   ["a cancellation", () => signal({ cancelled: [] }), [1, 1, 1]],
   ["another signal", () => signal({}), [1, 2, 2]],
-  ["a jump of the time", () => notify(s.skipListeners), [2, 2, 2]],
-  ["another store", () => notify(s.replacedListeners), [1, 1, 2]],
+  ["a time jump", () => notify(s.skipListeners), [2, 2, 2]],
+  ["the store is replaced", () => notify(s.replacedListeners), [1, 1, 2]],
 ])(
   "a worker rechecks jobs, expired leases and schedules only as needed after %s",
   async (_, happen, looks) => {
@@ -274,7 +274,7 @@ test.each([
   ["10 s", (worker) => void worker.stop() ?? s.advance(10_000)],
   ["its `timeoutMs`", (worker) => void worker.stop({ timeoutMs: 0 })],
   ["its signal", (worker) => void worker.stop({ signal: AbortSignal.abort() })],
-  ["the signal of the worker", () => s.abort()],
+  ["the worker's signal", () => s.abort()],
 ])(
   "when %s ends the grace period, `stop` aborts the jobs and requeues them one second later",
   async (_, stop) => {
