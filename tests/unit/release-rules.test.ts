@@ -14,16 +14,16 @@ test("a dated release with its sections in the right order passes, and its text 
 });
 
 test.each([
-  ["another version", "## 1.10.0", "## 1.10.1", '"## 1.10.0 - 2030-03-02"'],
+  ["a different version", "## 1.10.0", "## 1.10.1", '"## 1.10.0 - 2030-03-02"'],
   ["no date", " - 2030-03-02", "", "needs a date"],
   ["a day that does not exist", "2030-03-02", "2030-02-30", "needs a date"],
   ["a date in the future", "2030-03-02", "2030-03-03", "in the future"],
   ["a date before the previous release", "2030-03-02", "2030-01-14", "before 1.9.0"],
-  ["a version that does not grow", "## 1.9.0", "## 1.10.0", "not higher"],
+  ["a version that does not increase", "## 1.9.0", "## 1.10.0", "not higher"],
   ["a forgotten entry", "### Added\n\n## ", "### Added\n\n- Late.\n\n## ", "move the entries"],
   ["an empty section", "- Two.", "", 'empty section "Added"'],
   ["an unknown section", "### Added\n\n- Two", "### News\n\n- Two", "in order"],
-  ["a section in front of the data-loss fixes", notes, `### Fixed\n\n- A.\n\n${notes}`, "in order"],
+  ["a section before the data-loss fixes", notes, `### Fixed\n\n- A.\n\n${notes}`, "in order"],
   ["no section", notes, "- One.", "needs sections"],
 ])("a changelog with %s is rejected", (_, right, wrong, problem) => {
   expect(changelogProblems(ready.replace(right, wrong), release)).toEqual([

@@ -122,7 +122,7 @@ const cas = (from: RegisterValue, to: string, outcome: "done" | "unknown"): Regi
  */
 const refusedOnce = [
   {
-    reason: "deleting what is not there hides a write before it",
+    reason: "a delete of an absent key can hide an earlier write",
     history: [
       happened(read("ab"), [3, 4]),
       happened(cas(null, "ab", "unknown"), [0, null]),
@@ -132,7 +132,7 @@ const refusedOnce = [
     ],
   },
   {
-    reason: "writing what is there hides another write before it, even where it never returned",
+    reason: "a write of the current value can hide an earlier write, even if it never returned",
     history: [
       happened(write("ab"), [0, null]),
       happened(write("ab"), [0, 0]),
@@ -143,7 +143,7 @@ const refusedOnce = [
   },
 ];
 
-test.each(refusedOnce)("$because", ({ history }) => {
+test.each(refusedOnce)("$reason", ({ history }) => {
   expect(isExpected(history)).toBe(true);
   expect(isLinearizable(history)).toBe(true);
 });

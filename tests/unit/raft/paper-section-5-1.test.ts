@@ -139,10 +139,10 @@ test("5.1: every message carries its sender's term", () => {
 const newer: readonly (readonly [string, Message])[] = [
   ["an append", appendRequest(2, 7, {})],
   ["a heartbeat", heartbeat(2, 7)],
-  ["a request for a vote by order of a leader", voteRequest(2, 7, entryId(0, 0), "transfer")],
-  ["a refused vote", voteRefused(2, 1, 7)],
-  ["a refused append", appendRejected(2, 7, 1)],
-  ["an answer to a heartbeat", heartbeatResponse(2, 7, 0)],
+  ["a vote request for a leadership transfer", voteRequest(2, 7, entryId(0, 0), "transfer")],
+  ["a rejected vote", voteRefused(2, 1, 7)],
+  ["a rejected append", appendRejected(2, 7, 1)],
+  ["a heartbeat response", heartbeatResponse(2, 7, 0)],
 ];
 const roles = {
   follower: () => new Solo({ term: 3 }),

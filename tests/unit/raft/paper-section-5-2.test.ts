@@ -102,7 +102,7 @@ const elections = [
 ] as const;
 
 for (const { of, yes, no, outcome } of elections) {
-  const answers = `${yes.length} others for it and ${no.length} against`;
+  const answers = `${yes.length} votes granted and ${no.length} rejected`;
   test(`5.2: with ${of} servers and ${answers}, a candidate ends up as a ${outcome}`, () => {
     const solo = new Solo({ of });
     solo.triggerElectionTimeout();

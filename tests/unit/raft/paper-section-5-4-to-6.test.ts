@@ -39,7 +39,7 @@ const upToDate = [
 
 for (const { log, last, granted } of upToDate) {
   const verb = granted ? "votes for" : "rejects";
-  const title = `with log [${log}], ${verb} one that ends at index ${last[0]} of term ${last[1]}`;
+  const title = `with log [${log}] ${verb} a candidate whose log ends at index ${last[0]} in term ${last[1]}`;
   test(`5.4.1: a voter ${title}`, () => {
     const solo = new Solo({ log, term: 3 });
     const request = voteRequest(2, 4, entryId(last[0], last[1]));

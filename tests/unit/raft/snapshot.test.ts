@@ -79,7 +79,12 @@ test.each([
     4,
     ["log-replaced-by-snapshot", "snapshot-installed"],
   ],
-  ["a later entry reports no conflict", metadataOf(5, 2), 5, ["snapshot-installed"]],
+  [
+    "an entry beyond the log is installed without a conflict",
+    metadataOf(5, 2),
+    5,
+    ["snapshot-installed"],
+  ],
 ])("a snapshot that ends at %s", (_, metadata, lastIndex, codes) => {
   const { state, now } = followerWithLog();
   step(state, now, { kind: "install-snapshot", metadata });

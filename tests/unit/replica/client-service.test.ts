@@ -222,10 +222,13 @@ describe("a list of a lock's queue that is sent together with a new queue entry"
   });
 
   test.each<[string, (replica: LoneReplica) => unknown]>([
-    ["has another prefix", (replica) => replica.request(write(entry), list("lock/"))],
-    ["follows another key", (replica) => replica.request(write("lock/a/b"), list("lock/a/"))],
+    ["has a different prefix", (replica) => replica.request(write(entry), list("lock/"))],
     [
-      "is the second one",
+      "follows a write to a different key",
+      (replica) => replica.request(write("lock/a/b"), list("lock/a/")),
+    ],
+    [
+      "is the second list request",
       (replica) => replica.request(write(entry), list("lock/a/", 3), list("lock/a/")),
     ],
     [

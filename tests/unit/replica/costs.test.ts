@@ -48,7 +48,7 @@ const requestCosts: readonly Cost[] = [
     ...{ ms: 2 * networkMs + commitMs, datagrams: [...commit, "1 response-batch"] },
   },
   {
-    what: "a write in several datagrams takes as long",
+    what: "a write that spans several datagrams takes no longer",
     start: (steady) => steady.request(put(5000)),
     ms: 2 * networkMs + commitMs,
     datagrams: [...commit, "1 response-batch"],

@@ -277,7 +277,7 @@ describe("a follower stops with exit code 6", () => {
 
   test.each([
     ["that it cannot decode", packValue([1, 1, 1, 1, [99]])],
-    ["of a higher level than that of its store", encodeCommand(updateCommand)],
+    ["that needs a higher level than its store has", encodeCommand(updateCommand)],
   ])("instead of applying a committed command %s", (_, body) => {
     const lone = new LoneReplica();
     lone.receive(append({ kind: "command", body }));

@@ -15,13 +15,13 @@ function measured(arrivals: readonly number[]) {
 const upTo = (last: number): readonly number[] => Array.from({ length: last }, (_, at) => at + 1);
 
 test.each([
-  ["no probe", [], { probes: 0, lostProbes: 0 }],
-  ["all have arrived", [1, 2, 3], { probes: 3, lostProbes: 0 }],
-  ["the first known one has a high number", [500, 501], { probes: 2, lostProbes: 0 }],
-  ["one is missing", [1, 3, 4], { probes: 4, lostProbes: 1 }],
-  ["one arrives late", [1, 3, 2, 4], { probes: 4, lostProbes: 0 }],
+  ["no probes", [], { probes: 0, lostProbes: 0 }],
+  ["all probes arrive", [1, 2, 3], { probes: 3, lostProbes: 0 }],
+  ["the first probe received has a high number", [500, 501], { probes: 2, lostProbes: 0 }],
+  ["one probe is missing", [1, 3, 4], { probes: 4, lostProbes: 1 }],
+  ["one probe arrives late", [1, 3, 2, 4], { probes: 4, lostProbes: 0 }],
   ["a long silence", [1, 20], { probes: 20, lostProbes: 18 }],
-  ["only the last 32 count", [1, ...upTo(50).slice(10)], { probes: 32, lostProbes: 0 }],
+  ["only the last 32 probes count", [1, ...upTo(50).slice(10)], { probes: 32, lostProbes: 0 }],
   ["the member has restarted", [...upTo(50), 1, 2], { probes: 2, lostProbes: 0 }],
 ])("counting lost probes: %s", (_, arrivals, expected) => {
   expect(measured(arrivals)).toEqual(expected);

@@ -81,9 +81,9 @@ function replaceLeader({ cluster, elect }: Scene): void {
 
 const beforeReturn: [string, Parameters<typeof loseWrites>[0], (scene: Scene) => void][] = [
   ["is shorter", {}, () => {}],
-  ["has grown beyond it", {}, ({ write }) => write(40)],
+  ["has grown longer than the returning node's log", {}, ({ write }) => write(40)],
   [
-    "is longer and has another leader",
+    "is longer and has a different leader",
     {},
     (scene) => {
       scene.write(40);
@@ -95,7 +95,7 @@ const beforeReturn: [string, Parameters<typeof loseWrites>[0], (scene: Scene) =>
     { snapshots: { everyEntries: 60, keptEntriesMax: 0 } },
     ({ write }) => write(90),
   ],
-  ["has other entries of the same term", { losesVote: true }, ({ write }) => write(40)],
+  ["has different entries in the same term", { losesVote: true }, ({ write }) => write(40)],
 ];
 
 describe.each(beforeReturn)("if the cluster's log %s", (_, options, prepare) => {

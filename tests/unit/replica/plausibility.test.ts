@@ -47,19 +47,19 @@ describe("a follower rejects", () => {
     ...{ bytes: 1, checksum: 1 },
   };
   const messages: readonly (readonly [string, Message])[] = [
-    ["a heartbeat of the highest term", heartbeat(highest)],
+    ["a heartbeat with the highest possible term", heartbeat(highest)],
     [
-      "a vote request in the highest term",
+      "a vote request with the highest possible term",
       { kind: "vote-request", ...envelope, term: term(highest), lastEntry, reason: "transfer" },
     ],
     [
-      "a vote response in the highest term",
+      "a vote response with the highest possible term",
       { kind: "vote-response", ...envelope, term: term(highest), answer: "stale-term" },
     ],
     ["a heartbeat with a cluster time far ahead", heartbeat(5, highest)],
     ["an entry with a cluster time far ahead", appendOf(2, highest)],
     [
-      "a snapshot of an entry far ahead",
+      "a snapshot whose last entry is far ahead",
       {
         ...{ kind: "snapshot-request", ...envelope, term: term(5), snapshot },
         ...{ offset: 0, chunk: new Uint8Array(1) },

@@ -34,8 +34,8 @@ const scenarios: readonly {
   readonly first?: number;
 }[] = [
   { what: "a write", prepare: () => () => steady.request(put(10)) },
-  { what: "a write in several datagrams", prepare: () => () => steady.request(put(5000)) },
-  { what: "a read in several datagrams", prepare: () => () => steady.request(get) },
+  { what: "a write that spans several datagrams", prepare: () => () => steady.request(put(5000)) },
+  { what: "a read that spans several datagrams", prepare: () => () => steady.request(get) },
   {
     what: "a read at any server",
     prepare: () => () => steady.request(get, { consistency: "anywhere" }),
@@ -49,7 +49,7 @@ const scenarios: readonly {
     },
   },
   {
-    what: "the return of a follower that lacks entries",
+    what: "catching up a follower that is missing entries",
     prepare: () => {
       const { follower } = steady;
       follower.kill();
@@ -61,7 +61,7 @@ const scenarios: readonly {
     },
   },
   {
-    what: "the transfer of a snapshot",
+    what: "a snapshot transfer",
     prepare: () => {
       const { follower } = steady;
       steady.cutOff(follower);

@@ -35,15 +35,16 @@ function usedJournal() {
 }
 
 const journals: Record<string, (used: ReturnType<typeof usedJournal>) => void> = {
-  "a killed node": () => {},
-  "a stopped node": ({ bench, disk }) => {
+  "a node was killed": () => {},
+  "a node was stopped": ({ bench, disk }) => {
     bench.writeTrailer();
     bench.cutZeros();
     recordLocation(disk, me, bench.journal.end);
   },
   "a torn write": ({ disk, ends }) => disk.flipBit(file, 8 * (ends[2] - 20)),
-  "damage that one batch header proves": ({ disk, ends }) => disk.flipBit(file, 8 * (ends[1] - 20)),
-  "a lost end": ({ bench, disk, ends }) => {
+  "damage that only one batch header proves": ({ disk, ends }) =>
+    disk.flipBit(file, 8 * (ends[1] - 20)),
+  "the end of the file was lost": ({ bench, disk, ends }) => {
     recordLocation(disk, me, bench.journal.end);
     disk.loseEnd(file, ends[1], "zeros");
   },

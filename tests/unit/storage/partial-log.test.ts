@@ -35,7 +35,7 @@ const shown = (log: PartialLog): string =>
 describe("after a damaged range, the log", () => {
   const cases: readonly [string, PartialLog, EntryId, DamageBounds, string][] = [
     [
-      "keeps all entries if none was replaced",
+      "keeps all entries if none were replaced",
       logOf([1, 1, 2]),
       id(5, 4),
       damage(2, 4, false),
@@ -49,7 +49,7 @@ describe("after a damaged range, the log", () => {
       "1 1 2 - -",
     ],
     [
-      "otherwise keeps only committed entries",
+      "keeps only committed entries if some may have been replaced",
       logOf([1, 1, 2], 2),
       id(5, 4),
       damage(2, 4, true),
@@ -279,16 +279,16 @@ describe("in a log with base 2, commit index 3, entries 2 2 - - 3 - and a cached
       3,
     ],
     [
-      "recovered entries fill only missing places",
+      "recovered entries fill only the gaps",
       (log) => log.addRecovered([entry(4, 1), entry(6, 3), entry(9, 4)]),
       "2.1: 2 2 - 3 3 -",
       3,
     ],
-    ["the next gap follows a filled one", (log) => fill(log, 5, 6), "2.1: 2 2 2 2 3 -", 3],
-    ["entries beyond the gap are refused", (log) => fill(log, 5, 6, 7), "2.1: 2 2 - - 3 -", 3],
-    ["entries of a later gap are refused", (log) => fill(log, 8), "2.1: 2 2 - - 3 -", 3],
+    ["filling a gap reveals the next gap", (log) => fill(log, 5, 6), "2.1: 2 2 2 2 3 -", 3],
+    ["entries beyond the gap are rejected", (log) => fill(log, 5, 6, 7), "2.1: 2 2 - - 3 -", 3],
+    ["entries for a later gap are rejected", (log) => fill(log, 8), "2.1: 2 2 - - 3 -", 3],
     [
-      "entries that are not consecutive are refused",
+      "entries that are not consecutive are rejected",
       (log) => fill(log, 5, 5),
       "2.1: 2 2 - - 3 -",
       3,
@@ -307,7 +307,7 @@ describe("in a log with base 2, commit index 3, entries 2 2 - - 3 - and a cached
       8,
     ],
     [
-      "a snapshot with another last entry leaves no entries",
+      "a snapshot with a conflicting last entry leaves no entries",
       (log) => log.rebaseOnSnapshot(id(4, 3)),
       "4.3: ",
       4,

@@ -42,7 +42,7 @@ function replay({ committed, unknown }: { committed: number; unknown: number | n
 test.each([
   ["all committed entries", { committed: 28, unknown: null }, 28, 25],
   ["only entries up to the commit index", { committed: 10, unknown: null }, 10, 9],
-  ["no entry from an unknown one on", { committed: 30, unknown: 8 }, 7, 7],
+  ["only entries before the first unknown one", { committed: 30, unknown: 8 }, 7, 7],
 ])(
   "opening a journal applies %s, each only once, and returns only the newest entries",
   (_, options, applied, dropped) => {

@@ -60,11 +60,11 @@ test("the content hash is 0 after all keys have been deleted", () => {
 describe("the content hash changes with", () => {
   const base: Change = { key: "key", value: "value", revision: 7 };
   const others: readonly [string, readonly Change[]][] = [
-    ["another value", [{ ...base, value: "valuf" }]],
-    ["another key", [{ ...base, key: "kez" }]],
-    ["another revision", [{ ...base, revision: 8 }]],
+    ["a different value", [{ ...base, value: "valuf" }]],
+    ["a different key", [{ ...base, key: "kez" }]],
+    ["a different revision", [{ ...base, revision: 8 }]],
     ["a revision 2^32 later", [{ ...base, revision: 7 + 2 ** 32 }]],
-    ["a border between key and value elsewhere", [{ ...base, key: "keyv", value: "alue" }]],
+    ["a different boundary between key and value", [{ ...base, key: "keyv", value: "alue" }]],
     ["one more key", [base, { ...base, key: "other" }]],
   ];
   for (const [what, changes] of others) {

@@ -104,7 +104,7 @@ test("a 64-bit lease ID is split and joined without loss, and IDs that differ on
 test.each([
   ["a key", putOperation("k".repeat(1025), bytes(1))],
   ["a value", putOperation("k", bytes(firstLevelLimits.valueBytesMax + 1))],
-  ["a cas", { kind: "cas", key: "k", expected: bytes(600_000), value: bytes(600_000) }],
+  ["a compare-and-set", { kind: "cas", key: "k", expected: bytes(600_000), value: bytes(600_000) }],
   ["a TTL", { kind: "lease-grant", ttlMs: firstLevelLimits.leaseMsMax + 1, lease: 0 }],
   ["a tag", { kind: "lease-grant", ttlMs: 1000, lease: 1, leaseTag: 1 }],
   ["a transaction", txn(Array(513).fill(getOperation("k")))],

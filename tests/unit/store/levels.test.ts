@@ -85,7 +85,10 @@ describe("a hypothetical new level", () => {
     "a large put": large,
     "a large operation of level 2": { ...large, kind: "update" },
     "a large put in a transaction": txn([large]),
-    "a new step beside a key that is too long for level 1": txn([longKey, { kind: "abort" }]),
+    "a new step combined with a key that is too long for level 1": txn([
+      longKey,
+      { kind: "abort" },
+    ]),
     "a new step in an unbounded transaction": txn([{ kind: "abort" }], { isUnbounded: true }),
   }))
     test(`is required for ${name}, with or without an author`, () => {

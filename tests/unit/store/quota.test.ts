@@ -48,10 +48,14 @@ test.each<[string, number, Operation]>([
   ["a new key", 167, put("b", 5)],
   ["a longer value", 1, put("a", 11)],
   ["a put with a condition", 167, put("b", 5, { condition: { kind: "absent" } })],
-  ["a TTL for a key that has none", 512, put("a", 10, ttl)],
+  ["adding a TTL to a key", 512, put("a", 10, ttl)],
   ["an update", 2, { ...put("a", 12), kind: "update" }],
-  ["a cas", 3, { kind: "cas", key: "a", expected: new Uint8Array(10), value: new Uint8Array(13) }],
-  ["an increment to a further digit", 1, { kind: "incr", key: "n", by: 1 }],
+  [
+    "a compare-and-set",
+    3,
+    { kind: "cas", key: "a", expected: new Uint8Array(10), value: new Uint8Array(13) },
+  ],
+  ["an increment that adds a digit", 1, { kind: "incr", key: "n", by: 1 }],
   ["an increment with a TTL", 163 + 512, { kind: "incr", key: "m", by: 1, ttlMs: 5000 }],
   ["a transaction", 512 + 1, batch({ kind: "delete", key: "a" }, put("b", 11, ttl))],
 ])(
@@ -71,7 +75,7 @@ test.each<[string, number, Operation]>([
 
 test.each<[string, Operation, string]>([
   ["a value of the same size", put("a", 10), "written"],
-  ["a new TTL for a key with its own", put("lock", 10, ttl), "written"],
+  ["a new TTL for a key that already has one", put("lock", 10, ttl), "written"],
   ["a delete", { kind: "delete", key: "lock" }, "deleted"],
   ["a renewal", { kind: "lease-keep-alive", lease: 77 }, "lease-renewed"],
   ["a revocation", { kind: "lease-revoke", lease: 77 }, "lease-revoked"],

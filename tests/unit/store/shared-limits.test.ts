@@ -54,7 +54,7 @@ test.each<[string, Operation]>([
   ["an election", lock(1, "elect/a/")],
   ["a semaphore", lock(1, "semaphore/a/")],
   ["a lease", grant(0)],
-  ["a lock of etcd", batch(onLease("jobs/694d", 0))],
+  ["an etcd lock", batch(onLease("jobs/694d", 0))],
   ["the failure of a job, with its error", fail(1)],
   ["the completion of a job, with a write", batch(del(running(1)), put("result", 500))],
 ])(
@@ -71,11 +71,11 @@ test.each<[string, Operation]>([
 );
 
 test.each<[string, Operation]>([
-  ["a plain key below lock/", put("lock/a", 1)],
+  ["a plain key under lock/", put("lock/a", 1)],
   ["a large key with a lease", onLease("k", kib)],
   ["a new job", batch(put("queue/mail/:waiting/1", 1))],
-  ["data beside a lock", batch(lock(1), put("k", 1))],
-  ["data beside a job that does not exist", batch(del(running(999)), put("k", 1))],
+  ["data written together with a lock", batch(lock(1), put("k", 1))],
+  ["data written together with a job that does not exist", batch(del(running(999)), put("k", 1))],
 ])("the reserve cannot be used for %s", (_, operation) => {
   expect(fullStore().write(operation).kind).toBe("store-full");
 });
@@ -164,7 +164,7 @@ test.each<[string, number, Operation]>([
   ["a plain put", 160 + 10 + 5, put("web/b", 5)],
   ["a transaction", 1, batch(del("web/a"), put("web/b", 101))],
   [
-    "a cas",
+    "a compare-and-set",
     1,
     { kind: "cas", key: "web/a", expected: new Uint8Array(100), value: new Uint8Array(101) },
   ],

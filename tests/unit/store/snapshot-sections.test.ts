@@ -255,7 +255,7 @@ describe("a snapshot contains a lease as it was when serialization started, even
   // Lease 4 has the key "a", and lease 5 has no keys.
   const changes: readonly (readonly [string, Operation])[] = [
     ["a new key is attached to it", attach("new", 4)],
-    ["a key is attached to it that had no lease", attach("free", 4)],
+    ["a key that had no lease is attached to it", attach("free", 4)],
     ["its key is attached to another lease", attach("a", 5)],
     ["its key is written without a lease", putOperation("a", value)],
     ["its key is deleted", { kind: "delete", key: "a" }],

@@ -60,7 +60,7 @@ describe.each([1, 2])("at level %d, the limits on a transaction apply to the sum
     "its keys and values": (excess) => txn([put("a", half), put("b".repeat(1 + excess), half)]),
     "the values of both branches": (excess) =>
       txn([put("a", half)], { failure: [put("b", half + excess)] }),
-    "its own values and those of a nested one": (excess) =>
+    "its own values and those of a nested transaction": (excess) =>
       txn([put("a", half), txn([put("b", half + excess)])]),
     "a compared and a written value": (excess) =>
       txn([put("a", half + excess)], {
@@ -74,9 +74,9 @@ describe.each([1, 2])("at level %d, the limits on a transaction apply to the sum
       ]),
     "the operations of both branches": (excess) =>
       txn(times(txnOperationsMax - 10, put("a")), { failure: times(10 + excess, put("a")) }),
-    "its own operations and those of a nested one": (excess) =>
+    "its own operations and those of a nested transaction": (excess) =>
       txn([...times(txnOperationsMax - 11, put("a")), txn(times(10 + excess, put("a")))]),
-    "its own comparisons and those of a nested one": (excess) =>
+    "its own comparisons and those of a nested transaction": (excess) =>
       txn([txn([], { compare: nodes(10 + excess) })], { compare: nodes(compareNodesMax - 10) }),
   };
 

@@ -23,17 +23,29 @@ const time = (unixMs: number, doubtMs = 0) => ({ kind: "time", unixMs, doubtMs }
  * expected real time.
  */
 test.each([
-  ["a step forward has passed", [[5]], 5],
+  ["a step forward counts as elapsed time", [[5]], 5],
   ["a step back changes nothing", [[-5]], 0],
-  ["its correction neither", [[-5], [0]], 0],
-  ["nor a correction by a little less", [[-5], [-1]], 0],
-  ["what exceeds the correction has passed", [[-5], [2]], 2],
-  ["a short downtime after a step back has passed", [[-5], [-4]], 1],
-  ["a doubt that no request has seen hides no downtime", [[0, 5], [5]], 5],
-  ["after a request, the same step is a correction", [[0, 5], "use", [5]], 0],
-  ["also if another doubt follows", [[0, 5], "use", [5, 1000]], 0],
-  ["a downtime has passed while one clock is far ahead", [[0, 1000], "use", [5, 1000]], 5],
-  ["a doubt ends when the clocks agree", [[0, 5], "use", [0], "use", [5]], 5],
+  ["correcting a step back changes nothing", [[-5], [0]], 0],
+  ["partially correcting a step back changes nothing", [[-5], [-1]], 0],
+  ["time beyond the correction counts as elapsed", [[-5], [2]], 2],
+  ["a short downtime after a step back counts as elapsed", [[-5], [-4]], 1],
+  ["an uncertainty that no request has seen does not hide downtime", [[0, 5], [5]], 5],
+  [
+    "after a request has seen the uncertainty, the same step counts as a correction",
+    [[0, 5], "use", [5]],
+    0,
+  ],
+  [
+    "the step counts as a correction even if a new uncertainty follows",
+    [[0, 5], "use", [5, 1000]],
+    0,
+  ],
+  [
+    "downtime counts as elapsed even while one clock is far ahead",
+    [[0, 1000], "use", [5, 1000]],
+    5,
+  ],
+  ["the uncertainty ends when the clocks agree", [[0, 5], "use", [0], "use", [5]], 5],
 ] as const)("real time after a change of the wall clock: %s", (_, steps, hours) => {
   let clock = setClock(unsetClock, 0, time(start));
   for (const step of steps)
