@@ -78,7 +78,7 @@ test("a cluster is recovered from fewer and fewer logs", async () => {
   });
 
   await step(
-    "with all logs, only the report for an up-to-date one says that nothing is lost",
+    "with all logs available, only the report for an up-to-date log says that nothing is lost",
     async () => {
       await old.runClusterCommand("stop", "1");
       expect((await runExecutable(["client", "put", "late", "1", "--data", old.folder])).exit).toBe(
