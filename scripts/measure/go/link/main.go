@@ -1,11 +1,14 @@
-// Emulates the network between hosts: delay, random loss, a bottleneck with a queue, and a limit on the size of packets.
-// `link N` creates the TUN devices host1 to hostN, and forwards a packet for x.x.x.I to hostI.
+// Emulates a network between hosts, with delay, random loss, a queued bottleneck and a packet size
+// limit. `link N` creates the TUN devices host1 to hostN, and forwards packets addressed to x.x.x.I
+// to hostI.
 //
-// The devices accept bursts: up to 64 KiB of TCP or UDP behind one header, which a network card would split into packets.
-// The conditions apply to each of those packets, but consecutive packets that arrive together remain one burst.
+// The devices accept bursts: up to 64 KiB of TCP or UDP data with a single header, which a network
+// card would split into packets. The conditions apply to each of those packets individually, but
+// consecutive packets that arrive together are delivered as one burst.
 //
-// Each line of standard input is `conditions` in JSON, or `null` to keep them. The reply is a line with the `counters` of each
-// host. The program ends with its input.
+// Each line on standard input is either new `conditions` as JSON, or `null` to keep the current
+// ones. The reply is one line with each host's `counters`. The program exits when its input is
+// closed.
 package main
 
 import (
@@ -23,18 +26,18 @@ import (
 	"unsafe"
 )
 
-// The conditions apply to the packets that a host sends. Zero turns one off.
+// The impairments applied to each host's outgoing packets. A zero value disables an impairment.
 type conditions struct {
 	RoundTripMs float64
 	LossPercent float64
-	// Each host has a bottleneck of its own, which drops a packet that would wait for longer than QueueMs.
+	// Each host's outgoing bandwidth. Packets that would queue for longer than QueueMs are dropped.
 	MegabitsPerSecond float64
 	QueueMs           float64
-	// Larger IP packets are dropped without an ICMP message.
+	// IP packets larger than this are dropped silently, without an ICMP message.
 	PacketBytesMax int
 }
 
-// Bytes of IP packets, with the headers of each. Sent includes the packets that were dropped.
+// A host's traffic in bytes, including IP headers. Sent includes dropped packets.
 type counters struct {
 	Sent        int `json:"sent"`
 	ReceivedTCP int `json:"receivedTcp"`
@@ -46,29 +49,31 @@ const (
 	virtioBytes = 10
 	readBytes   = virtioBytes + 1<<16
 	blockBytes  = 1 << 20
-	// The packets that leave a bottleneck within this time are delivered together.
+	// Packets that leave a bottleneck within this interval are delivered together.
 	burstTimeMax = 250 * time.Microsecond
-	// A busy device delays the other devices and the deliveries by at most this many reads.
+	// Maximum consecutive reads from one device, so that it cannot starve other devices or deliveries.
 	readsMax = 32
 	pollIn   = 1
 )
 
 var network, native = binary.BigEndian, binary.NativeEndian
 
-// A block holds the bytes of many bursts. It is reused when all are delivered, so forwarding allocates no memory for them.
+// A block is a buffer shared by many bursts. It is reused once they have all been delivered, so
+// forwarding does not allocate.
 type block struct {
 	bytes       []byte
 	used, users int
 }
 
-// A burst is what one read returns. A single packet has no separate headers: all of it is payload.
+// A burst is the result of one read. For a single packet, `headers` is empty and the whole packet
+// counts as payload.
 type burst struct {
 	virtio, headers, payload []byte
 	payloadPerPacket         int
 	isTCP                    bool
 }
 
-// A delivery is the part of a burst with the payload from `start` to `end`.
+// A delivery is the part of a burst whose payload runs from `start` to `end`.
 type delivery struct {
 	burst
 	start, end int
@@ -80,9 +85,9 @@ type delivery struct {
 type host struct {
 	counters
 	device int
-	// When the bottleneck will have sent its queue.
+	// The time at which the bottleneck's queue will be empty.
 	busyUntil time.Duration
-	// What the host has sent, in the order of arrival.
+	// The host's undelivered packets, in order of arrival time.
 	inFlight []delivery
 }
 
@@ -113,7 +118,7 @@ func openDevice(name string) int {
 	if _, _, errno := syscall.Syscall(syscall.SYS_IOCTL, uintptr(device), syscall.TUNSETIFF, uintptr(unsafe.Pointer(&request))); errno != 0 {
 		log.Fatalf("cannot create the device %s: %v", name, errno)
 	}
-	// Before Linux 6.2, the kernel splits bursts of UDP itself.
+	// UDP offload requires Linux 6.2. Older kernels split UDP bursts themselves.
 	if ioctl(device, syscall.TUNSETOFFLOAD, checksums|tcpBursts|udpBursts) != 0 {
 		if errno := ioctl(device, syscall.TUNSETOFFLOAD, checksums|tcpBursts); errno != 0 {
 			log.Fatalf("cannot enable the offloads of %s: %v", name, errno)
@@ -139,7 +144,7 @@ func parseBurst(read []byte) burst {
 	return burst{virtio, packet[:length], packet[length:], int(native.Uint16(virtio[4:])), isTCP}
 }
 
-// The sum of the Internet checksum (RFC 1071), not yet inverted.
+// Computes the Internet checksum (RFC 1071), without the final inversion.
 func sum(words []byte, total int) uint16 {
 	for at := 0; at < len(words); at += 2 {
 		total += int(network.Uint16(words[at:]))
@@ -150,7 +155,7 @@ func sum(words []byte, total int) uint16 {
 	return uint16(total)
 }
 
-// Returns the headers for the part of the burst, in `buffer`.
+// Writes the headers for this part of the burst to `buffer`, and returns them.
 func (d *delivery) writeHeaders(buffer []byte) []byte {
 	headers := append(append(buffer[:0], d.virtio...), d.headers...)
 	length := d.end - d.start
@@ -165,7 +170,8 @@ func (d *delivery) writeHeaders(buffer []byte) []byte {
 	network.PutUint16(ip[2:], uint16(len(d.headers)+length))
 	network.PutUint16(ip[10:], 0)
 	network.PutUint16(ip[10:], ^sum(ip, 0))
-	// The checksum of TCP and UDP is left to the device, so the field has only the sum of the pseudo-header.
+	// TCP and UDP checksums are offloaded to the device, so the field holds only the pseudo-header
+	// sum.
 	partial := sum(ip[12:20], int(ip[9])+len(transport)+length)
 	if d.isTCP {
 		const finAndPush = 0x09
@@ -183,7 +189,7 @@ func (d *delivery) writeHeaders(buffer []byte) []byte {
 
 func milliseconds(ms float64) time.Duration { return time.Duration(ms * float64(time.Millisecond)) }
 
-// Returns when a packet leaves the bottleneck, and false if it is dropped.
+// Returns the time at which a packet leaves the bottleneck, or false if the packet is dropped.
 func (l *link) admit(from *host, size int, now time.Duration) (time.Duration, bool) {
 	if l.PacketBytesMax > 0 && size > l.PacketBytesMax || l.LossPercent > 0 && 100*rand.Float64() < l.LossPercent {
 		return 0, false
@@ -200,7 +206,8 @@ func (l *link) admit(from *host, size int, now time.Duration) (time.Duration, bo
 
 func (l *link) forward(from, to *host, b burst) {
 	now, delay := time.Since(l.started), milliseconds(l.RoundTripMs/2)
-	// The delivery that the next packet can join, and when its first packet has left.
+	// The delivery that the next packet can be appended to, and the time at which its first packet
+	// left.
 	var open *delivery
 	var openedAt time.Duration
 	for start := 0; start < len(b.payload); start += b.payloadPerPacket {
@@ -233,7 +240,8 @@ func (l *link) release(b *block) {
 	}
 }
 
-// Returns space for one read. The current block counts as a user of itself.
+// Returns buffer space for one read. The current block holds a reference to itself, so that it is
+// not reused while it is being filled.
 func (l *link) space() []byte {
 	if l.current != nil && l.current.used+readBytes > blockBytes {
 		l.release(l.current)
@@ -268,7 +276,7 @@ func (l *link) receive(from *host) {
 	}
 }
 
-// Delivers what is due, and returns the time until the next delivery.
+// Delivers all packets that are due, and returns the time until the next delivery.
 func (l *link) deliver() time.Duration {
 	now := time.Since(l.started)
 	next := now + time.Second
@@ -280,7 +288,7 @@ func (l *link) deliver() time.Duration {
 			parts[0].SetLen(len(headers))
 			parts[1].SetLen(d.end - d.start)
 			_, _, errno := syscall.RawSyscall(syscall.SYS_WRITEV, uintptr(d.to.device), uintptr(unsafe.Pointer(&parts)), 2)
-			// EIO: the device is down. Any other error would be loss that the conditions do not have.
+			// EIO means that the device is down. Any other error would cause unintended packet loss.
 			if errno != 0 && errno != syscall.EIO {
 				log.Fatalf("cannot deliver a packet: %v", errno)
 			}
@@ -324,7 +332,7 @@ func main() {
 	if err != nil {
 		log.Fatal("usage: link HOSTS")
 	}
-	// A real network does not wait for a processor. Only root may raise the priority.
+	// Raise the priority, because a real network never waits for a CPU. This only works as root.
 	runtime.LockOSThread()
 	syscall.Setpriority(syscall.PRIO_PROCESS, 0, -10)
 	type pollFile struct {

@@ -1,4 +1,4 @@
-// Requests with etcd's own client, which spreads them over all nodes that it is given.
+// Sends requests with etcd's official client, which balances them across the given nodes.
 package main
 
 import (

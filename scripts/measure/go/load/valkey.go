@@ -1,5 +1,6 @@
-// Requests to the primary of Valkey. A put is SET and WAITAOF in one write. It counts when the primary and one of the two
-// replicas have synced it: as durable as a majority, but without consensus. WAITAOF blocks its connection.
+// Sends requests to a Valkey primary. A put is a SET and a WAITAOF sent in one write, and completes
+// when the primary and one of the two replicas have synced it. That is as durable as a majority,
+// but without consensus. WAITAOF blocks its connection.
 package main
 
 import (
@@ -16,8 +17,9 @@ import (
 
 var valkeyPuts atomic.Int64
 
-// A replica reports a sync when the next write waits for it, or else once a second. If all clients wait at the same time, they
-// would measure that timer. So when no put has completed for a while, another connection writes. Its puts are not counted.
+// Writes from an extra connection whenever no put has completed for a while. These writes are not
+// counted. A replica reports a sync only when the next write waits for it, or otherwise once per
+// second, so if all clients were waiting at the same time, they would just measure that timer.
 func preventStalls() {
 	socket, err := net.DialTimeout("tcp", *nodes, *timeout)
 	if err != nil {
@@ -44,7 +46,7 @@ func openValkey() (connection, error) {
 		return nil, err
 	}
 	opened := &valkeyConnection{socket: socket, replies: bufio.NewReader(socket)}
-	// Both replicas must have joined.
+	// Wait until both replicas have joined.
 	if err = opened.set("ready", "", 2); err != nil {
 		socket.Close()
 	}
@@ -67,7 +69,8 @@ func (c *valkeyConnection) set(key, value string, replicas int) error {
 	if _, err := c.socket.Write(c.request); err != nil {
 		return err
 	}
-	// The last line is the number of replicas. Without a timeout, WAITAOF returns only when there are enough.
+	// The last line is the replica count. It needs no check, because WAITAOF without a timeout returns
+	// only when there are enough replicas.
 	for _, expected := range []string{"+OK", "*2", ":1", ":"} {
 		line, err := c.replies.ReadSlice('\n')
 		if err != nil {
@@ -80,7 +83,7 @@ func (c *valkeyConnection) set(key, value string, replicas int) error {
 	return nil
 }
 
-// After an error, the replies no longer match the requests, so the client continues on a new connection.
+// Writes a key. After an error, it reconnects, because replies no longer line up with requests.
 func (c *valkeyConnection) put(key, value string) error {
 	err := c.set(key, value, 1)
 	valkeyPuts.Add(1)

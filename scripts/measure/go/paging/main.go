@@ -1,4 +1,5 @@
-// Reads a range in pages with etcd's client, as the API server of Kubernetes does, and prints the milliseconds that it took.
+// Reads a range in pages with etcd's client, as the Kubernetes API server does, and prints the
+// elapsed milliseconds.
 package main
 
 import (
@@ -50,7 +51,8 @@ func write(client *etcd.Client) {
 	}
 }
 
-// A write after the first page makes the revision of the list a past one, as in a cluster that is in use.
+// Reads all pages. It writes a key after the first page, so that the rest is read at a past
+// revision, as it would be in a busy cluster.
 func read(client *etcd.Client) {
 	end := etcd.WithRange(etcd.GetPrefixRangeEnd(prefix))
 	key, revision, remaining := prefix, int64(0), *keys

@@ -1,5 +1,6 @@
-// One TCP connection that sends as fast as it can. `tcp -receive ADDRESS` accepts it, and prints the bytes per second that
-// have arrived when -duration has passed. `tcp -send ADDRESS` sends until the receiver ends.
+// Measures the throughput of one TCP connection. `tcp -receive ADDRESS` accepts the connection, and
+// prints the bytes per second after -duration. `tcp -send ADDRESS` sends as fast as possible until
+// the receiver exits.
 package main
 
 import (

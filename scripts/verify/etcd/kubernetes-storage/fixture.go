@@ -1,4 +1,5 @@
-// The storage of one test, and the callbacks through which the tests reach behind it.
+// Sets up the storage for one test, and provides the callbacks that tests use to access the server
+// directly.
 package main
 
 import (
@@ -28,7 +29,7 @@ import (
 	"k8s.io/utils/clock"
 )
 
-// The tests expect both prefixes.
+// The key and value prefixes that the tests expect.
 const (
 	keyPrefix   = "/pods/"
 	valuePrefix = "test!"
@@ -43,7 +44,7 @@ type fixture struct {
 	storage.Interface
 	t   *testing.T
 	ctx context.Context
-	// Not the client of the storage, whose reads the tests count.
+	// A separate client, so that its reads are not included in the counts that the tests check.
 	direct      *clientv3.Client
 	reads       *suite.KVRecorder
 	lists       *suite.KubernetesRecorder
@@ -104,10 +105,11 @@ func newFixture(t *testing.T, changed gates) *fixture {
 	f.lists = suite.NewKubernetesRecorder(client.Kubernetes)
 	f.reads = suite.NewKVRecorder(client.KV, f.lists)
 	client.KV, client.Kubernetes = f.reads, f.lists
-	// With the interval 0, it only follows the compactions of others.
+	// With an interval of 0, the compactor only observes compactions made by others.
 	compactor := etcd3.NewCompactor(f.direct, 0, clock.RealClock{}, nil)
 	t.Cleanup(compactor.Stop)
-	// By default a lease lasts a minute longer than its object asks for, which is longer than the tests wait.
+	// By default, a lease lasts up to a minute longer than requested, and the tests do not wait that
+	// long.
 	leases := etcd3.NewDefaultLeaseManagerConfig()
 	leases.ReuseDurationSeconds = 1
 	versioner := storage.APIObjectVersioner{}
@@ -124,7 +126,7 @@ func (f *fixture) emptyServer() {
 	leases, err := f.direct.Leases(f.ctx)
 	must(f.t, err)
 	for _, lease := range leases.Leases {
-		// An error means that the lease has just expired.
+		// Ignore errors, which mean that the lease has just expired.
 		f.direct.Revoke(f.ctx, lease.ID)
 	}
 	_, err = f.direct.Delete(f.ctx, "\x00", clientv3.WithFromKey())
@@ -148,11 +150,11 @@ func (f *fixture) increaseRevision(ctx context.Context, t *testing.T) int64 {
 	return response.Header.Revision
 }
 
-// Compacts as another API server does, and waits until the storage has noticed it.
+// Compacts the store as another API server would, and waits until the storage has noticed.
 func (f *fixture) compact(ctx context.Context, t *testing.T, resourceVersion string) {
 	revision, err := strconv.ParseInt(resourceVersion, 10, 64)
 	must(t, err)
-	// An attempt with an outdated version of the compaction key only returns the current version.
+	// If the compaction key's version is outdated, the first attempt only returns the current version.
 	version, _, compacted, err := etcd3.Compact(ctx, f.direct, 0, revision)
 	must(t, err)
 	if compacted != revision {
@@ -164,7 +166,8 @@ func (f *fixture) compact(ctx context.Context, t *testing.T, resourceVersion str
 	}
 }
 
-// The server must have the key, with an object that lacks the fields that the storage derives.
+// Checks that the key exists on the server, and that its object omits the fields that the storage
+// derives.
 func (f *fixture) checkStored(ctx context.Context, t *testing.T, key string) {
 	response, err := f.direct.Get(ctx, key)
 	must(t, err)
@@ -178,7 +181,8 @@ func (f *fixture) checkStored(ctx context.Context, t *testing.T, key string) {
 	}
 }
 
-// A list must decode each object once, and double its page after each request, up to 10,000 keys.
+// Checks that a list decoded each object once, and doubled its page size after each request, up to
+// 10,000 keys.
 func (f *fixture) checkReads(t *testing.T, pageSize, objects uint64) {
 	if decoded := f.prefix.GetReadsAndReset(); decoded != objects {
 		t.Errorf("%d objects were decoded instead of %d", decoded, objects)
@@ -204,7 +208,8 @@ func (f *fixture) UpdateTransformer(modify suite.TransformerModifier) func() {
 	return func() { f.transformer.replace(previous) }
 }
 
-// The storage keeps its transformer private, so the tests replace the one inside this one.
+// A transformer that delegates to a replaceable one. The tests need it because the storage's
+// transformer is private.
 type replaceableTransformer struct {
 	current   atomic.Pointer[value.Transformer]
 	isFailing atomic.Bool
@@ -235,7 +240,8 @@ func (c *failingCodec) Decode(data []byte, kind *schema.GroupVersionKind, into r
 	return c.Codec.Decode(data, kind, into)
 }
 
-// The type of this error is private. The wrapper returns one for each error of the transformer inside it.
+// Returns a corrupt-object error. Its type is private, so this obtains one by wrapping a failing
+// transformer.
 func corruptObjectError() error {
 	failing := &replaceableTransformer{}
 	failing.isFailing.Store(true)

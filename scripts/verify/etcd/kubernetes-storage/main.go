@@ -1,5 +1,6 @@
-// Runs the storage tests of Kubernetes with its etcd3 storage, against the server at -endpoint. It takes the flags of a
-// test binary, such as -test.list and -test.run. Each test first removes all keys and leases of the server.
+// Runs the Kubernetes storage tests with the etcd3 storage backend, against the server at
+// -endpoint. It accepts the flags of a Go test binary, such as -test.list and -test.run. Each test
+// starts by deleting all keys and leases on the server.
 package main
 
 import (
@@ -19,14 +20,15 @@ type gates = map[featuregate.Feature]bool
 
 var tests []testing.InternalTest
 
-// The feature gates that `changed` does not name have their defaults.
+// Registers a test. Feature gates that are not in `changed` keep their defaults.
 func addWith(name string, changed gates, run func(*fixture)) {
 	tests = append(tests, testing.InternalTest{Name: name, F: func(t *testing.T) { run(newFixture(t, changed)) }})
 }
 
 func add(name string, run func(*fixture)) { addWith(name, nil, run) }
 
-// Kubernetes lists with RangeStream by default, and with pages of Range before version 1.37.
+// Registers a list test twice: with RangeStream, the default, and with the paginated Range requests
+// that Kubernetes used before 1.37.
 func addListing(name string, run func(*fixture)) {
 	add(name, run)
 	addWith(name+"Paged", gates{features.EtcdRangeStream: false}, run)
@@ -100,7 +102,8 @@ func addReads() {
 	})
 }
 
-// RunTestOptionalWatchBookmarksWithCorrectResourceVersion is for the watch cache: the etcd3 storage sends no such bookmarks.
+// Registers the watch tests. RunTestOptionalWatchBookmarksWithCorrectResourceVersion is omitted,
+// because only the watch cache sends such bookmarks.
 func addWatches() {
 	add("Watch", plain(suite.RunTestWatch))
 	add("WatchFromZero", func(f *fixture) { suite.RunTestWatchFromZero(f.ctx, f.t, f, f.compact) })

@@ -1,5 +1,7 @@
-// Sends the requests of etcd's robustness tests, and checks the responses with etcd's own model: reads and writes are linearizable,
-// revisions have no gaps, and watches deliver every change once and in order. scripts/verify/etcd-robustness.ts builds and runs it.
+// Sends the traffic from etcd's robustness tests, and validates the responses with etcd's own
+// model. Reads and writes must be linearizable, revisions must have no gaps, and watches must
+// deliver every change once and in order. scripts/verify/etcd-robustness.ts builds and runs this
+// program.
 package main
 
 import (
@@ -33,7 +35,8 @@ func main() {
 	seconds := flag.Int("seconds", 20, "")
 	compact := flag.Bool("compact", false, "compact the store all the time, and check no watches")
 	html := flag.String("html", "", "file for a picture of the history, if it is not linearizable")
-	// Each write without a response can double the search for an order. With etcd's 200 ms, every election leaves dozens of them.
+	// Use a long timeout, because each unanswered write can double the linearizability search. With
+	// etcd's default of 200 ms, every election leaves dozens of them.
 	flag.DurationVar(&traffic.RequestTimeout, "timeout", 10*time.Second, "of a request")
 	flag.Parse()
 	hosts := strings.Split(*endpoints, ",")
@@ -58,7 +61,8 @@ func main() {
 
 	config := validate.Config{ExpectRevisionUnique: kinds[*kind].ExpectUniqueRevision()}
 	if *compact {
-		// The changes do not show when the store was compacted, and without them etcd's checker passes over the watches.
+		// The recorded changes do not include compactions, so omit them. etcd's checker then skips the
+		// watches.
 		persisted = nil
 	}
 	result := validate.ValidateAndReturnVisualize(logger, config, reports, persisted, time.Minute)

@@ -1,6 +1,7 @@
-// A client of etcd that must not notice a rolling restart. It learns the members from one of them, keeps leases alive,
-// and watches the keys that its writers change. It prints "ready" when all of that runs. When its input ends, it compares
-// the events with the acknowledged writes, and prints the faults by kind. Exit code 1: there is a fault.
+// An etcd client that must be unaffected by a rolling restart. It discovers the members through one
+// of them, keeps leases alive, and watches the keys that its writers change. It prints "ready" once
+// all of that is running. When its input is closed, it compares the watch events with the
+// acknowledged writes, and prints any failures by kind. It exits with 1 if there were failures.
 package main
 
 import (
@@ -40,7 +41,7 @@ var (
 	client     *clientv3.Client
 	// Guards the variables below, and the fields of watchedKey.
 	mutex sync.Mutex
-	// Descriptions by kind.
+	// Failure descriptions, grouped by kind.
 	faults       = map[string][]string{}
 	longestWrite time.Duration
 )
@@ -56,7 +57,7 @@ func fault(kind, format string, values ...any) {
 	locked(func() { faults[kind] = append(faults[kind], text) })
 }
 
-// For requests while all members run.
+// Runs a request that must succeed. Use it only while all members are up.
 func must[T any](request func(context.Context) (T, error)) T {
 	ctx, cancel := context.WithTimeout(background, requestTimeout)
 	defer cancel()
@@ -67,7 +68,7 @@ func must[T any](request func(context.Context) (T, error)) T {
 	return response
 }
 
-// Calls `work` with the numbers below `count`, 50 at a time.
+// Calls `work` for each number from 0 to count-1, with 50 calls running concurrently.
 func forEach(count int, work func(int)) {
 	var group sync.WaitGroup
 	for first := range 50 {
@@ -123,19 +124,19 @@ func checkLeases() {
 	}
 }
 
-// One writer changes a key, and gives it a new value each time.
+// A watched key. It has a single writer, which writes a new value every time.
 type watchedKey struct {
 	name string
-	// Revisions by value.
+	// These map each value to the revision at which it was written.
 	acknowledged, seen map[string]int64
-	// Of the last event.
+	// The key's version in the most recent event.
 	version int64
 }
 
 func watch(number int) *watchedKey {
 	key := &watchedKey{name: fmt.Sprintf("watched/%d", number), acknowledged: map[string]int64{}, seen: map[string]int64{}}
 	responses := must(func(ctx context.Context) (clientv3.WatchChan, error) {
-		// The watch outlives `ctx`, unless its creation takes too long.
+		// The watch outlives `ctx`, which only limits how long its creation may take.
 		lasting, cancel := context.WithCancel(background)
 		defer context.AfterFunc(ctx, cancel)()
 		responses := client.Watch(lasting, key.name, clientv3.WithCreatedNotify())
@@ -175,7 +176,8 @@ func (key *watchedKey) onEvent(event *clientv3.Event) {
 	}
 }
 
-// Waits until the watch has reported each acknowledged write, or until the deadline. Returns the number of those writes.
+// Waits until the watch has reported every acknowledged write, or until the deadline. Returns the
+// number of acknowledged writes.
 func (key *watchedKey) checkEvents(deadline time.Time) int {
 	for value, revision := range key.acknowledged {
 		var seen int64
@@ -195,7 +197,8 @@ func (key *watchedKey) checkEvents(deadline time.Time) int {
 	return len(key.acknowledged)
 }
 
-// Every second write is a transaction. The client itself repeats a write only if it knows that it was not sent.
+// Writes the key, using a transaction every other time. The etcd client retries a write only if it
+// knows that the write was never sent.
 func (key *watchedKey) write(number int) {
 	ctx, cancel := context.WithTimeout(background, requestTimeout)
 	defer cancel()
