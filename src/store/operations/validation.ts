@@ -58,19 +58,19 @@ export const invalidOperationReasons = {
   "key-too-long": `a key can have at most ${keyBytesMax} bytes`,
   "value-too-long": `a value can have at most ${valueBytesMax} bytes`,
   "limit-out-of-range": `a list can return at most ${listKeysMax} keys at a time`,
-  "count-out-of-range": `an increment is an integer of at most ${incrementMax}`,
+  "count-out-of-range": `an increment must be an integer of at most ${incrementMax}`,
   "number-out-of-range":
-    "a revision or lease id is an integer from 0 to 2^48 - 1, the target of a jump at most 2^48 - 2^44",
-  "not-in-transaction": "an operation of a transaction cannot have a condition or a revision",
+    "a revision or lease id must be an integer from 0 to 2^48 - 1, and a jump target at most 2^48 - 2^44",
+  "not-in-transaction": "an operation in a transaction cannot have a condition or a revision",
   "transaction-too-large":
     `a transaction can have at most ${txnOperationsMax} operations, ${storeLimits.compareNodesMax} comparisons ` +
     `nested ${storeLimits.compareDepthMax} deep, and ${requestBytesMax} bytes of keys and values`,
-  "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes together`,
-  "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes together, none of which is only the beginning of ${namePrefixes.join(", ")}`,
-  "invalid-restore": `the mark of a restore has 1 to ${restoreMarkBytesMax} bytes, and the id of a store is from 2^44 to 2^47 - 1`,
+  "request-too-large": `the keys and values of a request can have at most ${requestBytesMax} bytes in total`,
+  "invalid-access": `${keyNameRule}; a named key has at most ${accessLimits.grantsMax} prefixes, with ${accessLimits.grantBytesMax / 2} bytes in total, and none of them may be a partial prefix of ${namePrefixes.join(", ")}`,
+  "invalid-restore": `a restore mark must have 1 to ${restoreMarkBytesMax} bytes, and a store id must be from 2^44 to 2^47 - 1`,
   "invalid-queue-step": `a group has a rank and 1 to ${groupBytesMax} bytes without "~"; a take with groups names the prefixes of one queue, and both numbers of its rate or none; a sweep names one queue, and a state unless it removes the queue`,
   "too-many-leases": `one request can renew at most ${storeLimits.renewedLeasesMax} leases`,
-  "ttl-out-of-range": `the TTL of a lease must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}, and a moment of expiry in milliseconds ${expiryRule}`,
+  "ttl-out-of-range": `a lease TTL must be between ${formatDuration(storeLimits.leaseMsMin)} and ${formatDuration(storeLimits.leaseMsMax)}, and an expiry timestamp in milliseconds ${expiryRule}`,
 } as const;
 
 export type InvalidOperationReason = keyof typeof invalidOperationReasons;

@@ -88,7 +88,7 @@ test("on each new disk, an application gets its latest writes back, with higher 
     expect.stringMatching(
       /^warn: the store was empty, and was restored from store \w{12} in .*: 2 keys at revision 3 /,
     ),
-    expect.stringContaining(": 3 keys of revision"),
+    expect.stringContaining(": 3 keys at revision"),
   ]);
 });
 
@@ -334,7 +334,7 @@ test("three instances restore only once, and the backup follows the leader", asy
   expect(await Promise.all(second.map(contentOf))).toEqual(Array(3).fill("a=1 b=2 c=3"));
   await second[0]!.put("d", "4");
   for (const boat of second) await boat.dispose();
-  expect(problems.filter((line) => /and is restored|^error/.test(line))).toEqual([
+  expect(problems.filter((line) => /and was restored|^error/.test(line))).toEqual([
     expect.stringContaining("3 keys"),
   ]);
   expect(await new BackupTarget(backup).stores()).toHaveLength(2);

@@ -176,7 +176,7 @@ test("workers, mirrors and transactions need no rights outside the key's prefix"
 test("a prefix that would accidentally cover all queues or locks is rejected", async () => {
   const { operator } = await setUp();
   for (const read of ["q", "lock"])
-    await expect(operator.createKey("short", { read })).rejects.toThrow("only the beginning of");
+    await expect(operator.createKey("short", { read })).rejects.toThrow("a partial prefix of");
   expect(await operator.createKey("queues", { read: "queue/" })).toBeString();
 });
 
