@@ -210,12 +210,16 @@ function writeUint8(token: number, value: number): void {
 function writeUint16Or32(token: number, value: number): void {
   if (value < 0x10000) {
     buffer[end] = token;
-    bufferView.setUint16(end + 1, value);
+    buffer[end + 1] = value >>> 8;
+    buffer[end + 2] = value;
     end += 3;
     return;
   }
   buffer[end] = token + 1;
-  bufferView.setUint32(end + 1, value);
+  buffer[end + 1] = value >>> 24;
+  buffer[end + 2] = value >>> 16;
+  buffer[end + 3] = value >>> 8;
+  buffer[end + 4] = value;
   end += 5;
 }
 

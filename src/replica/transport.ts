@@ -37,6 +37,7 @@ import {
   groupOfKind,
   type ReceivedDatagram,
 } from "../protocol/datagram.ts";
+import type { PeerFeatures } from "../protocol/peer-features.ts";
 import {
   AppendCache,
   clientAddressSchema,
@@ -479,7 +480,12 @@ export class ReplicaTransport {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
-      const features = () => this.clients.routeTo(to).features;
+      // The reply to each get asks for the features, so look them up at most once per client.
+      let known: PeerFeatures | null = null;
+      const features = (): PeerFeatures => {
+        known ??= this.clients.routeTo(to).features;
+        return known;
+      };
       const bodies = this.#codec.packResponses(
         responses,
         batchBytes,

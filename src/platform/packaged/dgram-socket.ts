@@ -70,10 +70,13 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
  * asynchronous even for those, so a datagram sent just before `close` would be lost.
  */
 const lookupName: NonNullable<SocketOptions["lookup"]> = (host, options, callback) => {
-  const family = isIP(host);
-  if (family === 0) lookup(host, options, callback);
-  else callback(null, host, family);
+  if (host !== lastLookup.host) lastLookup = { host, family: isIP(host) };
+  if (lastLookup.family === 0) lookup(host, options, callback);
+  else callback(null, host, lastLookup.family);
 };
+
+/** The runtime looks up the destination of every datagram, and a client mostly sends to one node. */
+let lastLookup = { host: "", family: 0 };
 
 const bind = (socket: Socket, { host, port }: Address): Promise<void> =>
   new Promise((resolve, reject) => {

@@ -2,6 +2,7 @@
  * Prints the median number of function calls for each common library call. function-calls.test.ts
  * bundles and instruments this script, then runs it.
  */
+import { parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import { testCluster } from "../../../src/testing.ts";
 
 declare const functionCalls: { client: number; other: number };
@@ -12,9 +13,11 @@ const cluster = await testCluster({ nodes: 3, seed: 1 });
 const boat = await cluster.connect();
 const queue = boat.queue("mail");
 const value = "x".repeat(64);
+const shortStatus = `(node 1 (addresses (1 "10.0.0.1:7101") (2 "10.0.0.2:7101") (3 "10.0.0.3:7101")) (release "0.4.0") (supported-level 4) (level 4) (store (revision 1234) (keys 100) (sessions 3) (hash "0123abcd") (leases 0)))`;
 const calls: Record<string, (round: number) => Promise<unknown>> = {
   put: (round) => boat.put(`key/${round}`, value),
   get: (round) => boat.get(`key/${round}`),
+  status: async () => parseStoreStatus(shortStatus),
   ttl: (round) => boat.put(`session/${round}`, value, { ttlMs: 3_600_000 }),
   add: (round) => queue.add({ to: `user${round}@example.com` }),
   lock: (round) => boat.lock(`order/${round}`, () => {}),

@@ -71,6 +71,7 @@ test("a put and other common calls stay within their function call budgets", asy
     expect(client.put).toBeGreaterThan(50);
     expect(client.put).toBeLessThan(110);
     expect(client.get).toBeLessThan(100);
+    expect(all.status).toBeLessThan(420);
     expect(get).toBeLessThan(3350);
     expect(put).toBeGreaterThan(1000);
     expect(put).toBeLessThan(6400);

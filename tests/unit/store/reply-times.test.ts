@@ -3,6 +3,7 @@
  */
 import { expect, test } from "bun:test";
 import { replyHasTimes, replyWithoutTimes } from "../../../src/store/operations/times.ts";
+import { withTimesOfChanges } from "../../../src/store/time/revision-times.ts";
 
 const replies = {
   found: (times) => ({ kind: "found", revision: 2, ...times }),
@@ -21,5 +22,23 @@ test.each(Object.entries(replies))(
       expect(replyHasTimes(reply(times))).toBe(Object.keys(times).length > 0);
       expect(replyWithoutTimes(reply(times))).toStrictEqual(reply({}));
     }
+  },
+);
+
+test.each([[{}], [{ leaseTag: 7 }], [{ expiresAt: 9000 }]])(
+  "the reply to a get keeps the fields %j when it gets the time of its change",
+  (fields) => {
+    const store = { revisionTimes: [{ revisions: [2], times: [5000] }] };
+    const value = new Uint8Array(1);
+    const found = {
+      kind: "found",
+      revision: 3,
+      created: 2,
+      version: 2,
+      lease: 4,
+      value,
+      ...fields,
+    };
+    expect(withTimesOfChanges(store, found)).toEqual({ ...found, changedAt: 5000 });
   },
 );
