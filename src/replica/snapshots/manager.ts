@@ -624,19 +624,10 @@ export class SnapshotManager {
     if (!isRequested && !isCostly && !isLong) return false;
     if (this.#loader !== null || !applier.isSettled) return false;
     if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;
-    const worthBytes = isRequested || isCostly ? 0 : this.#logBytesWorthSnapshot;
-    if (worthBytes > settings.everyBytes && bytes < worthBytes) return false;
+    // Do not rewrite a large store after only a few changes (dissertation 5.1.2).
+    const previousBytes = isRequested || isCostly ? 0 : (this.#currentFile?.id.bytes ?? 0);
+    if (previousBytes > settings.everyBytes && bytes < previousBytes) return false;
     return memberIds(state.membership.configurationAt(applier.applied)).length > 0;
-  }
-
-  /**
-   * A large state is not rewritten after a few changes (dissertation 5.1.2). Nor is it rewritten
-   * while it only grows, because the snapshot would be as large as the files that it replaces. That
-   * second rule needs the cost policy, which bounds the time of a restart in the meantime.
-   */
-  get #logBytesWorthSnapshot(): number {
-    const snapshotBytes = this.#currentFile?.id.bytes ?? 0;
-    return this.#costPolicy === null ? snapshotBytes : Math.max(snapshotBytes, this.#stateBytes);
   }
 
   /** Number of bytes of the snapshot in progress that should have been written by now. */

@@ -91,35 +91,10 @@ test("a larger store waits until the replay costs twice as much as writing it", 
   expect(countOf(world.leader, "snapshots-taken")).toBe(1);
 });
 
-/** Writes a value of 10,000 bytes to each of 40 keys. */
-function writeLargeValues(world: World): void {
+test("a growing store is rewritten each time it has doubled, and no more often", () => {
+  const world = new World(1, { everyBytes: 35_000 });
   for (let at = 0; at < 40; at++) world.run(putOperation(`large${at}`, new Uint8Array(10_000)));
   world.cluster.clock.advance(1000);
-}
-
-test("a store that only grows is not rewritten, until its log is as large as the store", () => {
-  const world = new World(1, { everyBytes: 35_000 });
-  const server = world.leader;
-  writeLargeValues(world);
-  const first = snapshotIndexOf(server);
-  expect(countOf(server, "snapshots-taken")).toBeLessThanOrEqual(1);
-  server.kill();
-  world.start(server);
-  expect(world.run(getOperation("large39"))).toMatchObject({ kind: "found" });
-  expect(snapshotIndexOf(server)).toBe(first);
-  // Without the old versions, overwrites make the log larger than the store.
-  for (let round = 0; round < 2; round++) {
-    const before = snapshotIndexOf(server);
-    writeLargeValues(world);
-    world.run({ kind: "compact", revision: replicaOf(server).applier.machine.store.keys.revision });
-    world.cluster.clock.advance(1000);
-    expect(snapshotIndexOf(server)).toBeGreaterThan(before);
-  }
-});
-
-test("without snapshots by cost, a growing store is rewritten each time it has doubled", () => {
-  const world = new World(1, { everyBytes: 35_000, costRule: null });
-  writeLargeValues(world);
   expect(countOf(world.leader, "snapshots-taken")).toBe(4);
 });
 
