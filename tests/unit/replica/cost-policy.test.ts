@@ -120,8 +120,8 @@ test("a chosen number of entries turns snapshots by cost off, also at a stop", (
 
 test.each([
   ["no snapshot after a few commands", 3, {}, false],
-  ["a snapshot of all its entries after more work", 15, {}, true],
-  ["no snapshot that would take long", 15, { stopSnapshotUsMax: 5000 }, false],
+  ["a snapshot of all its entries after many commands", 15, {}, true],
+  ["no snapshot if it would take too long", 15, { stopSnapshotUsMax: 5000 }, false],
 ])("a server that stops takes %s", (_, rounds, rule, hasSnapshot) => {
   const world = new World(1, { costRule: { ...defaultCostRule, ...rule } });
   const server = world.leader;
@@ -180,9 +180,9 @@ test("the only member removes covered segments, but keeps its last commands", ()
 });
 
 test.each([
-  ["is within the size that a node keeps", { keptEntriesMax: 2 }, 20, 10],
+  ["is within the size that a node retains", { keptEntriesMax: 2 }, 20, 10],
   // An eighth of 4 MB.
-  ["is within the share of a large store", { keptBytesMax: 1000 }, 20, 4_000_000],
+  ["is a small enough fraction of a large store", { keptBytesMax: 1000 }, 20, 4_000_000],
 ])(
   "an absent follower gets entries, and no snapshot, if what it has missed %s",
   (_, limits, rounds, storeBytes) => {
