@@ -1,4 +1,4 @@
-/** `cluster recover` with real processes, after two of three nodes were lost. */
+/** Tests `cluster recover` with real processes, after two of three nodes have been lost. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -70,7 +70,7 @@ afterAll(async () => {
 const recover = (...args: readonly string[]) =>
   runExecutable(["cluster", "recover", "--data", old.folder, ...args]);
 
-test("a cluster is recovered from fewer and fewer logs", async () => {
+test("`cluster recover` works with all logs, with a single log and with a damaged log", async () => {
   await step("a running cluster cannot be recovered", async () => {
     const { exit, stderr } = await recover("--dry-run");
     expect(exit).toBe(7);

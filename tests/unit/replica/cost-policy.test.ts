@@ -1,4 +1,7 @@
-/** Snapshots by the cost of replaying the log: when a server takes them, and what it keeps of its log. */
+/**
+ * Tests cost-based snapshots, which are triggered by the estimated time to replay the log. Covers
+ * when a server takes a snapshot and how much of its log it keeps.
+ */
 
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
@@ -48,7 +51,10 @@ class World {
     return request.result?.kind === "committed" ? request.result.reply : null;
   }
 
-  /** Each round is one entry that changes 100 keys, for which the store estimates a replay of 1 ms. */
+  /**
+   * Commits one entry per round. Each entry changes 100 keys, which the store estimates at 1 ms of
+   * replay time.
+   */
   work(rounds: number): void {
     for (let count = 0; count < rounds; count++) {
       const value = new Uint8Array([this.#round++ % 256]);
@@ -69,7 +75,7 @@ class World {
   }
 }
 
-test("a small store takes snapshots long before its log is large, and counts anew after each", () => {
+test("a small store takes a snapshot long before its log is large, and resets the replay cost after each one", () => {
   const world = new World(1);
   world.work(95);
   expect(countOf(world.leader, "snapshots-taken")).toBe(0);
@@ -81,9 +87,9 @@ test("a small store takes snapshots long before its log is large, and counts ane
   expect(countOf(world.leader, "snapshots-taken")).toBe(2);
 });
 
-test("a larger store waits until the replay costs twice as much as writing it", () => {
+test("a larger store waits until replaying the log would cost twice as much as writing a snapshot", () => {
   const world = new World(1, { costRule: { ...defaultCostRule, replayUsMin: 1 } });
-  // 5 MB take about 22 ms to write, and 10 ms to replay.
+  // For 5 MB, writing a snapshot takes about 22 ms and replaying the log takes about 10 ms.
   for (let at = 0; at < 10; at++) world.run(putOperation(`large${at}`, new Uint8Array(500_000)));
   world.work(25);
   expect(countOf(world.leader, "snapshots-taken")).toBe(0);
@@ -98,7 +104,7 @@ test("a growing store is rewritten each time it has doubled, and no more often",
   expect(countOf(world.leader, "snapshots-taken")).toBe(4);
 });
 
-test("the entries that a restart replays count toward the next snapshot", () => {
+test("entries that are replayed after a restart count toward the next snapshot", () => {
   const world = new World(1);
   const server = world.leader;
   world.work(60);
@@ -108,7 +114,7 @@ test("the entries that a restart replays count toward the next snapshot", () => 
   expect(snapshotIndexOf(server)).toBeGreaterThan(0);
 });
 
-test("a chosen number of entries turns snapshots by cost off, also at a stop", () => {
+test("a custom snapshot interval disables cost-based snapshots, including the one at shutdown", () => {
   expect(completeSnapshotSettings({ everyEntries: 500_000 }).costRule).toBe(defaultCostRule);
   const world = new World(1, { everyEntries: 1000 });
   const server = world.leader;
@@ -122,7 +128,7 @@ test.each([
   ["no snapshot after a few commands", 3, {}, false],
   ["a snapshot of all its entries after many commands", 15, {}, true],
   ["no snapshot if it would take too long", 15, { stopSnapshotUsMax: 5000 }, false],
-])("a server that stops takes %s", (_, rounds, rule, hasSnapshot) => {
+])("at shutdown, a server takes %s", (_, rounds, rule, hasSnapshot) => {
   const world = new World(1, { costRule: { ...defaultCostRule, ...rule } });
   const server = world.leader;
   world.work(rounds);
@@ -130,11 +136,11 @@ test.each([
   world.stop(server);
   world.start(server);
   expect(snapshotIndexOf(server)).toBe(hasSnapshot ? applied : 0);
-  // `inspect` still finds every command.
+  // The log is not compacted, so `inspect` can still show every command.
   expect(replicaOf(server).state.log.base.index).toBe(0);
 });
 
-test("earlier revisions can be read and watched after a snapshot at a stop", () => {
+test("earlier revisions can still be read and watched after a shutdown snapshot", () => {
   const world = new World(1);
   const server = world.leader;
   const first = world.run(putOperation("color", new Uint8Array([1])));
@@ -154,7 +160,7 @@ test("earlier revisions can be read and watched after a snapshot at a stop", () 
   expect(values).toEqual([new Uint8Array([1]), null]);
 });
 
-/** A snapshot after every few rounds. */
+/** A cost rule that triggers a snapshot every few rounds. */
 const eager = {
   ...defaultCostRule,
   replayFactor: 0.5,
@@ -163,7 +169,7 @@ const eager = {
   soleSegment: { entries: 4, bytes: 1 << 20 },
 };
 
-test("the only member removes covered segments, but keeps its last commands", () => {
+test("a single-node cluster removes segments that a snapshot covers, but keeps its most recent commands", () => {
   const world = new World(1, { costRule: eager });
   const server = world.leader;
   for (let cycle = 0; cycle < 2; cycle++) {
@@ -181,10 +187,10 @@ test("the only member removes covered segments, but keeps its last commands", ()
 
 test.each([
   ["is within the size that a node retains", { keptEntriesMax: 2 }, 20, 10],
-  // An eighth of 4 MB.
+  // The leader keeps up to an eighth of the store's 4 MB.
   ["is a small enough fraction of a large store", { keptBytesMax: 1000 }, 20, 4_000_000],
 ])(
-  "an absent follower gets entries, and no snapshot, if what it has missed %s",
+  "a returning follower catches up without a snapshot if the log that it missed %s",
   (_, limits, rounds, storeBytes) => {
     const world = new World(3, { costRule: { ...eager, replayFactor: 0.1 }, ...limits });
     for (let at = 0; at < 10; at++)
