@@ -195,8 +195,8 @@ export type Alias = OutputAlias & {
    */
   readonly flags?: Readonly<Record<string, string>>;
   /**
-   * Loads a variant of the command that accepts old flags that have no replacement. The variant
-   * runs instead if the user gives one of those flags.
+   * Loads a legacy variant of the command, which accepts old flags that have no replacement. If the
+   * user gives one of these flags, the variant runs instead of the current command.
    */
   readonly variant?: () => Promise<Command>;
   /** Set if the variant's extra flags must not be read from environment variables. */

@@ -5,9 +5,9 @@
 
 /**
  * The window within which a second signal is treated as a duplicate. A single Ctrl-C can arrive
- * twice, once from the terminal and once forwarded by a parent process such as npm, and may even
- * arrive after it has already stopped the command. A deliberate second Ctrl-C takes longer than
- * this.
+ * twice: once from the terminal, and once forwarded by a parent process such as npm. The duplicate
+ * may even arrive after the command has stopped. A user takes longer than this window to press
+ * Ctrl-C again on purpose.
  */
 export const duplicateSignalMs = 300;
 

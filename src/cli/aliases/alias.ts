@@ -7,9 +7,9 @@
 export type JsonObject = Readonly<Record<string, unknown>>;
 
 /**
- * The source of an old field's value: either the name of its replacement in the same object, or a
- * function that computes the value from that object and the whole result. If the value is
- * undefined, the field is not printed.
+ * Supplies the value of a legacy output field. A string names the field that replaced it in the
+ * same object. A function computes the value from the containing object and the whole result. An
+ * undefined value is not printed.
  */
 type FieldSource = string | ((object: JsonObject, result: JsonObject) => unknown);
 
@@ -52,8 +52,8 @@ export const isJsonObject = (value: unknown): value is JsonObject =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 
 /**
- * Returns a function that adds the old fields to a result. Its `unprinted` parameter supplies
- * values that are not part of the result but are needed to compute old fields.
+ * Returns a function that adds the legacy output fields to a result. The returned function also
+ * accepts `unprinted`, an object with extra inputs for computing those fields.
  */
 export function createFieldAdder(
   lists: readonly FieldAliases[],

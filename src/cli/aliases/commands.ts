@@ -69,9 +69,9 @@ export const watchStatusCommand = command({
 });
 
 /**
- * Returns a variant of a command that accepts the flags for selecting a cluster. The supervisor can
- * only start nodes in its own cluster, so the variant just checks that the flags refer to that
- * cluster.
+ * Returns a variant of `original` that also accepts the cluster selection flags, such as `--nodes`.
+ * The supervisor can start nodes only in its own cluster, so the variant merely verifies that the
+ * flags refer to the supervisor's cluster.
  */
 const withTargetFlags = (original: Command): Command =>
   command({
@@ -94,8 +94,8 @@ async function checkIsLocalCluster(
   const local = await resolveTarget({ data: flags.data });
   // The original command will report that there is no supervisor.
   if (!local.isLocalCluster) return;
-  // The environment is empty because these commands ignore environment variables that select
-  // another cluster.
+  // An empty environment is passed because `cluster add` and `cluster replace` must ignore
+  // environment variables, which may select a different cluster.
   const target = await resolveTarget(flags, {});
   const { clusterId } = local;
   if (target.clusterId === 0 || target.clusterId === clusterId) {

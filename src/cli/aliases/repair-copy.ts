@@ -100,8 +100,8 @@ function snapshotParts(scan: LogScan): readonly CopiedPart[] {
 }
 
 /**
- * Returns the commit index found by salvaging the records after the damage, or null if the copy
- * contains every committed entry.
+ * Checks whether the copy is missing committed entries, by salvaging the records after the damage.
+ * If so, returns the commit index found in those records. Otherwise returns null.
  */
 function findLostCommit({ log, error, last }: LogScan): number | null {
   if (error === null) return null;

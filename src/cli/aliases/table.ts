@@ -2,9 +2,10 @@
  * The commands, flags, keywords and output fields from earlier releases that have since been
  * renamed or dropped. They are described in docs/compatibility.md. Never remove an entry.
  *
- * In the results of `client` commands, `index` was a log index that served as the revision, the
- * fencing token and the watch position. The flags that accepted it take revisions in this release,
- * so `index` holds the revision. In the results of `inspect`, it is still a log index.
+ * The `index` field is a special case. Earlier releases used the log index as the revision, the
+ * fencing token and the watch position, and `client` commands printed it as `index`. Scripts pass
+ * that value to flags that expect a revision in this release, so `index` holds the revision in
+ * `client` results. In `inspect` results, `index` is still a log index.
  */
 import {
   formatSexp,
@@ -39,8 +40,8 @@ const operationWords = new Map([
 
 function renameWords(value: Sexp): Sexp {
   if (value.kind !== "list") return value;
-  // `(hold)` asked for a list to be read at a single revision. Every list is read that way, so it
-  // can be dropped.
+  // In earlier releases, `(hold)` made a list operation read all of its pages at one revision. That
+  // is the default behavior in this release, so the option is dropped.
   const isHold = (item: Sexp): boolean => formatSexp(item) === "(hold)";
   const isList = /^[lL](ist|s)$/.test(headSymbol(value) ?? "");
   const items = value.items.filter((item) => !(isList && isHold(item))).map(renameWords);
@@ -167,7 +168,7 @@ export const aliasTable: readonly Alias[] = [
   {
     commands: ["client history"],
     fields: {
-      // `first` is the oldest revision that `watch --from` accepts.
+      // The legacy field `first` is the oldest revision that `watch --from` accepts.
       first: ({ compacted }) =>
         typeof compacted === "number" && compacted > emptyRevision ? compacted + 1 : compacted,
       index: "revision",
@@ -211,8 +212,8 @@ export const aliasTable: readonly Alias[] = [
     commands: ["cluster status", "client status", "cluster watch"],
     sexprFields: { id: "cluster" },
   },
-  // These two commands must work even if RUSTY_BOAT_NODES and RUSTY_BOAT_SECRET_FILE are set for
-  // another cluster.
+  // `cluster add` and `cluster replace` must work even if RUSTY_BOAT_NODES and
+  // RUSTY_BOAT_SECRET_FILE point to a different cluster.
   {
     commands: ["cluster add"],
     variant: async () => (await import("./commands.ts")).targetedAddCommand,

@@ -304,8 +304,8 @@ export const valueType: ValueType<Uint8Array> = {
 export const keyType: ValueType<string> = { ...text("key"), parse: parseKeyArgument };
 
 /**
- * The end of a key range, which must not be empty. The store treats an empty end as unbounded, so
- * `--to "$UNSET"` would otherwise select all keys.
+ * The value type for the end of a key range. It rejects the empty string, which the store treats as
+ * an unbounded end. Otherwise `--to "$UNSET"` would select all keys.
  */
 export const rangeEndType: ValueType<string> = {
   ...keyType,

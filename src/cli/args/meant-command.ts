@@ -1,6 +1,6 @@
 /**
- * "Did you mean" suggestions for an unknown command, which may be a typo, a command from another
- * group, or another program's name for one of our commands.
+ * "Did you mean" suggestions for an unknown command. The user may have made a typo, picked the
+ * wrong command group, or used the command's name from another tool.
  */
 import type { CommandLoaders, NamedCommand } from "../command.ts";
 import { closestMatch } from "./usage-errors.ts";
@@ -64,8 +64,8 @@ export async function findMeantCommands(
   root: NamedCommand,
 ): Promise<readonly string[]> {
   const word = typed.toLowerCase();
-  // A nested group searches only its own commands. For example, an unknown word after
-  // `client queue` is about queues, so suggesting a node command would not help.
+  // In a nested group, only the group's own commands are considered. For example, a user who types
+  // `client queue foo` wants a queue command, so suggesting a node command would not help.
   const isNested = group.name.split(" ").length > root.name.split(" ").length + 1;
   const all = await listCommands(isNested ? group : root);
   const own = all.filter(({ parent }) => parent === group.name);
@@ -81,8 +81,8 @@ export async function findMeantCommands(
   };
   const candidates = [
     ...[exact(own), translated(own)],
-    // Less deeply nested commands are tried first, because a bare `list` or `create` is unlikely to
-    // mean the commands for named keys.
+    // Less deeply nested commands are tried first. For example, a user who types just `list` is
+    // unlikely to mean `cluster key list`.
     ...[2, 3].flatMap((depthMax) => {
       const near = all.filter(({ depth }) => depth <= depthMax);
       return [exact(near), translated(near)];

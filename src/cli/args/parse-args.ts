@@ -78,8 +78,8 @@ export async function parseCommandLine(
   const names = positionalNames(selected.args);
   const words = positionals.map((word, at) => command.values[names[at] ?? ""]?.(word) ?? word);
   const error = errors[0] ?? null;
-  // citty throws if an argument is missing, so after an error it parses only the global flags,
-  // which determine how the error is printed.
+  // After an error, only the global flags are parsed, because citty would throw on a missing
+  // argument. The global flags are still needed to choose the error's output format.
   const definitions = error === null ? { ...globalArgs, ...selected.args } : globalArgs;
   const parsed = parseArgs<typeof globalArgs>(formatArgv(flags, words), definitions);
   return { command: selected, flags, commandLineFlags, positionals: words, parsed, error };
@@ -103,8 +103,8 @@ type ParsedCommand = NamedCommand & {
 type OldFlag = {
   readonly oldName: string;
   /**
-   * The name of the flag that replaces this one. Same as `oldName` if the flag belongs to the
-   * command's variant.
+   * The current name of the flag. It equals `oldName` if the flag has no replacement and only the
+   * command's legacy variant accepts it.
    */
   readonly name: string;
   readonly definition: ArgDef;
@@ -142,8 +142,8 @@ async function withOldNames(
 }
 
 /**
- * Returns the command's legacy variant if the user gave a flag that only the variant accepts.
- * Otherwise returns the command itself.
+ * Chooses between a command and its legacy variant. Returns the variant if the user gave one of the
+ * variant's extra flags, and the command itself otherwise.
  */
 function selectVariant(
   command: ParsedCommand,
@@ -258,9 +258,9 @@ export const environmentVariable = (flag: string): string =>
   `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
 
 /**
- * Returns whether a flag can be set through an environment variable. The exceptions are flags such
- * as `--help` that keep the command from running, and flags marked `hasVariable: false`, whose
- * variable is meant for another command.
+ * Returns whether a flag can be set through an environment variable. This is false for flags such
+ * as `--help` that keep the command from running. It is also false for flags marked
+ * `hasVariable: false`, for example because the variable's name is used by another command.
  */
 export const hasEnvironmentVariable = (flag: string, definition: ArgDef): boolean =>
   !["help", "version", "completion"].includes(flag) && !("hasVariable" in definition);
@@ -272,9 +272,10 @@ const formats = ["json", "sexpr"];
  * An empty variable is treated as unset. `--json` or `--sexpr` on the command line overrides the
  * variables for both formats.
  *
- * Variables for old flags are listed first so that the current ones override them. An old flag's
- * variable is ignored if its value is invalid, because it is then meant for another command. For
- * example, RUSTY_BOAT_NODES holds addresses, but `cluster recover --nodes` takes a number.
+ * Variables for old flags are listed first, so that variables for current flags override them. If
+ * an old flag's variable has an invalid value, the variable is assumed to be meant for another
+ * command and is ignored. For example, RUSTY_BOAT_NODES holds addresses, but the old
+ * `cluster recover --nodes` takes a number.
  */
 function findEnvironmentFlags(
   command: ParsedCommand,
@@ -326,9 +327,11 @@ function checkArguments(
 }
 
 /**
- * Returns which one of several mutually exclusive flags (such as `--stale`) or arguments (such as
- * `VALUE`) was given, or null if none was. The command line overrides the environment, so two of
- * them conflict only if they come from the same source.
+ * Returns the option that the user chose from a mutually exclusive set, or null if the user chose
+ * none. `names` may contain flags (`--stale`) and arguments (`VALUE`).
+ *
+ * Throws if two options are both on the command line or both in the environment. Otherwise the
+ * command line takes precedence.
  */
 export function pickExclusive<const Name extends string>(
   call: {

@@ -126,8 +126,8 @@ export function missingFlag(
 
 /**
  * Returns a command's usage line, such as `rusty-boat client put KEY VALUE`. Optional arguments
- * appear in brackets. `flags` are added at the end, or before the child command if the command runs
- * one.
+ * appear in brackets. `flags` are added at the end of the line, or before the child command in the
+ * case of `lock` and `elect`.
  */
 export function usageLine(command: NamedCommand, flags: readonly string[] = []): string {
   const words = [command.name];

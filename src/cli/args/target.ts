@@ -82,9 +82,8 @@ export type Target = FoundCluster & {
 };
 
 /**
- * Finds the cluster selected by the flags, the environment and the data folder. RUSTY_BOAT_NODES is
- * the environment variable for `--nodes`. Both it and RUSTY_BOAT_URL apply only to commands that
- * have that flag.
+ * Finds the cluster selected by the flags, the environment and the data folder. The environment
+ * variables RUSTY_BOAT_NODES and RUSTY_BOAT_URL are used only for commands that accept `--nodes`.
  */
 export const resolveTarget = (
   args: TargetFlags,

@@ -103,8 +103,8 @@ export const tuningArgs = {
 } as const satisfies ArgsDef;
 
 /**
- * Converts the tuning flags to node settings. `processes` counts the processes that share this
- * machine's memory, which determines the default memory limit.
+ * Converts the tuning flags to node settings. `processes` gives the number of nodes and gateways on
+ * this machine. The default memory limit is the node's share of the machine's memory.
  */
 export const parseTuning = (
   args: ArgValues<typeof tuningArgs>,
@@ -122,8 +122,8 @@ export const parseTuning = (
 });
 
 /**
- * The `--accept-copied-data` flag. It is a one-time action rather than a setting, because a node
- * that was always started with it would accept any old backup.
+ * The `--accept-copied-data` flag. It performs a one-time action and exits. If it were a permanent
+ * setting, a node would silently start from any outdated backup of its files.
  */
 export const acceptCopyFlag = flag(
   "Accept data files that were copied or moved here while the node was stopped, then exit",
@@ -288,8 +288,8 @@ function clientUrlsOf(args: NodeFlags, { host: nodeHost }: Address): readonly st
 }
 
 /**
- * Throws unless the node has either a secret or `--insecure`, but not both. This keeps a node from
- * running without a secret by accident, for example because the file was lost.
+ * Throws unless exactly one of a secret and `--insecure` is provided. This keeps a node from
+ * running without a secret by accident, for example because the secret file was lost.
  */
 function checkInsecureFlag(
   { insecure = false }: NodeFlags,

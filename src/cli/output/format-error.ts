@@ -21,8 +21,8 @@ import { unlimited, wrapLine, wrapText } from "./layout.ts";
 import { type Colors, type Format, formatResult } from "./output.ts";
 
 /**
- * The maximum length of a line that joins all suggestions. If they do not fit, each is printed on
- * its own line.
+ * The maximum width for printing all suggestions on one line. If they do not fit, each suggestion
+ * is printed on its own line.
  */
 const suggestionColumnsMax = 100;
 const separator = "      or ";
@@ -73,7 +73,9 @@ export function formatError(
   return formatResult(result, format);
 }
 
-/** The indentation for wrapped lines. It has the same width as the `  why  ` label. */
+/**
+ * The indentation for wrapped lines. It matches the width of the label column in an error message, such as `  why  `.
+ */
 const margin = " ".repeat(7);
 
 function formatText(
@@ -122,8 +124,9 @@ const isRetryable = ({ exitCode }: OperatorErrorDetails): boolean =>
   exitCode === exitCodes.outcomeUnknown;
 
 /**
- * Expands a `cluster replace` suggestion into two. That command needs the `cluster up` supervisor,
- * so the equivalent `node` command for unsupervised nodes is suggested first.
+ * Expands a suggestion to run `cluster replace` into two alternatives, because that command works
+ * only under `cluster up`. The first is the equivalent `node` command for nodes without a
+ * supervisor, and the second is the original suggestion.
  */
 function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
   if (typeof suggestion === "string" || "commandLine" in suggestion) return [suggestion];

@@ -77,9 +77,9 @@ const needsNoQuotes = (text: string): boolean =>
   text !== "" && escapeControl(text) === text && !text.startsWith('"') && !text.startsWith('#x"');
 
 /**
- * Formats a key as plain text. Falls back to hex bytes, `#x"…"`, if the key contains control
- * characters, is not valid UTF-8, or itself looks like that notation. Every key argument accepts
- * the result (see `parseKeyArgument`).
+ * Formats a key as plain text. Falls back to hex notation, `#x"…"`, if the key contains control
+ * characters, is not valid UTF-8, or could be mistaken for hex notation. The result can be passed
+ * to any command that takes a key (see `parseKeyArgument`).
  */
 export function formatKey(key: string): string {
   const text = decodeUtf8(fromBinaryString(key)) ?? "";

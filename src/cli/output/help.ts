@@ -52,8 +52,9 @@ const selectsCluster = ([, definition]: Flag): boolean =>
   Object.values<ArgDef>(targetArgs).includes(definition);
 
 /**
- * Formats a titled section of names and descriptions. The descriptions are aligned with those of
- * the rows in `aligned`. If a name is too long, its description starts on the next line.
+ * Formats a titled section with a column of names and a column of descriptions. The width of the
+ * name column is computed from `aligned`, so that several sections can line up. If a name is too
+ * long, its description starts on the next line.
  */
 function section(
   { colors, columns }: Layout,

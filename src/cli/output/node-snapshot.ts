@@ -1,7 +1,7 @@
 /**
  * Formats a human-readable snapshot of a node's state, as printed by `cluster show` and on SIGUSR1.
- * The input is a node's status (see replica/describe.ts). It can come from any release, so unknown
- * fields are preserved.
+ * The input is a node's status (see replica/describe.ts). The node may run a different release, so
+ * unknown fields are preserved.
  */
 import {
   formatSexp,
@@ -31,8 +31,8 @@ const mainFields: readonly string[] =
   "role term voted-for leader log commit applied snapshot followers members store".split(" ");
 
 /**
- * Routine fields that a healthy node also reports, and that the short form hides. Any other field,
- * such as `(disk full)`, is always shown.
+ * The routine status fields, which are hidden unless the full state is requested. Fields not listed
+ * here, such as `(disk full)`, are always shown.
  */
 const detailFields: readonly string[] = (
   "addresses client-urls secrets release supported-level level identity durable journal waiting " +
@@ -112,8 +112,9 @@ function rankOf(field: Sexp): number {
 }
 
 /**
- * Returns the fields that are new or have changed, plus `(no NAME…)` for conditions that have
- * cleared. The `followers` field includes only the followers that changed.
+ * Returns the status fields that are new or have changed. A condition that has cleared, such as
+ * `(disk full)`, is reported as `(no disk)`. The `followers` field includes only the followers that
+ * changed.
  */
 export function changedFields(before: SexpList, after: SexpList): readonly Sexp[] {
   const changed = newItems(before, after).flatMap((field): readonly Sexp[] => {
@@ -125,8 +126,8 @@ export function changedFields(before: SexpList, after: SexpList): readonly Sexp[
   const ended = before.items
     .flatMap((field) => headSymbol(field) ?? [])
     .filter((name) => !names.includes(name) && !mainFields.includes(name));
-  // When a node becomes unreachable or comes back, its whole state is replaced, so that is not
-  // reported as a cleared condition.
+  // An unreachable node reports no fields, which does not mean that its conditions have cleared.
+  // When the node comes back, its whole state is printed, so `(no unreachable)` would be redundant.
   const conditions = isAbsent(after) ? [] : ended.filter((name) => name !== "unreachable");
   return conditions.length === 0 ? changed : [...changed, tagged("no", ...conditions.map(symbol))];
 }

@@ -38,8 +38,8 @@ export type CommandResult = {
   readonly text: () => string;
   readonly json: () => unknown;
   /**
-   * Values that are not printed themselves, but are needed to compute the fields of earlier
-   * releases. See aliases/table.ts.
+   * Extra values for computing the legacy output fields (see aliases/table.ts). These values are
+   * not printed themselves.
    */
   readonly unprinted?: JsonObject;
 };
@@ -67,7 +67,7 @@ export class Output {
   readonly format: Format;
   readonly isTerminal: boolean;
   readonly colors: Colors;
-  /** Whether results also include the fields of earlier releases. */
+  /** Whether results also include the legacy output fields from earlier releases. */
   readonly hasOldFields: boolean;
   readonly withOldFields: (result: unknown, unprinted?: JsonObject) => unknown;
   readonly #oldEvents: ReadonlyMap<unknown, string>;

@@ -156,8 +156,8 @@ function formatQuoted(value: Quoted, columnsMax: number): string {
     const whole = formatSexp(value);
     if (Bun.stringWidth(whole) <= columnsMax) return whole;
   }
-  // The right length has to be searched for, because escapes and wide characters take up several
-  // columns each.
+  // The loop searches for the longest prefix that fits. Its length cannot be computed directly,
+  // because escapes and wide characters take up several columns each.
   for (let count = Math.min(length - 1, columnsMax - '""…'.length); ; count--) {
     const text = `${formatSexp(startOf(value, count))}…`;
     if (count <= 1 || Bun.stringWidth(text) <= columnsMax) return text;

@@ -50,8 +50,8 @@ export class LineRunner {
   constructor(context: CommandContext, client: ClientContext) {
     this.#context = context;
     this.#client = client;
-    // The prompt's own flags are passed to each line as environment variables, so that a line can
-    // override them.
+    // The flags that the prompt was started with are passed to each command as environment
+    // variables, so that flags typed on a line override them.
     const flags = [...context.line.commandLineFlags];
     this.#environment = {
       ...context.environment,
@@ -144,8 +144,8 @@ const promptCommands = named(
 );
 
 /**
- * The command that handles lines that are not ordinary commands. It runs an s-expression, or
- * reports the error in an invalid line.
+ * The fallback command for input that is not an ordinary command. It runs an s-expression, or
+ * reports why the line is invalid.
  */
 const expressionCommand = named(
   "expression",

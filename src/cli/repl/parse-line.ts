@@ -101,8 +101,9 @@ function splitWords(line: string): PromptLine {
 }
 
 /**
- * Returns whether a bracket followed by a space is a word of its own rather than the start of JSON.
- * For example, `put { }` has a key and a value, and `lock NAME [ "text" ]` runs the program `[`.
+ * Returns whether the bracket at `at` is a word of its own rather than the start of JSON. For
+ * example, `put { }` writes the value `}` to the key `{`, and `lock NAME [ "text" ]` runs the
+ * program `[`.
  */
 function isSingleBracket(line: string, at: number, before: readonly string[]): boolean {
   if (!/^[{[] /.test(line.slice(at, at + 2))) return false;
@@ -141,8 +142,9 @@ function readWord(line: string, from: number, budget: SearchBudget): Word | Prom
     at = part.end;
     wasQuoted = part.isQuoted;
   }
-  // Removing quotes inside brackets is allowed if the result is valid JSON, because in a word like
-  // `{'"port"':80}` that is what the user intended.
+  // Quotes inside brackets usually indicate malformed JSON, so removing them is an error. The
+  // exception is a word like `{'"port"':80}`, which becomes valid JSON once its outer quotes are
+  // removed.
   if (losesQuotes && !(text?.includes('"') && parseJson(text) !== undefined)) return notJson(from);
   return { text, end: at };
 }
@@ -156,8 +158,9 @@ const notJson = (at: number): PromptLine =>
   );
 
 /**
- * Reads the JSON object or array that starts at `at`, or returns null if there is none. JSON that
- * contains no string is recognized only as a whole word, so `a[1, 2]` is not treated as JSON.
+ * Reads the JSON object or array that starts at `at`, or returns null if there is none. JSON
+ * without any quoted string must make up a whole word. For example, the `[1, 2]` in `a[1, 2]` is
+ * not treated as JSON.
  */
 function readJson(
   line: string,
@@ -183,8 +186,8 @@ function readJson(
 }
 
 /**
- * Matches the start of the text up to its first string, which is all that `jsonStart` needs to
- * examine.
+ * Matches the leading brackets and the first quoted string of possible JSON. `jsonStart` is tested
+ * only against this prefix.
  */
 const untilFirstName = /^[{[\s]*(?:"[^"\\]*(?:"\s*[:,]?)?)?/;
 

@@ -34,7 +34,8 @@ export const promptCommand = command({
       warnOfNewStores(connection, context.messages);
       const shared: ClientContext = {
         ...client,
-        // The lines share the connection, so a line must not close it.
+        // All commands at the prompt share one connection, so each command receives a wrapper whose
+        // `close` does nothing.
         connect: async (flags) => {
           checkSameCluster(call.args, flags);
           return { ...connection, close: () => undefined };
@@ -53,8 +54,8 @@ export const promptCommand = command({
 });
 
 /**
- * Throws if a line's flags select a different cluster. Lines inherit the prompt's flags, so any
- * difference means that the line overrode them.
+ * Throws if a command entered at the prompt selects a different cluster than the prompt itself.
+ * Commands inherit the prompt's flags, so the flags differ only if the user overrode them.
  */
 function checkSameCluster(prompt: TargetFlags, line: TargetFlags): void {
   const isSame =

@@ -21,8 +21,8 @@ export async function runScript(
   for await (const line of joinBrackets(lines)) {
     const text = unfinished + line;
     const result = await commands.run(text);
-    // The output is flushed because the process writing the commands may wait for it before sending
-    // the next line.
+    // The output is flushed after every command, because the process that feeds the commands may
+    // wait for each result before sending the next line.
     await output.flush();
     if (result.kind === "exit") return exitCodes.ok;
     if (result.kind === "malformed") throw invalidLineError(result.reason, lineNumber);
@@ -35,9 +35,9 @@ export async function runScript(
 }
 
 /**
- * Joins a line that ends in a lone bracket with the next line, if that line looks like a
- * continuation of JSON. Otherwise `put k {` writes a literal bracket. This is unambiguous because
- * no command starts like JSON.
+ * Joins a line that ends in a lone `{` or `[` with the next line, if the next line looks like JSON.
+ * This is unambiguous because no command starts like JSON. If a command follows instead, the
+ * bracket is an ordinary word, so `put k {` writes the value `{`.
  */
 async function* joinBrackets(lines: AsyncIterable<string>): AsyncGenerator<string> {
   let held: string | null = null;

@@ -1,7 +1,7 @@
 /**
  * The interactive prompt on a terminal: a line editor with history and completion. Lines typed
  * while a command is running are queued. Ctrl-C interrupts the running command but leaves the
- * prompt open, while SIGTERM and SIGHUP stop both.
+ * prompt open. SIGTERM and SIGHUP stop both the command and the prompt.
  */
 
 import {
@@ -76,7 +76,9 @@ class Prompt {
   #exitWhenIdle: CommandExit | null = null;
   /** The lines entered so far for an incomplete command or s-expression. */
   #unfinished = "";
-  /** Interrupts the current line's command. A new one is created for each line. */
+  /**
+   * Delivers a signal to the running command. It is replaced with a fresh instance for each line.
+   */
   #interruption = createInterruption();
 
   constructor({ connection, context, client }: TerminalOptions, history: InputHistory) {
@@ -94,7 +96,8 @@ class Prompt {
     this.#commands = new LineRunner(context, { ...client, connect, releaseTerminal });
     this.#editor = createInterface({
       input: process.stdin,
-      // If stdout is a file, it must contain only results, so the editor uses stderr.
+      // If stdout is redirected, the line editor writes to stderr so that stdout contains only
+      // command results.
       output: context.output.isTerminal ? process.stdout : process.stderr,
       terminal: true,
       history: [...history.lines].reverse(),
@@ -217,11 +220,11 @@ export const historyPath = (dataFolder: string): string => join(dataFolder, "cli
 
 /**
  * Saves the prompt's input history in the data folder, if that folder exists. The file is readable
- * only by its owner because it contains values.
+ * only by its owner because commands can contain sensitive values.
  *
  * Each line is appended immediately, so that two concurrent prompts do not overwrite each other's
- * history. If the file has more than twice the maximum number of lines when it is loaded, it is
- * trimmed to the maximum.
+ * history. The file may grow to twice the history limit. Beyond that, it is trimmed to the limit
+ * the next time it is loaded.
  */
 export class InputHistory {
   /** The lines loaded from the history file, oldest first. */
@@ -278,7 +281,7 @@ const canSave = (line: string): boolean =>
 /** The kind of word that can be completed at the end of a line. */
 type CompletionContext =
   | { readonly kind: "command"; readonly typed: string }
-  /** A key is being typed. Each completion is wrapped in `before` and `after`. */
+  /** A key is being typed. `before` and `after` are the text to put around each suggested key. */
   | {
       readonly kind: "key";
       readonly typed: string;

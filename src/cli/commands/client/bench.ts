@@ -139,8 +139,8 @@ export const benchCommand = command({
 });
 
 /**
- * Returns the request that is sent before the measurement starts. It discovers the leader, and
- * makes the command fail early if there is no cluster.
+ * Returns a request to send before the measurement starts. Sending it locates the leader, and makes
+ * the command fail early if the cluster is unreachable.
  */
 const probeRequest = (mix: WorkloadMix) =>
   ({

@@ -49,8 +49,8 @@ export type ClientContext = {
    */
   readonly members?: CommandConnection["members"];
   /**
-   * Opens standard input. Null if it is unavailable because the prompt reads its commands from
-   * there.
+   * Opens standard input. Null if the prompt is reading its commands from standard input, which
+   * leaves it unavailable to the command.
    */
   readonly stdin: (() => AsyncIterable<Uint8Array>) | null;
   /**
@@ -64,7 +64,7 @@ export type ClientContext = {
 
 /**
  * Prints a warning whenever the cluster's store is replaced, for example by a restore. Used by
- * commands that keep running when that happens.
+ * long-running commands, which keep running with the new store.
  */
 export function warnOfNewStores({ cluster }: CommandConnection, messages: Messages): void {
   cluster.onStoreReplaced(() => {

@@ -66,7 +66,10 @@ export type OperationRequest = {
   readonly ageMsMax?: number | undefined;
   readonly onBehalfOf?: string;
   readonly pin?: StorePin;
-  /** If true, a read waits for an unfinished restore to complete, as writes do. */
+  /**
+   * If true, this read waits until any restore in progress has finished, as writes always do.
+   * Otherwise it may see a partially restored store.
+   */
   readonly needsWholeStore?: boolean;
   /** The request ID of the earlier write that this request retries. */
   readonly retryOf?: RequestId | null;
@@ -94,8 +97,8 @@ export const clientOf = ({ context }: { readonly context: CommandContext }): Cli
   context.client ?? commandLineContext;
 
 /**
- * Returns standard input, or throws if the prompt is using it. `name` is the flag or argument to
- * mention in that error.
+ * Returns standard input. Throws if the prompt is reading its commands from standard input. `name`
+ * is the flag or argument to mention in the error.
  */
 export function stdinOf(
   call: { readonly context: CommandContext },
@@ -171,8 +174,8 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   return {
     cluster: new Connection(client),
     nodes: client,
-    // These are getters because both values can change while the command waits for an embedded
-    // node.
+    // `source` and `embeddedAdvice` are getters because their values can change while the command
+    // waits for an embedded node.
     get source() {
       return target.source;
     },
@@ -193,8 +196,9 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
 }
 
 /**
- * Resolves the endpoint for a command that serves other clients, such as a gateway. It must reach
- * the nodes over UDP or through their data folder, so this throws if the target is a gateway URL.
+ * Resolves the cluster endpoint for a command that serves other clients, such as `cluster gateway`.
+ * These commands must reach the nodes directly, over UDP or through the data folder. Throws if
+ * `target` is the URL of another gateway.
  */
 export function resolveEndpoint(target: Target): Promise<ClientTarget> {
   if (target.gateways.length === 0) return endpointOf(target);

@@ -30,7 +30,8 @@ export async function sendDespiteRestore(
   let timer: ReturnType<typeof setTimeout> | undefined;
   const marked = new Promise<string>((resolve) => {
     timer = setTimeout(async () => {
-      // This extra check must not add a log entry just because the original read was slow.
+      // The check for a restore never uses "logged" consistency, because a slow read should not
+      // cause an extra log entry.
       const unlogged = consistency === "logged" ? "linearizable" : consistency;
       const read = await send({ operation: { kind: "identity" }, consistency: unlogged });
       const mark =

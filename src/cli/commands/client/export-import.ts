@@ -197,8 +197,8 @@ class Reading {
   }
 
   /**
-   * The revision of the source store, or 0 if it cannot be trusted because it is implausibly high
-   * and the checksum does not confirm it.
+   * The revision of the store that was exported. An implausibly high revision is trusted only if
+   * the checksum confirms it. Otherwise this is 0.
    */
   get knownRevision(): number {
     const { knownRevision } = this.parser;
@@ -370,8 +370,8 @@ async function importAll(
       ...details,
       message: `the import is incomplete: ${details.message}`,
       reason: `${details.reason}; ${progress()}, possibly more`,
-      // A pipe's path is valid only in this process, so the suggested command reads standard input
-      // instead.
+      // A pipe's path, such as `/dev/fd/63`, is valid only in this process. For a pipe, the
+      // suggested command therefore reads standard input.
       suggestions: [
         { command: "client import", args: [isRegularFile(file) ? file : "-"] },
         ...details.suggestions,
@@ -407,7 +407,7 @@ const unreadableFileError = (file: string, error: unknown): OperatorError =>
 type ImportBatch = {
   readonly puts: readonly KeyChange[];
   readonly line: number;
-  /** The revision of the source store, based on the input read so far. */
+  /** The revision of the store that was exported, based on the input read so far. */
   readonly knownRevision: number;
   readonly cluster: number | null;
   readonly leadMs: number;

@@ -25,14 +25,14 @@ export class KeyLines {
   readonly #output: Output;
   readonly #foldsQueues: boolean;
   /**
-   * The queue whose keys are being counted. It is kept between calls because those keys can span
-   * several pages.
+   * The queue whose keys are being collapsed into one line, and the number of its keys seen so far.
+   * This state is kept between calls because a queue's keys can span several pages.
    */
   #queue: { readonly name: string; keys: number } | null = null;
 
   /**
-   * If `prefix` lies within a queue, the user wants to see that queue's keys, so they are not
-   * collapsed.
+   * `prefix` is the prefix being listed. If it points inside a queue, the queue's keys are printed
+   * individually instead of being collapsed into one line.
    */
   constructor(output: Output, prefix: string) {
     this.#output = output;

@@ -16,8 +16,8 @@ const grantCommand = command({
   description: "Create a lease that expires after TTL unless it is renewed.",
   args: {
     ttl: argument("Time to live, like 30s", duration),
-    // The flag is not called `--id` because it would pick up RUSTY_BOAT_ID, which may be set in a
-    // node's environment.
+    // This flag is named `--lease` because a flag named `--id` would be set by RUSTY_BOAT_ID, which
+    // holds the node ID in a node's environment.
     lease: option("Lease id (default: generate one)", leaseId),
     ...writeArgs,
   },

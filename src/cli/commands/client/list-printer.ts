@@ -1,7 +1,9 @@
 /**
- * Prints a paginated list as a single JSON object or s-expression. Pages are spooled until the last
- * one arrives, so that the list is printed either completely or not at all, and a slow consumer
- * does not delay the reads. If no temporary file is available, each page is printed as it arrives.
+ * Prints a paginated list of keys as a single JSON object or s-expression.
+ *
+ * The output is spooled until the last page arrives. As a result, the list is printed either
+ * completely or not at all, and a slow consumer does not delay the reads. If the spool cannot use a
+ * temporary file, each page is printed as it arrives.
  */
 import { Spool, TemporaryFileError } from "../../../backup/spool.ts";
 import { encodeUtf8 } from "../../../base/bytes.ts";
@@ -24,8 +26,8 @@ export class ListPrinter implements Disposable {
   readonly #spool = new Spool();
   #itemCount = 0;
   /**
-   * The most recent page without its items. Its `ageMs` is the highest staleness of all pages so
-   * far.
+   * The metadata of the most recent page, with `items` left empty. `ageMs` is the highest staleness
+   * of any page so far.
    */
   #last: ListResult | null = null;
 
@@ -73,8 +75,9 @@ export class ListPrinter implements Disposable {
   #textAroundItems(page: ListResult): { readonly before: string; readonly after: string } {
     const text = formatData(this.#dataOf({ ...page, items: [] }), this.#format);
     const { opening } = syntaxes[this.#format];
-    // The search starts from the end because the key prefix could contain the same text. No field
-    // after the items is a string, so the last match is the real one.
+    // The listed key prefix is printed before the items and could also contain the `opening` text.
+    // The fields after the items are never strings, so the last match is always the start of the
+    // items.
     const at = text.lastIndexOf(opening) + opening.length;
     return { before: text.slice(0, at), after: text.slice(at) };
   }

@@ -74,8 +74,8 @@ export function runWithLock(
       runner.stop();
       removeListeners();
       if (result.kind !== "unanswered") return resolve({ result, isReleased, startError });
-      // Timing out the pending request makes it complete with each node's state, which the error
-      // message needs.
+      // The error message needs the state of each node. Forcing the pending request to time out
+      // stores those states in `enqueueFailure`.
       cluster.client.timeOutAll();
       resolve({ result: { ...result, result: enqueueFailure }, isReleased, startError });
     },
@@ -90,8 +90,8 @@ export function runWithLock(
     name,
     () => {
       command.onSignal(name, systemClock.now());
-      // The connection handles the same signal by timing out all pending requests. The next step is
-      // deferred so that its own requests are sent after that.
+      // The connection also handles this signal, by timing out all pending requests. `step` is
+      // deferred until after that handler, so that the requests it sends are not timed out too.
       queueMicrotask(step);
     },
   ]);

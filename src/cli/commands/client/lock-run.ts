@@ -39,8 +39,8 @@ type LockOptions = {
   /** The maximum number of processes that may hold the lock at the same time. */
   readonly limit: number;
   /**
-   * The child command and its arguments. Empty if `elect` was given no command, in which case it
-   * just stays the leader.
+   * The child command and its arguments. Empty if `elect` was given no command, in which case this
+   * process simply holds the leadership.
    */
   readonly commandLine: readonly string[];
   readonly owner: Uint8Array;
@@ -62,11 +62,13 @@ export async function runUnderLock(
   const client = clientOf(scope);
   const { lock, limit, commandLine, ttlMs, waitMs } = options;
   checkCommand(commandLine);
-  // The interactive prompt prints this warning itself, for all of its commands.
+  // The interactive prompt already warns when the store is replaced, so the warning is set up here
+  // only outside the prompt.
   if (context.client === undefined) warnOfNewStores(connection, context.messages);
   const group = context.isStdinTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
-  // If the prompt reads its commands from a pipe, the child must not consume them.
+  // If the prompt is reading its commands from standard input, the child must not inherit that
+  // stream, or it would consume the commands.
   const childStdin = !context.isStdinTerminal && client.stdin === null ? "ignore" : "inherit";
   let printError: unknown = null;
   const runOptions: LockRunOptions = {
@@ -106,8 +108,8 @@ export async function runUnderLock(
 }
 
 /**
- * Throws if the child command cannot be run. This is checked before requesting the lock, so that a
- * command that is bound to fail does not hold up other waiters.
+ * Throws if the child command cannot be run. The check happens before the lock is requested, so
+ * that a doomed command does not delay other waiters.
  */
 function checkCommand(commandLine: readonly string[]): void {
   if (!commandLine.every(isValidUtf8)) {
@@ -159,8 +161,8 @@ function holdLeadership(
 }
 
 /**
- * The results that need no separate "could not be released" message, because their own error
- * already covers the lock's queue entry.
+ * The result kinds for which the "could not be released" message is omitted. Each of them is
+ * reported with an error of its own, which makes that message redundant.
  */
 const resultsWithOwnError: readonly string[] = ["lost", "unanswered", "refused"];
 

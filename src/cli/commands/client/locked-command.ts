@@ -146,9 +146,10 @@ export class LockedCommand {
   }
 
   /**
-   * Stops the command because the lock was lost. If the cluster expired or revoked the lease,
-   * another client may already hold the lock. The command still gets its grace period, but no
-   * longer than that.
+   * Stops the command because the lock was lost. The command receives SIGTERM, followed by SIGKILL
+   * at `stopBy` or after the grace period, whichever comes first. The grace period applies even if
+   * the cluster has already expired or revoked the lease, although another client may then hold the
+   * lock.
    */
   #stop(stopBy: Millis, now: Millis): void {
     this.#wasStopped = true;

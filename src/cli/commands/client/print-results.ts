@@ -99,8 +99,9 @@ type Effect = {
   readonly lines: readonly string[];
   readonly data: object;
   /**
-   * Set if the description comes from the reply. Otherwise it is derived from the operation, which
-   * on a retry may differ from the operation that was first sent with the same request ID.
+   * Set if the description is based on the store's reply rather than on the operation that was
+   * sent. Only the reply is reliable for a retry, because the original request with the same ID may
+   * have contained a different operation.
    */
   readonly isKnownFromReply?: true;
 };
@@ -238,8 +239,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
     case "schedule":
     case "take":
     case "admit": {
-      // When one of these steps is sent on its own, the store runs it as a transaction, so the
-      // reply must be unwrapped.
+      // The store wraps a standalone `schedule`, `take` or `admit` operation in a transaction, so
+      // its result is the first reply of that transaction.
       const result = reply.kind === "transacted" ? reply.replies[0] : reply;
       if (result?.kind === "admitted") {
         const { remaining, retryAfterMs } = result;
@@ -254,7 +255,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
     }
     case "sweep":
     case "queue-query": {
-      // These replies are printed as raw s-expressions. `client queue` shows them in readable form.
+      // Replies to sweeps and queue queries are printed as raw s-expressions. For readable output,
+      // users have the `client queue` commands.
       const result = reply.kind === "transacted" ? reply.replies[0] : reply;
       const kinds = ["swept", "listed", "groups-listed", "queues-measured"];
       if (result === undefined || !kinds.includes(result.kind)) return null;
@@ -382,8 +384,8 @@ export type ListResult = {
   readonly truncatedBy: "by-limit" | "by-page";
   readonly ageMs: AgeMs;
   /**
-   * Set if the list covers only the part of the range that the client's named key is allowed to
-   * read.
+   * Set if the client's credential (a named key) may read only part of the requested range, so the
+   * list is limited to that part.
    */
   readonly partial?: true | undefined;
 };
@@ -459,7 +461,8 @@ export async function printLeases(
   { context: { output } }: OperationScope,
   { now, items, hasMore }: LeaseList,
 ): Promise<void> {
-  // An expired lease shows 0 remaining until the log entry that removes it has been applied.
+  // The remaining time is clamped to 0, because an expired lease stays listed until the log entry
+  // that removes it is applied.
   const remainingMs = ({ deadline }: ListedLease): number => Math.max(0, deadline - now);
   await output.print({
     text: () =>

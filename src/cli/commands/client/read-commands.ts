@@ -1,7 +1,6 @@
 /**
- * `client get`, `client ls` and `client history`. By default, all pages of a long list are read at
- * the revision of the first page. The list fails if that revision is compacted before the last page
- * has been read.
+ * `client get`, `client ls` and `client history`. By default, `ls` reads all pages at the revision
+ * of the first page, and fails if that revision is compacted before the last page has been read.
  */
 
 import { keyJson } from "../../../base/bytes.ts";
@@ -44,8 +43,8 @@ import { VisibleReads } from "./visible-reads.ts";
 export const atRevision: ValueType<Revision> = {
   ...revisionType,
   /**
-   * Rejects 0, because the store has no revision 0 and an operation would take it to mean the
-   * current revision.
+   * Rejects revision 0. The store has no such revision, and would interpret 0 as "the current
+   * revision".
    */
   parse: (word) => revisionType.parse(word) || null,
 };

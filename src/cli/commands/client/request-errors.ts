@@ -1,6 +1,10 @@
 /**
- * Builds the errors for failed requests. A request fails if it was rejected, if its outcome is
- * unknown, or if its reply is negative or belongs to another request with the same request ID.
+ * Builds the errors for failed requests. A request counts as failed in any of these cases:
+ *
+ * - It was rejected.
+ * - Its outcome is unknown.
+ * - The store's reply is negative, for example because a condition failed.
+ * - The reply belongs to an earlier request that used the same request ID.
  */
 
 import { unreachable } from "../../../base/assert.ts";
@@ -158,8 +162,8 @@ function notAcceptedError(
 }
 
 /**
- * Suggests restarting the first node that is down if the cluster runs on this machine. Otherwise
- * suggests `client status`.
+ * Returns a suggestion for dealing with nodes that are down. For a cluster on this machine, it
+ * suggests restarting the first such node. Otherwise it suggests `client status`.
  */
 function suggestRestart(connection: CommandConnection, nodes: readonly NodeReport[]): Suggestion {
   const firstThat = (kind: "refused" | "silent"): NodeReport | undefined =>
@@ -199,8 +203,9 @@ function noResponseError(
 }
 
 /**
- * Suggests running the same command again with `--request-id`, if it has that flag. The flags that
- * select the cluster are added later, when the error is printed.
+ * Suggests running the failed command again with `--request-id`. Returns no suggestion if the
+ * command does not accept that flag. The cluster selection flags are added later, when the error is
+ * printed.
  */
 function suggestRetry({ context }: FailedRequest, id: string): readonly Suggestion[] {
   const { commandLineFlags, positionals } = context.line;
@@ -276,8 +281,8 @@ export function replyError(
 }
 
 /**
- * Explains why the operation had no effect. Returns null if the reply is not negative or belongs to
- * a different operation.
+ * Explains a negative reply, such as a failed condition or a missing key. Returns null if the reply
+ * is not negative or belongs to a different operation.
  */
 function explainNegativeReply(request: FailedRequest, reply: Reply): Explanation | null {
   const { operation } = request;
@@ -379,8 +384,8 @@ export const failedWithoutElse = (
   reply.replies.length === 0;
 
 /**
- * Creates the error for an unavailable revision, including one that was compacted between two pages
- * of a list.
+ * Creates the error for a request whose revision is unavailable. This includes a paginated list
+ * whose revision was compacted between two pages.
  */
 function revisionError(request: FailedRequest, failure: Failure): OperatorError {
   const { operation } = request;

@@ -63,8 +63,8 @@ export async function execute(
     await context.messages.printLine(`${nameOf(request)} was interrupted; nothing was done`);
     throw new Interrupted(signal);
   };
-  // A signal aborts only requests that are already pending, so a signal that arrived earlier must
-  // be checked for here.
+  // The signal handler aborts only requests that are already pending. This check keeps a new
+  // request from being sent after a signal has arrived.
   await throwIfInterrupted();
   const outcome = await sendDespiteRestore(scope, request);
   if (outcome.kind === "committed") return { ...outcome, ms: client.now - startedAt };

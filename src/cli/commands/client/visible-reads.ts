@@ -1,7 +1,7 @@
 /**
- * Lets a client list a range even if its named key (its credential) may read only part of it. The
- * key's rights are fetched only after a list has been denied, so other clients send no extra
- * request.
+ * Lets a client list a key range even if its credential (a named key) may read only part of the
+ * range. The client's permissions are fetched only after a list request has been denied, so clients
+ * with full access send no extra request.
  */
 import { OperatorError } from "../../../base/error.ts";
 import { readSelf } from "../../../connection/named-keys.ts";
@@ -33,8 +33,9 @@ export class VisibleReads {
   }
 
   /**
-   * Like `execute`, but restricts a list or count to the readable ranges. The request is denied
-   * only if the client may not read anything under its prefix.
+   * Like `execute`, but restricts a list or count operation to the key ranges that the client may
+   * read. The request fails with a permission error only if the requested prefix lies entirely
+   * outside those ranges.
    */
   readonly execute = async (request: OperationRequest): Promise<Committed> => {
     const { operation } = request;
@@ -60,8 +61,8 @@ export class VisibleReads {
       results.push(result);
       return result.reply;
     }, this.#readable)(operation);
-    // The first partial read fixed the revision, so its result also has the correct age for a stale
-    // read.
+    // All readable ranges are read at the revision of the first response, so the staleness reported
+    // in that response applies to the combined reply.
     return { ...results[0]!, reply };
   };
 

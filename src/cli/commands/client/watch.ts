@@ -180,8 +180,8 @@ async function readRevision(scope: OperationScope): Promise<Revision> {
 }
 
 /**
- * Yields all changes under a prefix in log order, until a signal arrives. The timeout applies only
- * to the first response.
+ * Yields all changes under a prefix in log order, until a signal arrives. The command's timeout
+ * limits only the wait for the first response.
  */
 export async function* readChanges(
   scope: OperationScope,

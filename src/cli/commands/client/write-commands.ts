@@ -1,6 +1,6 @@
 /**
- * The `client` commands that write: `put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`. Also
- * `client outcome`, which resolves a write that received no response.
+ * The `client` commands that write: `put`, `del`, `cas`, `incr`, `mput`, `txn` and `compact`. This
+ * file also defines `client outcome`, which determines whether an unanswered write was applied.
  */
 
 import { concat, emptyBytes } from "../../../base/bytes.ts";
@@ -253,8 +253,8 @@ export const incrCommand = command({
   },
   run(call) {
     const { key, by = 1 } = call.args;
-    // RUSTY_BOAT_TTL is ignored here because it is meant for `put` or `lock`. Scripts that set it
-    // expect their counters not to expire.
+    // `incr` ignores RUSTY_BOAT_TTL. Scripts set that variable for `put` or `lock`, and do not
+    // expect it to make their counters expire.
     const ttlMs = call.context.line.commandLineFlags.has("ttl") ? call.args.ttl : undefined;
     pickExclusive(call, ["--ttl", "--expires-at"]);
     const expiry = ttlMs === undefined ? { expiresAt: call.args["expires-at"] } : { ttlMs };
@@ -384,10 +384,9 @@ const repliesWithoutChange: readonly Reply["kind"][] = [
 /**
  * `client outcome ID`: determines what happened to a request that received no response.
  *
- * It sends a no-op with the same request ID. If the original request was applied, the cluster
- * returns its cached reply. Otherwise the no-op uses up the ID, so the original can never be
- * applied later. The result is therefore final, and the command cancels a request that has not been
- * applied yet.
+ * The command sends a no-op with the same request ID. If the original request was applied, the
+ * cluster returns the cached reply to that request. Otherwise the no-op uses up the ID, which
+ * cancels the original request so that it can never be applied. Either way, the result is final.
  *
  * The result is also "not applied" if the ID was never used, or if the original request was itself
  * a no-op.

@@ -54,7 +54,10 @@ export const storeType: ValueType<StoreId> = {
   example: "5f0c2a9e41d7",
 };
 
-/** How long `--follow` may take after a signal to store the changes that it has already read. */
+/**
+ * How long `--follow` may keep running after a signal, to finish storing the changes that it has
+ * already read.
+ */
 const lastWriteMs = 10_000;
 
 const backupArgs = {
@@ -87,8 +90,9 @@ export const backupCommand = command({
           return runBackup(scope, args);
         });
       } catch (error) {
-        // With `--follow`, an unreachable cluster is retried, because the host name of a node in a
-        // container resolves only while the node is running.
+        // With `--follow`, the command keeps trying to connect to an unreachable cluster. The
+        // failure may be temporary, because a containerized node's host name resolves only while
+        // the node is running.
         const isAway =
           error instanceof OperatorError && error.details.exitCode === exitCodes.unreachable;
         if (isConnected || args.follow !== true || !isAway) throw error;

@@ -35,9 +35,11 @@ export const clientUrlsType: ValueType<readonly string[]> = {
 /**
  * Returns the URLs that a node's etcd server advertises if `--etcd-advertise` is not set.
  *
- * A wildcard listen address is replaced with the node's host. If that host is itself a loopback or
- * wildcard address, the wildcard is kept and is later replaced for each client (see
- * gateway/etcd/members.ts). `certificate` is in PEM format, or null if TLS is off.
+ * If the server listens on a wildcard address, the URL uses the node's host instead. The exception
+ * is a node whose own host is a loopback or wildcard address. In that case the URL keeps the
+ * wildcard, and the server fills in a host for each client (see gateway/etcd/members.ts).
+ *
+ * `certificate` is in PEM format, or null if TLS is off.
  */
 export function defaultClientUrls(options: {
   readonly listen: Address;
@@ -53,8 +55,8 @@ export function defaultClientUrls(options: {
 }
 
 /**
- * Returns a name for this machine that the certificate covers, or `host` if there is none. This
- * matters because TLS clients reject a host name that is not in the certificate.
+ * Returns a host name for this machine that matches the certificate, because TLS clients reject any
+ * other name. Falls back to `host` if no name matches.
  */
 function certified(host: string, pem: string): string {
   if (isWildcard(host)) return host;

@@ -11,9 +11,9 @@ const defaultSilenceMs = 5000;
 export type CommandTimeout = {
   readonly patience: Patience;
   /**
-   * How long to wait for nodes that do not respond at all. By default this is shorter than the
-   * overall timeout, which allows for slow changes and would take too long to report a wrong
-   * address.
+   * How long to wait for nodes that do not respond at all. The default is shorter than the overall
+   * timeout, so that a wrong address is reported quickly while slow cluster changes still have time
+   * to finish.
    */
   readonly silenceMs: number;
 };

@@ -1,7 +1,7 @@
 /**
  * `cluster doctor`: explains in one sentence why there is no leader, or which node needs attention.
- * It works even without a leader. If a node does not respond and its files are in the data folder,
- * the command also checks whether the node could start from them.
+ * The command works even without a leader. If an unresponsive node has files in the data folder,
+ * the command also checks whether the node could start from those files.
  */
 
 import { join, resolve } from "node:path";
@@ -48,8 +48,8 @@ import {
 } from "./status.ts";
 
 /**
- * The delay between the command's two observations of the cluster. Comparing them shows whether a
- * disk is currently slow.
+ * The delay between the two status samples that the command takes. It compares the samples to find
+ * out whether a disk is currently slow.
  */
 const observedMs = 1000;
 
@@ -131,8 +131,8 @@ function exitCodeOf({ state }: Diagnosis, messages: readonly FeedMessage[]): Exi
 }
 
 /**
- * The result of checking the files of an unresponsive node. `error` explains why the node cannot
- * start from them, and is null if it can.
+ * The result of checking an unresponsive node's files. `error` is the problem that keeps the node
+ * from starting, or null if the files are fine.
  */
 type StoppedNode = {
   readonly node: NodeId;
@@ -146,7 +146,7 @@ function checkStoppedNodes(
   messages: readonly FeedMessage[],
 ): readonly StoppedNode[] {
   const responding = messages.filter(({ activity }) => activity !== null).map(({ node }) => node);
-  // A removed node's files stay in the folder, so having files does not make a node a member.
+  // Membership must be checked because a removed node's files stay in the data folder.
   const isMember = (id: NodeId): boolean =>
     responding.length === 0 || messages.some(({ node }) => node === id);
   return nodesWithJournal(dataFolder)

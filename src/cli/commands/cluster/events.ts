@@ -22,8 +22,8 @@ export interface EventView {
 }
 
 /**
- * Runs writes one at a time, in the order in which they were added. Output that cannot be written,
- * for example because the disk is full, is dropped so that it does not bring down the nodes.
+ * Writes events to the output one at a time, in order. If a write fails, for example because the
+ * disk is full, the event is dropped so that the failure does not bring down the nodes.
  */
 export class EventWriter {
   readonly #closed = Promise.withResolvers<"closed">();

@@ -126,8 +126,9 @@ export const etcdCommand = command({
         nodes: endpoint.nodes,
         timeoutMs: observeMs,
       });
-      // This process shares the machine with a node, so it budgets for half of the memory. A
-      // generous budget means less time spent on garbage collection.
+      // This process shares the machine with a node, so it assumes that half of the memory is
+      // available. The limit is kept generous because a higher limit means less time spent on
+      // garbage collection.
       garbageCollector.setMemoryMax(memoryLimitBytes() / 2);
       // The etcd server is loaded lazily because the HTTP server's process does not need it.
       const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
@@ -271,9 +272,9 @@ async function serveUntilStopped(
   if (!hasParent || process.connected)
     await Promise.race([signals.next(), ...(hasParent ? [parentEnded] : [])]);
   clearInterval(timer);
-  // A second signal exits immediately, unless there is a parent process. In that case one signal
-  // can arrive twice, because a service manager may signal both processes and the parent forwards
-  // its own.
+  // In a standalone gateway, a second signal exits the process immediately. A gateway with a parent
+  // process ignores the second signal because it may be a duplicate: a service manager can signal
+  // both processes, and the parent then forwards its signal too.
   if (!hasParent) void signals.next().then((name) => process.exit(signalExitCode(name)));
   await server.drain();
   signals.close();

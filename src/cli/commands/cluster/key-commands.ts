@@ -147,8 +147,9 @@ async function warnOfPrefixes(
 }
 
 /**
- * Describes a likely mistake in a prefix, or returns null. A prefix that is not valid UTF-8 is not
- * checked, because it was deliberately written as bytes.
+ * Describes a likely mistake in a prefix, or returns null if the prefix looks fine. Prefixes
+ * containing invalid UTF-8 are skipped, because the user must have entered them as bytes on
+ * purpose.
  */
 const findMistake = (prefix: string): string | null =>
   findPrefixMistake(decodeUtf8(fromBinaryString(prefix)) ?? "");
@@ -157,8 +158,8 @@ const printKey = ({ context }: OperationScope, name: string, secret: string): Pr
   context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
 
 /**
- * How long the first attempt to query the nodes for their secrets may take. It is short because the
- * list needs an answer from only one node.
+ * The timeout for the first attempt to ask the nodes which cluster secrets they accept. It can be
+ * short because a response from any one node is enough.
  */
 const firstAttemptMs = 500;
 
@@ -231,8 +232,8 @@ const listCommand = command({
 });
 
 /**
- * Returns the state to list for a named key. `secrets` holds the IDs of the cluster secrets that
- * the nodes accept, starting with the current one.
+ * Returns the state of a named key, as shown by `cluster key list`. `secrets` holds the IDs of the
+ * cluster secrets that the nodes accept, starting with the current secret.
  */
 function stateOf({ expiresAt, secret }: NamedKey, secrets: readonly string[]): string {
   if (expiresAt !== null && expiresAt <= Date.now()) return "expired";

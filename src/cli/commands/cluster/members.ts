@@ -110,8 +110,9 @@ export const removeCommand = command({
     const call = startChange(input);
     const { args } = call;
     const { node } = args;
-    // The membership check is skipped for a supervised node. After an interrupted `remove` or
-    // `replace`, the supervisor may still be running a node that has already left the cluster.
+    // The membership check is skipped if the supervisor manages the node. After an interrupted
+    // `remove` or `replace`, the node may have left the cluster while its process is still running,
+    // and this command must be able to stop it.
     const { isLocalCluster, nodes } = await resolveTarget(args);
     if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(call, node);
     await requestChange(call, { kind: "change", changes: [{ kind: "remove", id: node }] });
@@ -182,9 +183,9 @@ const outcomeTexts = {
 } as const;
 
 /**
- * Describes the progress of a joining node. Returns null if the membership is unknown, or once the
- * requested state has been reached, even if it is not committed yet. `printOutcome` reports the
- * final state.
+ * Describes the progress of a joining node. Returns null if the membership is unknown. Also returns
+ * null once the node has reached the requested state, even before that change is committed, because
+ * `printOutcome` reports the final state.
  */
 export function formatJoinProgress(
   { leader, members, nodes }: ClusterStatus,
@@ -219,7 +220,8 @@ function checkHasSupervisor(data: string, replaces: NodeId | null): void {
   const dataFolder = resolve(data);
   if ((readClusterFile(dataFolder)?.supervisor ?? null) !== null) return;
   throw new OperatorError({
-    // The two commands use different error codes, and scripts depend on both.
+    // `add` and `replace` report this problem with different error codes, and existing scripts
+    // depend on those codes.
     code: replaces === null ? "no-supervisor" : "no-cluster",
     message: `\`cluster ${replaces === null ? "add" : "replace"}\` needs a cluster that is managed by \`cluster up\``,
     reason: `no \`cluster up\` is running in ${dataFolder}, and --nodes cannot select another cluster for this command`,
@@ -267,9 +269,9 @@ async function waitForMember(
 }
 
 /**
- * Returns whether the node started on this machine considers itself a member. The leader's member
- * list is not enough, because the cluster may already have another server with this ID, in which
- * case it rejects the new one.
+ * Returns whether the node started on this machine considers itself a member. Finding its ID in the
+ * leader's member list is not enough, because the ID could belong to an existing member. The
+ * cluster would then reject the new node.
  */
 const isAdmitted = ({ nodes }: ClusterStatus, node: NodeId): boolean =>
   nodes.some(({ id, pid, status }) => {
@@ -347,8 +349,8 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
   const { args, context, patience } = call;
   const target = await resolveTarget(args);
   const { clusterId, keys } = target;
-  // The request uses all discovered nodes, because the change may remove the only node that the
-  // user specified.
+  // The request is addressed to all discovered nodes, because the user may have specified only the
+  // node that is about to be removed.
   const { nodes, leader } = await waitForLeader(call);
   const leaderFirst = nodes.toSorted((a, b) => Number(b.id === leader) - Number(a.id === leader));
   let reported: AdminPendingReason | null = null;
@@ -423,8 +425,9 @@ async function checkIsMember(call: MemberCall, node: NodeId): Promise<void> {
 }
 
 /**
- * Asks the supervisor, if there is one, to stop the removed node. With `--nodes`, the removed node
- * may belong to a different cluster, in which case the local node with the same ID is left running.
+ * Asks the supervisor, if there is one, to stop the removed node's process. If `--nodes` selected a
+ * cluster other than the supervisor's, the local node with the same ID is unrelated and is left
+ * running.
  */
 async function removeFromSupervisor(call: MemberCall, node: NodeId): Promise<void> {
   const { args, patience } = call;

@@ -1,7 +1,7 @@
 /**
  * `cluster recover`: creates a new cluster from one node's log after a majority of the nodes has
  * been lost. The new cluster gets a different ID, so nodes from the old cluster cannot interfere
- * with it. Writes that only the lost nodes had acknowledged are lost, and `--dry-run` reports which
+ * with it. Writes that reached only the lost nodes cannot be recovered. `--dry-run` reports which
  * entries are affected.
  */
 
@@ -52,8 +52,8 @@ export const recoverCommand = command({
     "dry-run": flag("Print which logs are readable and which writes may be lost"),
     out: option("Data folder for the new cluster", filePath("folder")),
     from: option("Node whose log to use; --dry-run recommends one", nodeName),
-    // The flag is not called `--nodes` because it would pick up RUSTY_BOAT_NODES, which holds
-    // addresses for clients.
+    // This flag is named `--size` because a flag named `--nodes` would be set by RUSTY_BOAT_NODES,
+    // which holds node addresses for clients.
     size: option(
       "Number of nodes in the new cluster (default: same as before)",
       countIn({ min: 1, max: nodeLimits.nodesMax, example: 3 }),
@@ -189,8 +189,8 @@ async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan)
 type PlannedJournal = ReturnType<typeof planRecoveredJournal>;
 
 /**
- * Appends entries that make revisions and lease IDs jump ahead, because the lost nodes may have
- * issued higher ones than this journal contains.
+ * Appends log entries that advance the store's revision and lease ID counters. The lost nodes may
+ * have issued revisions and lease IDs beyond the end of this journal, and those must not be reused.
  */
 function withJump(
   journal: PlannedJournal,

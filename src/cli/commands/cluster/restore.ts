@@ -1,6 +1,6 @@
 /**
- * `cluster restore`: restores a cluster's keys, or only those under a prefix, to their state at one
- * point in a backup.
+ * `cluster restore`: restores a cluster's keys to a chosen point in a backup. The restore can be
+ * limited to a key prefix.
  */
 import { formatTime, parseBackupFileName } from "../../../backup/backup-file.ts";
 import { formatSpan } from "../../../backup/catalog.ts";

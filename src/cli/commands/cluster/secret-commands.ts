@@ -3,8 +3,8 @@
  * while the cluster is running.
  *
  * Nodes reload their secret file when it changes. A rotation first writes both the new and the old
- * secret to the file, then removes the old one once every node accepts the new one. If the command
- * is interrupted, the next run works out from the file and the nodes where to resume.
+ * secret to the file. Once every node accepts the new secret, it removes the old secret. If the
+ * command is interrupted, the next run inspects the file and the nodes to decide where to resume.
  */
 
 import { resolve } from "node:path";
@@ -154,8 +154,8 @@ async function queryAnyNode({ args, patience, silenceMs }: Rotation): Promise<Cl
 }
 
 /**
- * Returns the names of the valid named keys that were not derived from the new secret, or null if
- * the cluster does not respond.
+ * Returns the names of the unexpired named keys that still depend on an old cluster secret. Returns
+ * null if the cluster does not respond.
  */
 async function findKeysOfOldSecret(
   rotation: Rotation,
@@ -181,7 +181,8 @@ async function findKeysOfOldSecret(
     });
   } catch (error) {
     if (!(error instanceof OperatorError)) throw error;
-    // A cluster that fails with one of these codes does not support named keys, so it has none.
+    // These error codes mean that the cluster does not support named keys, so the result is an
+    // empty list.
     return ["level-too-low", "refused"].includes(error.details.code) ? [] : null;
   }
 }
@@ -254,8 +255,8 @@ async function waitForNodes(
       target.isLocalCluster && target.nodes.some((node) => node.id === id);
     const others = nodes.filter(({ id, status, pid }) => {
       if (status !== null) return !isDone(status.secrets ?? []);
-      // There is no need to wait for a stopped node that shares the file, because it will read the
-      // file when it starts.
+      // A stopped node that uses the shared secret file will read the file when it starts, so there
+      // is no need to wait for that node.
       return pid !== null || !sharesFile(id);
     });
     if (others.length === 0) return;

@@ -76,8 +76,8 @@ export const statusCommand = command({
     const { output } = call.context;
     const target = await resolveTarget(call.args);
     const { members, queryStatus } = clientOf(call);
-    // A local cluster uses the node list from cluster.json instead, because it includes the process
-    // IDs.
+    // For a local cluster, the node list from cluster.json is preferred over the discovered
+    // members, because only that file has the process IDs.
     const learned = target.isLocalCluster ? undefined : members?.();
     const nodes = learned?.map(({ id, address }) => ({ id, address, pid: null })) ?? target.nodes;
     const status = await queryCluster({ ...target, nodes }, call.args.timeout, queryStatus);
@@ -155,8 +155,8 @@ export function throwWithoutQuorum(
 }
 
 /**
- * Returns advice for a cluster without a leader. On its very first start, a cluster holds no
- * election until all members have responded, so the advice names any that are missing.
+ * Returns advice for a cluster without a leader. A brand-new cluster holds no election until all
+ * members have responded, so in that case the advice names the missing members.
  */
 function formatWaitAdvice({ nodes }: ClusterStatus): string {
   const statuses = nodes.flatMap(({ status }) => status ?? []);
@@ -245,8 +245,8 @@ const lostCommitsOf = ({ nodes }: ClusterStatus): readonly LostCommits[] =>
   combineLostCommits(nodes.flatMap(({ status }) => status ?? []));
 
 /**
- * Returns a warning line and an advice line for each node that has committed entries that the
- * leader is missing.
+ * Returns a warning line and an advice line for each node with lost commits, meaning committed
+ * entries that are missing from the leader's log.
  */
 export const lostCommitLines = (reports: readonly LostCommits[]): readonly string[] =>
   reports.flatMap((lost) => [
@@ -286,8 +286,8 @@ export const spaceLines = (space: ClusterSpace | null): readonly string[] =>
     : [];
 
 /**
- * Returns a warning line and an advice line for each limit that is nearly reached. `spaceLines`
- * covers the store's size.
+ * Returns a warning line and an advice line for each limit that is nearly reached. The store's size
+ * limit is not handled here; see `spaceLines`.
  */
 export const limitLines = (limits: readonly ClusterLimit[]): readonly string[] =>
   nearLimits(limits).flatMap((use) => [
@@ -362,8 +362,8 @@ function statusText(view: StatusView): string {
 }
 
 /**
- * Builds the table of nodes. If it is too wide and all nodes have the same release and feature
- * level, those two columns are replaced by a footer.
+ * Builds the table of nodes. If the table is too wide, the release and feature level columns are
+ * replaced by a footer, provided that their values are the same for all nodes.
  */
 function statusTable(
   { nodes, members }: ClusterStatus,

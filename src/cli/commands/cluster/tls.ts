@@ -138,7 +138,7 @@ const isEtcdOpen = ({ etcd: listen, "etcd-ca": clientCa }: EtcdFlags): boolean =
 
 /**
  * Reads the etcd server's certificates. Throws if other machines could connect without a client
- * certificate, unless the operator has allowed that with `--etcd-insecure`.
+ * certificate. `--etcd-insecure` disables this check.
  */
 export function readEtcdCertificates(args: EtcdFlags): Certificates | null {
   if (isEtcdOpen(args) && args["etcd-insecure"] !== true)

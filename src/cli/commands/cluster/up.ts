@@ -121,8 +121,8 @@ export const upCommand = command({
         nodes: plan.file.nodes.map(({ id }) => id),
       });
     }
-    // Old data is converted before the supervisor detaches, so that the user sees the progress and
-    // the time does not count against the startup timeout.
+    // Data in an old format is converted before the supervisor moves to the background. This way
+    // the user sees the progress, and the conversion does not count against the startup timeout.
     if (!plan.isFresh)
       await convertClusterFiles(plan.dataFolder, {
         members: plan.file.nodes.map(({ id }) => id),
@@ -185,9 +185,9 @@ function checkConfigs(plan: ClusterPlan, args: UpFlags): void {
 }
 
 /**
- * Plans the cluster from the flags. If the data folder does not match them, this first checks
- * whether another process is using the folder and reports that instead, because the usual advice
- * would then be wrong.
+ * Plans the cluster from the flags. Planning fails if the data folder's contents do not match the
+ * flags. If another process is using the folder, this reports the folder as in use instead, because
+ * the advice in the planning error would be misleading.
  */
 async function planUnlessInUse(args: UpFlags): Promise<ClusterPlan> {
   const options = parseUpFlags(args);
@@ -277,9 +277,11 @@ const scriptVariable = "npm_lifecycle_script";
 const parentCheckMs = 200;
 
 /**
- * Calls `onEnded` when the shell that runs the `npm start` script exits, so that this process can
- * exit with it. npm forwards SIGTERM only to that shell, and the script cannot use `exec` because
- * Windows shells do not have it. Returns a function that stops watching.
+ * Watches the shell that runs the `npm start` script and calls `onEnded` when the shell exits, so
+ * that this process can exit too. Returns a function that stops watching.
+ *
+ * This is needed because npm forwards SIGTERM only to the shell. The script cannot avoid the shell
+ * by using `exec`, which Windows shells do not support.
  */
 function watchStartScript(onEnded: () => void): () => void {
   if (process.env[scriptVariable] !== packageJson.scripts.start) return () => {};
@@ -334,7 +336,8 @@ async function startDetached(
       signals.next().then((name) => ({ name })),
     ]);
     if (outcome === "ended") {
-      // The supervisor's output is already in the requested format.
+      // The supervisor's log is printed unchanged, because the supervisor already wrote it in the
+      // output format that the user requested.
       await context.messages.printLine(readFileSync(logPath, "utf8").trimEnd());
       return failureExitCode(supervisor.exitCode);
     }
@@ -355,8 +358,9 @@ async function startDetached(
 }
 
 /**
- * Creates an empty log file for the supervisor and returns its path. The folder is locked first, so
- * that this throws instead of truncating the log of a running supervisor.
+ * Creates an empty log file for the supervisor and returns its path. The data folder is locked
+ * first. If another supervisor is running, locking throws before that supervisor's log can be
+ * truncated.
  */
 async function createSupervisorLog(plan: ClusterPlan): Promise<string> {
   using claim = await claimFor(plan);

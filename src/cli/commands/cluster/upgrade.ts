@@ -23,7 +23,8 @@ export const upgradeCommand = command({
   async run(input) {
     const call = startChange(input);
     const target = await resolveTarget(call.args);
-    // An unresponsive member blocks the upgrade, so the wait for it is limited to `silenceMs`.
+    // The upgrade needs a response from every member. The wait is limited to `silenceMs`, so that
+    // an unresponsive member is reported quickly.
     const patience = call.patience.limitedTo(call.silenceMs);
     const status = await queryPatiently(target, patience, isDecided);
     throwWithoutQuorum(status, target);

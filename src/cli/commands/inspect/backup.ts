@@ -26,8 +26,8 @@ export async function pathsOfStore(
   store: StoreId | undefined,
 ): Promise<readonly string[]> {
   const folders = [...new Set(paths.map((path) => dirname(path)))];
-  // The whole folder is listed because other files in it can reveal which store a file without a
-  // store ID belongs to.
+  // Some backup files have no store ID. The whole folder is listed because the other files can
+  // reveal which store these files belong to.
   const listings = folders.map((folder) =>
     folderStorage(folder)
       .list({})

@@ -1,6 +1,6 @@
 /**
- * Summarizes a log entry for the brief views of `inspect`: its command without the session details,
- * and its purpose.
+ * Summarizes a log entry for the brief views of `inspect`. The summary shows the entry's command
+ * without session details, and describes the lock or queue action behind it, if any.
  */
 
 import { formatBytes } from "../../../base/byte-size.ts";
@@ -15,7 +15,10 @@ import { decodeAnyCommand } from "./log-reader.ts";
 
 export type BriefEntry = {
   readonly command: Sexp;
-  /** The name of the named key that the client used, or null if it used none. */
+  /**
+   * The named key (credential) with which the client sent the request, or null if the client did
+   * not use one.
+   */
   readonly author: string | null;
   /** A description of the lock or queue action behind this entry, or null for other entries. */
   readonly purpose: string | null;
@@ -63,7 +66,10 @@ function simplify(value: Sexp): Sexp {
   return listFrom(value.items.filter((item) => headSymbol(item) !== "member-info").map(simplify));
 }
 
-/** Explanations for entries that users do not write themselves, keyed by command name. */
+/**
+ * Explanations for the entries that the cluster or the library writes automatically, keyed by
+ * command name.
+ */
 const meanings: ReadonlyMap<string | null, string> = new Map([
   ["noop", "a new leader's first entry"],
   ["level", "the features that all nodes support"],

@@ -100,8 +100,9 @@ export class BriefPrinter {
       if (held !== undefined) held.outcome = outcome;
       this.#undecided.delete(entry);
     }
-    // Printing stops at the first undecided entry. A trailing term is also held back, because a
-    // vote may follow and the two share a line.
+    // Printing stops at the first entry whose outcome is still unknown. If the last held line is a
+    // new term, it is held back too, because the node's vote may follow and belongs on the same
+    // line.
     const count = this.#held.findIndex((line, at) =>
       line.kind === "entry"
         ? line.outcome === null
@@ -230,9 +231,11 @@ type EntryParts = {
 };
 
 /**
- * Lays out an entry on one line if possible. Otherwise the command is indented on the lines below.
- * A command is moved there instead of being abbreviated if it is a transaction or has a purpose to
- * show, unless it is routine.
+ * Lays out an entry on one line if possible, abbreviating its command as needed. Otherwise the
+ * command is indented on the following lines.
+ *
+ * Transactions and lock or queue actions are not abbreviated to fit on one line, unless they are
+ * routine housekeeping.
  */
 function layOutEntry(
   { start, command, end, comment, purpose, isRoutine }: EntryParts,
@@ -269,8 +272,8 @@ function describeOutcome(outcome: EntryOutcome, isAnnounced: boolean): readonly 
 const formatDate = (unixMs: number): string => new Date(unixMs).toISOString().split("T")[0]!;
 
 /**
- * Formats an entry's wall-clock time. If that is unknown, uses the cluster time instead, or nothing
- * for a routine entry.
+ * Formats an entry's wall-clock time. If the wall-clock time is unknown, this falls back to the
+ * cluster time, such as `+1.200s`. Routine entries fall back to an empty string instead.
  */
 function formatEntryTime({ entry, unixMs }: HeldEntry, isRoutine: boolean): string {
   if (unixMs !== undefined) return formatTimeOfDay(new Date(unixMs));

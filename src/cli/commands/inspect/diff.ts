@@ -1,8 +1,11 @@
 /**
- * `inspect --diff`: finds the first entry at which two nodes' logs differ. The difference is a
- * conflict (exit code 1) if both nodes know the entry to be committed, or if the entries have the
- * same index and term but different content. Raft rules out both cases. Any other difference is
- * just an uncommitted tail.
+ * `inspect --diff`: finds the first entry at which two nodes' logs differ. Raft rules out two kinds
+ * of difference, which are reported as a conflict (exit code 1):
+ *
+ * - Both nodes consider their entry committed.
+ * - The entries have the same index and term but different content.
+ *
+ * Any other difference is just an uncommitted tail.
  */
 import { bytesEqual } from "../../../base/bytes.ts";
 import { exitCodes } from "../../../base/error.ts";
@@ -22,7 +25,10 @@ type LogComparison = {
   readonly agree: { readonly from: number; readonly to: number };
   readonly difference: {
     readonly index: number;
-    /** How the entries differ. "content" means that they have the same term. */
+    /**
+     * The kind of difference: "term" if the entries have different terms, or "content" if they have
+     * the same term but different content.
+     */
     readonly by: "term" | "content";
     readonly a: LoggedEntry;
     readonly b: LoggedEntry;
@@ -44,7 +50,8 @@ export async function diffLogs(
   const b = scanLog(logs.b);
   const comparison = compareLogs(a, b);
   const { agree, difference } = comparison;
-  // The unreadable part may differ, so damaged logs are never reported as equal.
+  // A damaged log is never reported as equal to the other log, because its unreadable part might
+  // differ.
   const error = a.error ?? b.error;
   if (difference === null && error !== null) throw error;
   if (difference === null && agree.to < agree.from && a.last.index > 0 && b.last.index > 0)
@@ -80,8 +87,8 @@ function compareLogs(a: LogScan, b: LogScan): LogComparison {
   let loggedB = entriesB.next().value;
   for (const loggedA of entriesA) {
     const { index } = loggedA.entry;
-    // A log has a gap wherever a snapshot from the leader replaced its entries, so those indexes
-    // are skipped.
+    // Installing a snapshot from the leader leaves a gap in a log. Indexes that are missing from
+    // either log are skipped.
     while (loggedB !== undefined && loggedB.entry.index < index) loggedB = entriesB.next().value;
     if (loggedB === undefined) break;
     if (loggedB.entry.index > index) continue;

@@ -27,8 +27,8 @@ type Tie = { readonly term: number; readonly index: number; readonly unixOffset:
 const timeCommandStart = encodeCommand({ kind: "time", unixMs: 0, doubtMs: 0 }).subarray(0, 2);
 
 /**
- * How much of a snapshot to read in order to find its clock, which is in one of the small blocks at
- * the start.
+ * The number of bytes to read from the start of a snapshot to find the store's clock, which is
+ * saved in one of the first small blocks.
  */
 const snapshotStartBytes = 1 << 14;
 
@@ -63,8 +63,9 @@ export function* withTimes(records: Iterable<LogRecord>, times: EntryTimes): Gen
 }
 
 /**
- * Reads the clock offset from the node's newest snapshot in the folder. The snapshot is found by
- * listing the folder because the log refers to it only near its end.
+ * Reads the offset between cluster time and Unix time from the node's newest snapshot. The snapshot
+ * is located by listing the folder, because the log record that names it is near the end of the
+ * log.
  */
 function tieInSnapshot(log: LogFiles): Tie | null {
   const header = firstHeaderOf(log);

@@ -61,8 +61,8 @@ export const notJournalError = (path: string, size: number): OperatorError =>
   });
 
 /**
- * Creates the error for a file that holds bytes which a node truncated from the end of its log.
- * Those bytes can be read only together with the log.
+ * Creates the error for a file that contains only a tail that a node truncated from its log. The
+ * tail cannot be read on its own, so the error suggests joining it with the rest of the log.
  */
 export const truncatedTailError = (
   path: string,

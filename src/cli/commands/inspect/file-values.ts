@@ -1,13 +1,19 @@
 /**
- * Lets a store leave its values in the files that `inspect` reads, so that memory use depends only
- * on the keys. Before applying a chunk of data, the reader reports where in a file it came from.
- * Any value found within that chunk is stored as a file position and read again when needed.
+ * Lets the store that `inspect` replays keep its values on disk, so that memory use depends only on
+ * the keys.
+ *
+ * Before a chunk of data is applied to the store, the caller reports the chunk's file position with
+ * `setOrigin`. A value that lies within the chunk is then stored as a file position, and is read
+ * back from the file when needed.
  */
 import type { ByteRange } from "../../../base/bytes.ts";
 import type { ByteSource } from "../../../storage/record-reader.ts";
 import type { ExternalValues } from "../../../store/keys/version-layout.ts";
 
-/** A chunk of bytes from a source, with the handle of its first byte. */
+/**
+ * A chunk of bytes read from a file. `handle` is the position of its first byte in the
+ * concatenation of all sources.
+ */
 type Origin = { readonly bytes: Uint8Array; readonly handle: number };
 
 /**
@@ -55,8 +61,8 @@ export class FileValues implements ExternalValues {
   }
 
   /**
-   * Registers a source, unless it is already the most recent one, and returns the handle of its
-   * first byte.
+   * Registers a source and returns the handle of its first byte. Consecutive calls with the same
+   * source register it only once.
    */
   #place(source: ByteSource): number {
     const last = this.#sources.at(-1);

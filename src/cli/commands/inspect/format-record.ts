@@ -139,17 +139,17 @@ function commandParameters(command: StoreCommand | null): object {
 }
 
 /**
- * Returns the name of a command or operation as it appears in text output. A null command, which
- * this version could not decode, is called "unreadable".
+ * Returns the name of a command or operation as it appears in text output. Returns "unreadable" if
+ * `command` is null, which means that this release could not decode it.
  */
 export function operationOf(command: StoreCommand | null): string {
   return command?.kind === "request" ? command.operation.kind : (command?.kind ?? "unreadable");
 }
 
 /**
- * Converts a record or command to JSON. Every string is treated as a key, which is also correct for
- * ASCII text, and every byte array as a value. Cluster and incarnation IDs use their usual hex
- * format.
+ * Converts a record or command to JSON. Byte arrays are formatted like stored values. All strings
+ * are formatted like keys, which leaves ordinary ASCII text unchanged. Cluster and incarnation IDs
+ * use their usual hex format.
  */
 export function toJson(value: object): object {
   const convert = (field: unknown, name: string): unknown => {

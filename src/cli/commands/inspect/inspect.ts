@@ -201,9 +201,12 @@ function chooseView(call: CommandInput<typeof inspectArgs>): ListView {
 }
 
 /**
- * Decides whether to read only the given files or the whole log. A list with no filters, or with
- * only --kind, reads just the given files. Everything else reads the whole log. That includes the
- * brief view of several files, because `node*.log` also matches closed segments.
+ * Decides whether to read only the given files or the whole log that they belong to. A listing that
+ * is unfiltered, or filtered only by `--kind`, reads just the given files. All other modes read the
+ * whole log.
+ *
+ * The brief view of several files always reads whole logs, because a pattern such as `node*.log`
+ * also matches closed segments, which must not be shown as separate logs.
  */
 function searchScopeOf(plan: InspectPlan, paths: readonly string[]): SearchScope {
   if (plan.kind !== "list" && plan.kind !== "follow") return "log";

@@ -51,8 +51,8 @@ export type ListPlan = { readonly view: ListView; readonly options: ListOptions 
 /** Prints the records of one or more logs, one log at a time. */
 type LogPrinter = {
   /**
-   * Starts a new log. `replay` is the store's state before the first entry, or null if outcomes
-   * should be shown without replies.
+   * Starts printing a new log. `replay` holds the store's state before the first entry and is used
+   * to compute each entry's reply. If it is null, no replies are shown.
    */
   startLog(log: LogFiles, replay: Replay | null): void;
   add(record: LogRecord): Promise<void>;
@@ -208,9 +208,9 @@ class RecordPrinter implements LogPrinter {
 const pollMs = 100;
 
 /**
- * The number of polls without new records after which the log is considered idle. A node writes its
- * commit index within this time, so an entry that is still uncommitted must be waiting for a
- * majority.
+ * The number of polls without new records after which the log is considered idle. This is long
+ * enough for a node to write its commit index, so any entry still shown as uncommitted is really
+ * waiting for a majority.
  */
 const idlePolls = 10;
 
@@ -268,16 +268,16 @@ class LogFollower {
   }
 
   /**
-   * Closes the active file, unless it is the original one, which the caller closes along with the
-   * log.
+   * Closes the active file if this follower opened it after a rotation. The file that was passed to
+   * the constructor is closed by the caller.
    */
   close(): void {
     if (this.#active !== this.#first) this.#active.close();
   }
 
   *newRecords(): Generator<LogRecord> {
-    // The inode is checked before reading. Nothing is appended to a file after it has been renamed,
-    // so this order cannot miss any records.
+    // The inode is looked up before the file is read. If it reveals a rotation, the old file is
+    // already complete, so the read below cannot miss any of its records.
     const inode = statOrNull(this.#path)?.ino;
     yield* this.#read(createLogFile(this.#path, this.#active.source()), this.#reader.end.position);
     if (inode === this.#active.inode || statOrNull(this.#path) === null) return;

@@ -44,8 +44,8 @@ export type LogFiles = {
    */
   readonly active: OpenFile | null;
   /**
-   * The position up to which the log was synced to disk, according to the location file in the same
-   * folder. Null if that file is missing or was not consulted.
+   * The position up to which the log is known to be synced to disk. It comes from the node's
+   * location file, which is stored next to the log. Null if that file is missing or was not read.
    */
   readonly durableEnd: JournalEnd | null;
   readonly close: () => void;
@@ -72,8 +72,8 @@ export function openLogs(paths: readonly string[], scope: SearchScope): readonly
 
 function openLog(path: string, scope: SearchScope): LogFiles {
   const node = nodeOfFile(path);
-  // The durable end is read before the segments are opened. Otherwise a running node could record
-  // an end beyond the bytes that were opened.
+  // The synced end position is read before the segments are opened. In the opposite order, a
+  // running node could append and sync more data in between, and the log would appear truncated.
   const durableEnd =
     node === null || scope === "file" ? null : recordedEnd(folderFiles(dirname(path)), node);
   const { active, closed } =
@@ -131,9 +131,11 @@ function openActiveFile(path: string): OpenFile {
 const attemptsMax = 10;
 
 /**
- * Finds the file that a path refers to, or returns null. During a rotation, or after a crash in the
- * middle of one, the new active file still has its temporary name. One of the two names always
- * exists, but they cannot be checked atomically, so the search is retried.
+ * Finds the file that a path refers to, or returns null if there is none.
+ *
+ * During a rotation, or after a crash in the middle of one, the new active file still has a
+ * temporary name. The file always exists under either its temporary or its final name. The two
+ * names cannot be checked atomically, so the search is retried.
  */
 function findFile(path: string): { readonly path: string; readonly stat: Stats } | null {
   const node = nodeOfFile(path);
@@ -205,7 +207,10 @@ function withOpenFile<T>(path: string, use: (source: ByteSource) => T): T {
   }
 }
 
-/** Keeps only the newest file of each node's log. `openLog` finds the older ones. */
+/**
+ * Filters `paths` down to the newest file of each node's log. `openLog` later finds the older
+ * segments.
+ */
 function lastOfEachLog(paths: readonly string[]): readonly string[] {
   const lastFiles = new Map<string, string>();
   for (const path of paths) {
@@ -264,8 +269,9 @@ function checkPath(path: string): void {
 }
 
 /**
- * Creates the error for a missing file. If the active file is missing but closed segments exist,
- * the log is damaged, and this returns the same error that a node would report.
+ * Creates the error for a missing file. A missing active file next to existing closed segments
+ * means that the log is damaged. In that case this returns the error that a node would report at
+ * startup.
  */
 function missingFileError(path: string): OperatorError {
   const folder = dirname(path);
@@ -290,8 +296,9 @@ function findActiveLogs(folder: string): readonly string[] {
 const magic = fromBinaryString("RUSTBOAT");
 
 /**
- * Throws if a file is not a log. Only files with unrecognized names are checked here. A file that
- * is named like a log but lacks the magic number is a damaged log, which the scan reports.
+ * Throws if a file does not start with the log's magic number. This check is used only for files
+ * with unrecognized names. A file that is named like a log is instead scanned, and reported as
+ * damaged if the magic number is missing.
  */
 function checkMagic({ path, source }: LogFile): void {
   if (!bytesEqual(source.read(frameBytes, magic.length), magic))

@@ -179,8 +179,9 @@ const withSize = (file: LogFile, size: number): LogFile => ({
 });
 
 /**
- * Detects a log's data format. A file that is not named like a log has no related files to consult,
- * so its format is inferred from its commands.
+ * Detects a log's data format. Normally the format is determined from the node's files in the same
+ * folder. If the file name does not identify a node, the format is inferred from the commands in
+ * the log.
  */
 function formatOf({ path, node, files }: LogFiles): DataFormat {
   const format =
@@ -228,8 +229,8 @@ export type LogRecord = {
   readonly source: ByteSource;
   readonly located: LocatedRecord;
   /**
-   * The range of earlier entries that this record's entry, at index `from`, replaces. Null if it
-   * replaces nothing.
+   * The index range of the earlier entries that this entry overwrites. `from` is this entry's own
+   * index. Null if the record overwrites nothing.
    */
   readonly replaces: { readonly from: LogIndex; readonly to: LogIndex } | null;
 };
@@ -297,8 +298,8 @@ export type LoggedEntry = {
 };
 
 /**
- * Determines the outcome of each entry. An entry can be replaced until it is committed, so it stays
- * pending until the commit index in a later batch header covers it.
+ * Determines whether each log entry was committed or replaced. An entry stays pending until a later
+ * entry replaces it or a later batch header records a commit index that includes it.
  */
 export class EntryTracker {
   /**
@@ -325,8 +326,8 @@ export class EntryTracker {
       case "snapshot": {
         const { index } = journalRecord.id.last;
         if (journalRecord.log === "kept") return this.#advanceCommit(index);
-        // The pending entries are dropped because the log restarts after the snapshot, which
-        // contains either them or their replacements.
+        // The log starts over after this snapshot, so the pending entries are dropped. The snapshot
+        // already includes either those entries or the entries that replaced them.
         this.#commitIndex = index;
         this.#pending = [];
         return [];
@@ -398,7 +399,10 @@ type LoadedStore = Extract<LoadedSnapshot<Store>, { kind: "loaded" }> & {
 
 export type StartSnapshot = LoadedStore | Format1Snapshot;
 
-/** Where a replayed store keeps its values. Use "memory" if the store may outlive its files. */
+/**
+ * The place where a replayed store keeps its values. Use "memory" if the files may be closed or
+ * deleted while the store is in use.
+ */
 export type ValueLocation = "files" | "memory";
 
 const valuesIn = (location: ValueLocation): FileValues | null =>
@@ -463,8 +467,9 @@ export class Replay {
   }
 
   /**
-   * Applies the next entry to the store. `record` is the journal record that contains the entry,
-   * which lets values stay in the file.
+   * Applies the next entry to the store. `record` is the journal record that contains the entry. If
+   * it is given, the store can refer to values by their file position instead of keeping them in
+   * memory.
    */
   apply(entry: Entry, record?: LogRecord): ReplayResult {
     if (entry.index <= this.applied) return { kind: "unchanged" };

@@ -44,8 +44,8 @@ class LogColumn {
   /** Entries that have been read but not yet returned by `take`, keyed by index. */
   readonly #ahead = new Map<number, LoggedEntry[]>();
   /**
-   * The index of the next entry that was not replaced. Any entries that it replaces come earlier in
-   * the file, so they have been read too.
+   * The index of the next entry that was not replaced. Any replaced entries at that index come
+   * earlier in the file, so they have already been read.
    */
   #next: number = Infinity;
   /** The last index passed to `take`. */
@@ -63,7 +63,10 @@ class LogColumn {
     return this.#ahead.has(this.#taken + 1) ? this.#taken + 1 : Infinity;
   }
 
-  /** Returns whether an index that has no entries in this log is covered by a snapshot. */
+  /**
+   * Returns whether `index` is covered by a snapshot. Call this only for an index at which this log
+   * has no entries.
+   */
   isCompacted(index: number): boolean {
     if (this.#next !== Infinity) return index < this.#next;
     return index <= this.stream.scan.last.index;
@@ -179,8 +182,8 @@ export async function printSideBySide(
 }
 
 /**
- * Formats the side-by-side table. The logs are not read in advance, so the columns are widened as
- * needed, and the heading is repeated each time.
+ * Formats the side-by-side table. The column widths are not known in advance because the logs are
+ * streamed. Whenever the columns have to be widened, the heading is printed again.
  */
 class Table {
   readonly #screen: Screen;

@@ -1,7 +1,7 @@
 /**
- * `inspect --verify`: checks whether a node could start from these files, and reports the same
- * errors that the node would. It also decodes every command, which a node does only when it applies
- * that command.
+ * `inspect --verify`: checks whether a node could start from the given files, and reports the same
+ * errors that the node would. It also checks that every command can be decoded, whereas a node
+ * finds out only when it applies the command.
  */
 import { basename, dirname } from "node:path";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
@@ -61,8 +61,8 @@ export async function verifyLogs(
 }
 
 /**
- * Returns whether the whole log must be present, which is the case if it includes a node's active
- * file. A closed segment or a renamed copy can be checked on its own.
+ * Returns whether the files must form a complete log. This is required if they include a node's
+ * active file. A closed segment or a renamed copy can be verified on its own.
  */
 const isComplete = (log: LogFiles): boolean => log.node !== null && log.active !== null;
 
@@ -79,8 +79,8 @@ export function findStartError(scan: LogScan): OperatorError | null {
 }
 
 /**
- * Returns an error if the log is shorter than the node's location file says it was. A node refuses
- * to start in that case.
+ * Returns an error if the log ends before the synced position recorded in the node's location file.
+ * A node refuses to start in that case.
  */
 function findLostEndError({ log, result, format }: LogScan): OperatorError | null {
   const { node, active, durableEnd } = log;

@@ -99,8 +99,8 @@ function targetOf({ args, context }: SelectorCall, call: BulkCall): string | Job
 }
 
 /**
- * Asks the user to confirm a deletion, and throws if they decline or there is no terminal. `what`
- * completes the question "Delete …?".
+ * Asks the user to confirm a deletion. Throws if the user declines or if there is no terminal.
+ * `what` describes the items to delete, and is inserted into the question "Delete …?".
  */
 async function askToDelete(context: CommandContext, what: string): Promise<void> {
   if (canAsk(context) && (await confirm(escapeControl(`Delete ${what}?`)))) return;
@@ -118,7 +118,7 @@ async function askToDelete(context: CommandContext, what: string): Promise<void>
 
 /**
  * Runs a bulk change while showing how many jobs have been processed. If the change fails partway,
- * prints how far it got before rethrowing.
+ * prints the progress so far and rethrows the error.
  */
 async function withProgress(
   { messages }: CommandContext,

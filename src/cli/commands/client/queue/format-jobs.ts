@@ -80,8 +80,8 @@ export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): 
   });
 
 /**
- * Formats jobs as a table. The time column shows when each job finished, or else when it started,
- * or else when it is due.
+ * Formats jobs as a table. The time column shows the finish time of a finished job, the start time
+ * of a running job, and the due time of any other job.
  */
 export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
   table(
@@ -142,8 +142,8 @@ export function formatJob(job: JobInfo): string {
 }
 
 /**
- * Formats schedules as a table. Their overlap rules are listed below it because they would not fit
- * in 80 columns.
+ * Formats schedules as a table. Each schedule's rule for overlapping runs is listed below the
+ * table, because another column would not fit in 80 characters.
  */
 export function formatSchedules(schedules: readonly Schedule[], columns: number): string {
   const overlaps = schedules.flatMap((schedule) => {

@@ -50,8 +50,8 @@ export const stateTypeOf = (states: readonly JobState[]): ValueType<JobState> =>
 });
 
 /**
- * Creates the error for a job that is missing or in the wrong state. `found` is the job's state, if
- * it exists.
+ * Creates the error for a job that is missing or in the wrong state. `found` is the job's actual
+ * state, or undefined if the job does not exist.
  */
 const noSuchJob = (
   queue: string,
@@ -223,8 +223,8 @@ const pauseCommand = (verb: "pause" | "resume", description: string) =>
         const { name: queue, group } = call.args;
         await setPaused(calls, keys, isPaused, selectedGroup(call.args));
         if (isPaused && group !== undefined) {
-          // Pausing a group before it has any jobs is allowed, but the name could also be a typo,
-          // so the command warns about it.
+          // A group without jobs can be paused, but the command prints a warning because the group
+          // name may be a typo.
           const counts = await readGroup(calls.root, keys, group, {});
           if (countNames.every((state) => counts[state] === 0))
             await call.context.messages.printLine(

@@ -123,8 +123,8 @@ async function explainMissing(boat: KeyCalls, queue: string) {
 }
 
 /**
- * Prints a warning if the queue does not exist, for commands that succeed anyway. Returns the
- * fields to add to their JSON output.
+ * Prints a warning if the queue does not exist. Used by commands that succeed even without the
+ * queue. Returns the fields to add to the command's JSON output.
  */
 export async function warnIfMissing(
   { messages }: CommandContext,
