@@ -51,14 +51,14 @@ type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWri
 };
 
 /**
- * The maximum fraction of time to spend on listing the target and, below, on failed attempts at a
- * full copy.
+ * The maximum fraction of time to spend on listing the target's files. `failedCopyShare` is the
+ * corresponding limit for failed attempts to write a full copy.
  */
 const listingShare = 1 / 100;
 const failedCopyShare = 1 / 4;
 /**
- * The maximum fraction of time to spend on reading users and named keys. Within this limit, they
- * are polled as often as the changes.
+ * The maximum fraction of time to spend on reading users and named keys. As long as these reads
+ * stay within the limit, they run as often as the polls for changed keys.
  */
 const accessShare = 1 / 10;
 
@@ -154,7 +154,8 @@ export class Backup {
       this.#context.report({ kind: "following", from: nextRevision(backup.fetched) });
       const end = await this.#runLoops(backup);
       const isReplaced = end instanceof StoreChangedError || end instanceof OtherStoreError;
-      // The old store is gone, so the queue holds the only copy of these changes. Keep retrying.
+      // The old store is gone, so its queued changes cannot be fetched again. Keep trying to write
+      // them to the target.
       while (isReplaced && backup.queuedBytes > 0 && !this.#isAborted()) {
         if (!(await this.#attempt("store", (target) => backup.store(target))))
           await this.#sleep(this.#context.limits.retryMs);
@@ -176,13 +177,17 @@ export class Backup {
   }
 
   /**
-   * Opens the backup, waiting until the cluster and the target are available. If `hasFollowed` is
-   * true, the new store has probably replaced a lost one, so this also waits for it to be restored.
+   * Opens the backup, waiting until the cluster and the target are available.
+   *
+   * `hasFollowed` is true if the cluster's store was replaced while the backup was running. That
+   * usually means the old store was lost, so this method also waits until the backup has been
+   * restored into the new store.
    */
   async #start(hasFollowed: boolean): Promise<StoreBackup> {
     const { source, limits } = this.#context;
     const open = async (target: BackupTarget): Promise<void> => {
-      // A restore can only make the store a successor of the old one if the store has an ID.
+      // Wait for a restore only if the new store has an ID. A store without an ID cannot become the
+      // successor of the old store.
       const awaitsRestore = hasFollowed && (await source.identity()).id !== noStore;
       const { id } = await this.#open(target).catch((error) => {
         const isNew = error instanceof OtherStoreError && !(error instanceof OlderStoreError);
@@ -341,9 +346,11 @@ export const isClusterAway = ({ details }: OperatorError): boolean =>
   details.exitCode === exitCodes.unreachable || awayCodes.includes(details.code);
 
 /**
- * Returns whether the error may be temporary, so that the work should be retried. During startup,
- * the backup waits for an unresponsive cluster or target, or for a restore. Wrong settings or
- * permissions make it fail immediately, while the operator is still watching.
+ * Returns whether the error may be temporary, in which case the failed task should be retried.
+ *
+ * During startup, the backup waits for an unresponsive cluster or target, and for a pending
+ * restore. Wrong settings or missing permissions are not retried during startup, so that the
+ * operator sees the error right away.
  */
 function canPass(error: OperatorError, work: Work): boolean {
   if (error instanceof OtherStoreError || error instanceof StoreChangedError) return false;

@@ -22,7 +22,10 @@ import { NewLeases } from "./new-leases.ts";
 import { tryJump } from "./older-levels.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
 
-/** Maximum total size of the keys and values in a batch. A larger value gets a batch of its own. */
+/**
+ * Maximum total size of the keys and values in a batch. A single key-value pair that exceeds this
+ * size is sent in a batch of its own.
+ */
 const batchBytesMax = 256 * 1024;
 const inFlightMax = 4;
 
@@ -58,8 +61,8 @@ export class Batches {
 }
 
 /**
- * The state of a batch that is being sent. `entries` is the number of log entries it has written,
- * and `revision` is the revision of the last entry.
+ * The state of a batch that is being sent. `entries` is the number of log entries written for the
+ * batch so far, and `revision` is the revision of the last of those entries.
  */
 type Batch = {
   readonly cluster: number | null;
@@ -84,12 +87,15 @@ export class BatchWriter {
   readonly expiry: SavedExpiry;
   #inFlight: InFlight[] = [];
   #failure: { readonly error: unknown } | null = null;
-  /** The store's revision is known to have jumped past all input revisions up to this value. */
+  /**
+   * The highest input revision that the store's revision has already been raised above. `jumpOver`
+   * has nothing to do for revisions up to this value.
+   */
   #jumpedOver = -1;
   #isLevelTooLow = false;
   /**
-   * The store's revision at the time a revision jump was denied for lack of permission. Null if no
-   * jump was denied.
+   * The store's revision at the time when a request to raise it (a revision jump) was denied for
+   * lack of permission. Null if no request was denied.
    */
   #deniedAt: number | null = null;
   #knownRevision = 0;
@@ -114,8 +120,9 @@ export class BatchWriter {
   }
 
   /**
-   * Maximum number of keys in a batch. It is lower with `onlyAdds` at feature level 1, because the
-   * transaction needs a comparison node for each key, plus the nodes that combine them.
+   * Maximum number of keys in a batch. The maximum is lower at feature level 1 if `onlyAdds` is
+   * set. The transaction then needs one comparison per key, plus the operators that combine the
+   * comparisons, and level 1 limits their total number.
    */
   get batchKeysMax(): number {
     const { txnOperationsMax, compareNodesMax } = firstLevelLimits;
@@ -160,8 +167,9 @@ export class BatchWriter {
     try {
       this.#isLevelTooLow = !(await tryJump(destination, operation));
     } catch (error) {
-      // A jump affects all keys, so a named key may not be allowed to request one. If the caller
-      // cannot write at all, the first batch will report that.
+      // Raising the revision affects the whole store, so a caller with a named key may lack the
+      // permission. Continue anyway. If the caller is not allowed to write at all, the first batch
+      // will fail with that error.
       if (!(error instanceof OperatorError && error.details.code === "not-permitted")) throw error;
       this.#deniedAt = await destination.source.currentRevision();
     }
@@ -199,8 +207,8 @@ export class BatchWriter {
       this.done.entries += sorted.revisions.length;
       this.done.revision = Math.max(this.done.revision, ...sorted.revisions);
     }
-    // Batches can commit out of order, but a key's last value must win. So a batch waits for
-    // earlier batches that write any of the same keys.
+    // Batches can commit out of order, but each key must end up with its last value in the input. A
+    // batch therefore waits for any earlier batch that writes one of the same keys.
     const overlaps = ({ keys }: InFlight): boolean => changes.some(({ key }) => keys.has(key));
     while (this.#inFlight.length >= inFlightMax || this.#inFlight.some(overlaps))
       await this.#inFlight.shift()?.counted;
@@ -244,8 +252,8 @@ export class BatchWriter {
   }
 
   /**
-   * Writes a batch. Keys that create a new lease are written individually, then all other keys are
-   * written in one transaction.
+   * Writes a batch. Each key that needs a new lease is written individually. The remaining keys are
+   * then written in one transaction.
    */
   async #send(changes: readonly KeyChange[], batch: Batch): Promise<void> {
     // A key can appear more than once in an import, and its last value must win.

@@ -21,8 +21,10 @@ export type Page = { readonly items: readonly KeyVersion[] };
 
 /**
  * Compares the saved keys with the current keys, and yields the results in groups, in ascending key
- * order. A key is yielded only after `current` has been read past it, so the caller can write the
- * keys it receives without affecting the comparison.
+ * order.
+ *
+ * A key is yielded only after the `current` listing has moved beyond that key. The caller can
+ * therefore write the yielded keys to the store without affecting the comparison.
  */
 export async function* compareKeys(
   saved: Iterable<readonly KeyVersion[]>,

@@ -36,8 +36,9 @@ type ForeignFormat = Exclude<ImportFormat, "rusty-boat">;
 export type ImportRecord = ExportLine | { readonly kind: "response" };
 
 /**
- * Counts of records, by foreign format and by each property that the import drops or cannot
- * interpret with certainty.
+ * Counters for the messages that an import prints. They count the records in each foreign format
+ * (etcd or Consul), and the records with a property that the import drops or cannot interpret
+ * reliably.
  */
 export type ImportRemarks = Record<
   | ForeignFormat
@@ -103,9 +104,11 @@ export class ImportParser {
   }
 
   /**
-   * Determines a record's format. An etcd or Consul line whose base64 was already decoded (by `jq`,
-   * for example) is valid in our own format, which ignores unknown fields. The first such line
-   * decides the format of the lines that follow.
+   * Determines a record's format.
+   *
+   * A line may have etcd or Consul fields but plain text instead of base64, for example because
+   * `jq` has decoded it. Such a line is parsed in our own format, which ignores unknown fields. If
+   * the first etcd or Consul line is plain text, all later lines are parsed in our own format too.
    */
   #recognise(fields: JsonFields, list: JsonRecord["list"]): ImportFormat {
     if (list !== null) return list.kind === "kvs" ? "etcd" : detectFormat(fields);
@@ -166,9 +169,9 @@ const hasOnly = (fields: JsonFields, names: readonly string[]): boolean =>
   Object.keys(fields).every((name) => names.includes(name));
 
 /**
- * Returns whether the object is the wrapper of an etcd response. Its `kvs` is either empty, because
- * `JsonRecords` has already extracted the keys, or missing, because etcd omits the field when there
- * are no keys.
+ * Returns whether the object is the outer object of an etcd response. Its `kvs` field is normally
+ * an empty array, because `JsonRecords` has already extracted the keys. If the response had no
+ * keys, etcd omits the field.
  */
 function isEtcdResponse(fields: JsonFields): boolean {
   const { header, kvs } = fields;

@@ -1,13 +1,13 @@
 /**
- * Adjusts queue keys during a restore or an import. The key names contain deadlines
+ * Adjusts the keys of job queues during a restore or an import. The key names contain deadlines
  * (store/schedule.ts) that are only meaningful in the store that created them.
  *
- * - A running job's lease expires immediately unless its queue has a clock key, because the
- *   deadline is in the saved store's cluster time.
- * - Every job keeps its wall-clock due time. Its key name changes only if the real-time clock
- *   differs from wall-clock time in one of the two stores.
- * - A job's ID key stores the stamp that locates the job, so its value changes along with the job's
- *   key name.
+ * - A running job's deadline is in the saved store's cluster time. If the queue has a clock key,
+ *   that time carries over to the new store. Otherwise the job's lease expires immediately.
+ * - Every job keeps its wall-clock due time. The job's key is renamed only if one of the two stores
+ *   has a clock offset (see `BackupSource.leadMs`).
+ * - The key that indexes a job by ID stores the job's position in the queue, which includes the due
+ *   time. That value is updated whenever the job's key is renamed.
  */
 
 import { emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
@@ -52,12 +52,15 @@ export class JobKeys {
   hasChangedGroups = false;
   readonly #destination: Destination;
   /**
-   * Queues that have a clock key (feature level 2), which carries their cluster time over to
-   * another store.
+   * The queues that have a clock key (feature level 2). A clock key preserves the queue's cluster
+   * time when the queue is copied to another store.
    */
   readonly #withClock = new Set<string>();
   readonly #unwatched = new Set<string>();
-  /** The name of one of the written queues that use limits or groups, if there are any. */
+  /**
+   * The name of any one restored or imported queue that uses limits or groups. Undefined if no such
+   * queue was written.
+   */
   #withLimits: string | undefined;
   #isLevelTooLow = false;
   #leadMs: Promise<number> | null = null;
@@ -122,8 +125,9 @@ export class JobKeys {
   }
 
   /**
-   * Notifies idle workers that schedules or running jobs were added to their queue. The signal key
-   * is deleted right away, so that the store ends up with exactly the keys of the input.
+   * Notifies idle workers that schedules or running jobs were added to their queue. It does so by
+   * writing a key that the workers watch. That key is deleted right away, so that the store ends up
+   * with exactly the keys of the input.
    */
   async wakeWorkers(): Promise<void> {
     if (!canWakeWorkers(this.#destination)) return;
@@ -155,8 +159,9 @@ export class JobKeys {
   }
 
   /**
-   * Converts a deadline from the saved store's real-time clock to the destination's. Deadlines in
-   * cluster time are returned unchanged.
+   * Adjusts a deadline for the difference between the clock offsets of the saved store and the
+   * destination, so that it keeps its wall-clock time. Deadlines in cluster time are returned
+   * unchanged.
    */
   async #shift(due: number, savedLeadMs: number): Promise<number> {
     if (due < realTimeMin) return due;

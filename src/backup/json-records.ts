@@ -36,8 +36,8 @@ const beforeKvsCharactersMax = 1000;
 
 type OpenRecord = { text: string; readonly line: number; readonly nesting: JsonNesting };
 /**
- * An array that is being read. If it is the `kvs` field of an etcd response, `response` is the
- * enclosing object, which is yielded after its keys with an empty `kvs`.
+ * A JSON array that is being read. If the array is the `kvs` field of an etcd response, `response`
+ * is the enclosing object. That object is yielded after the array's items, with `kvs` left empty.
  */
 type OpenList = { items: number; readonly response: OpenRecord | null };
 
@@ -61,8 +61,8 @@ export class JsonRecords {
   }
 
   /**
-   * Consumes the next chunk of input and yields the records that it completes. Records that follow
-   * an invalid record are meaningless.
+   * Consumes the next chunk of input and yields every record that ends in this chunk. After an
+   * invalid record, any further records are unreliable.
    */
   *push(text: string): Generator<JsonRecord> {
     const notPlain = /["\\\r\n]/g;
@@ -116,8 +116,8 @@ export class JsonRecords {
   }
 
   /**
-   * Handles a character between records. Returns false if it is not allowed there. Commas are
-   * optional, so lines that were cut out of an array are valid input.
+   * Handles a character between two records. Returns false if the character is not allowed there.
+   * Commas are optional, so lines copied from the middle of a JSON array are valid input.
    */
   #readBetweenRecords(character: string): boolean {
     if (character === "{") {

@@ -41,8 +41,8 @@ export class KeyExamples {
 }
 
 /**
- * Counts the keys that get the fallback TTL because their lease's TTL is unknown and they have no
- * absolute expiry time.
+ * Counts the keys that are given the fallback TTL. These keys have no absolute expiry time, and the
+ * TTL of their lease is unknown.
  */
 export class UnknownTtls {
   readonly #keys = new KeyExamples();
@@ -66,7 +66,10 @@ export class KeyCopy implements Disposable {
   readonly #spool = new Spool();
   readonly #length = new Uint8Array(lengthBytes);
   #run = { lastKey: "", end: 0 };
-  /** The file offset of the latest version of each key that was added after the sorted run. */
+  /**
+   * Index of the versions that were appended after the initial, sorted part of the file. It maps
+   * each key to the file offset of its latest version.
+   */
   readonly #later = new Map<string, number>();
 
   get bytes(): number {

@@ -65,8 +65,9 @@ export type Sorted<Item> = {
 
 type LiveKeysOptions<Item> = {
   /**
-   * Protect only locks. A restore of all keys sets this, because queues and rate limits must be
-   * consistent with the other restored keys.
+   * If true, only lock entries are protected, and queues and rate limits are overwritten. A restore
+   * of all keys sets this option, because queues and rate limits must be consistent with the other
+   * restored keys.
    */
   readonly sparesOnlyLocks?: boolean;
   readonly isDryRun?: boolean;
@@ -79,8 +80,9 @@ type Kind = "lock" | "queue" | "rate-limit";
 type Group<Item> = { readonly kind: Kind; readonly name: string; readonly changes: Item[] };
 
 /**
- * Progress of a queue that this import is writing. All keys up to `last` arrived in order and have
- * been written. `seen` is the previous input key, or null once a key has arrived out of order.
+ * The progress of a queue that this import is writing. All keys up to `last` arrived in sorted
+ * order and have been written. `seen` is the most recent input key, or null once any key has
+ * arrived out of order.
  */
 type OwnQueue = { readonly revision: number; last: string; seen: string | null };
 
@@ -154,13 +156,13 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       const lock = lockNameOf(key);
       if (parsed !== null) {
         const { queue, kind } = parsed;
-        // The marker of an unfinished import is meaningless in another store.
+        // Skip the marker key of an unfinished import, because it is meaningless in another store.
         if (kind === "import") continue;
         if (value === null) this.#leaveOut({ kind: "queue", name: queue, changes: [change] });
         else add(queuesPrefix + queue, "queue", queue, change);
       } else if (lease === undefined) {
-        // Even an input without leases can contain the key of a lock entry, so this write must be
-        // conditional.
+        // The key has no lease, but its name looks like a lock entry. An input that omits leases
+        // can still contain lock entries, so the write must be conditional.
         if (lock !== null && value !== null && sparesAll) add(key, "lock", lock, change);
         else sorted.rest.push(change);
       } else if (sparesAll && isRateLimit(change)) {
@@ -201,8 +203,8 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
   }
 
   /**
-   * Writes the groups in one transaction, each under its own condition. Returns the groups to
-   * retry, which are the queues that an interrupted attempt had started to write.
+   * Writes the groups in one transaction, each under its own condition. Returns the groups that
+   * must be retried. These belong to queues that an earlier, interrupted import had partly written.
    */
   async #write(
     candidates: readonly Group<Item>[],

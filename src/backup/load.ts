@@ -40,8 +40,8 @@ export type Loaded = {
 };
 
 /**
- * A restore to a point in time warns if the time of the next change is known less precisely than
- * this.
+ * The precision required for a restore to a point in time. The restore warns if the first change
+ * that it leaves out may have happened more than this many milliseconds before the requested time.
  */
 const precisionMs = 2000;
 /**
@@ -50,9 +50,9 @@ const precisionMs = 2000;
  */
 const attemptsMax = 5;
 /**
- * The longest run of revisions without changes that is considered normal. A transaction that
- * creates and deletes the same key uses a revision but leaves no change. A longer run is treated as
- * a revision jump.
+ * The maximum number of consecutive revisions without changes that is considered normal. Such
+ * revisions occur when a transaction creates and deletes the same key. A longer run is assumed to
+ * come from a revision jump, an operation that skips revisions.
  */
 const unchangedRevisionsMax = 100;
 
@@ -67,8 +67,9 @@ export async function loadBackup(
   for (let attempt = 1; ; attempt++) {
     const catalog = await listBackup(target);
     try {
-      // A retry keeps the same revision, because the files of a later revision would be merged away
-      // in the same way.
+      // A retry keeps the revision that the first attempt chose. If it moved on to a newer
+      // revision, the running backup would merge and delete that revision's files too, and the read
+      // would fail again.
       found ??= await findRevision(target, catalog, options.moment);
       const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
       return {
@@ -151,8 +152,8 @@ async function lastRevisionBy(
 }
 
 /**
- * Throws if the changes file that precedes `file` is missing. A gap that the backup itself recorded
- * does not count as damage.
+ * Throws if the changes file that precedes `file` is missing. It is not an error if the header of
+ * `file` shows that the revisions in between were never backed up.
  */
 async function checkPrevious(
   target: BackupTarget,
@@ -194,8 +195,8 @@ async function loadRevision(
   const found = { cluster: 0, timeMs: 0, leadMs: 0 };
   let bytes = 0;
   /**
-   * The closest revisions at or below, and at or above, the requested one that are known to have
-   * existed.
+   * The revisions closest to the requested revision that are known to have existed:
+   * `before <= revision <= after`.
    */
   const near = { before: 0, after: Number.POSITIVE_INFINITY };
   const noteRevision = (known: number): void => {
@@ -214,15 +215,15 @@ async function loadRevision(
           found.leadMs = block.leadMs ?? 0;
         }
         if (block.kind !== "page") continue;
-        // Clients can reuse a lease ID, so pages after the requested revision only fill in missing
-        // TTLs.
+        // Clients can reuse a lease ID with a different TTL. Pages after the requested revision may
+        // therefore add missing TTLs, but must not overwrite known TTLs.
         for (const { lease, ttlMs } of block.leases)
           if (reached < revision || !copy.ttls.has(lease)) copy.ttls.set(lease, ttlMs);
         noteRevision(block.to);
         for (const item of block.items) {
           bytes += sizeOf(item);
-          // A write always increments the revision by 1, even after a jump, so the preceding
-          // revision existed too.
+          // Every write increments the revision by exactly 1, so the revision before this write
+          // must have existed too. This holds even if revisions were skipped earlier.
           noteRevision(item.revision - 1);
           noteRevision(item.revision);
           const isWanted = item.revision > reached && item.revision <= revision;
@@ -363,8 +364,8 @@ function notInBackupError(
 }
 
 /**
- * Creates the error for a time after the end of the backup. The files cannot show whether the store
- * has been idle since then or the backup has stopped.
+ * Creates the error for a requested time that is after the end of the backup. The files cannot show
+ * whether the store was simply idle after that point or the backup stopped running.
  */
 const afterEndError = (timeMs: number, endMs: number, { newest }: Catalog): OperatorError =>
   new OperatorError({

@@ -1,19 +1,21 @@
 /**
  * Maps saved leases to leases in the destination during an import or a restore.
  *
- * If the destination is the saved cluster and the lease is still alive, its keys are attached to it
- * again, because its owner is still renewing it. Otherwise a new lease is needed. No client knows
- * the new ID, so that lease must end when its last key is deleted. Writing the first key with a TTL
- * creates such a lease atomically, and the other keys are then attached to it. An interruption
- * therefore never leaves behind a lease without keys.
+ * If the destination is the original cluster and a saved lease is still alive there, the lease is
+ * reused, because its owner is still renewing it.
+ *
+ * Otherwise a new lease is needed. No client knows the new lease's ID, so the lease must be removed
+ * automatically when its last key is deleted. Writing the first key with a TTL creates such a lease
+ * atomically, and the other keys are then attached to that lease. An interruption therefore never
+ * leaves behind a lease without keys.
  */
 import { type LeaseId, type ListedLease, noLease } from "../store/operations/command.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 
 /**
- * The replacement for a saved lease. `createdAt` is its creation time on the client's clock, or
- * Infinity for a lease that was adopted from an earlier attempt.
+ * The lease that replaces a saved lease. `createdAt` is the new lease's creation time on the
+ * client's clock, or Infinity if an earlier, interrupted attempt created it.
  */
 type NewLease = { readonly id: LeaseId; readonly createdAt?: number } | "expired";
 
@@ -50,8 +52,10 @@ export class NewLeases {
 
   /**
    * Returns a function that tests whether a lease in the destination corresponds to a saved lease.
-   * The match can be a lease that an earlier attempt created, in which case the remaining keys are
-   * attached to it. `cluster` is the ID of the saved cluster, or null if unknown.
+   * A lease that was created by an earlier, interrupted attempt can match too. It is then reused
+   * for the saved lease's remaining keys.
+   *
+   * `cluster` is the ID of the saved cluster, or null if unknown.
    */
   async matcher(cluster: number | null): Promise<(saved: SavedLease, current: LeaseId) => boolean> {
     const [existing, isOwn] = await Promise.all([this.#listExisting(), this.isOwn(cluster)]);
@@ -96,8 +100,9 @@ export class NewLeases {
   }
 
   /**
-   * Records that `lease` no longer exists in the cluster. If its TTL has not elapsed, it must have
-   * ended because its keys were overwritten, so the next key gets a new lease.
+   * Records that `lease` no longer exists in the cluster. If its TTL has not elapsed yet, the lease
+   * must have been removed because all its keys were overwritten. In that case, a new lease is
+   * created for the next key that needs one.
    */
   onEnded({ id, ttlMs, expiresAt }: SavedLease, lease: LeaseId): void {
     const known = this.#bySaved.get(id) ?? { id };

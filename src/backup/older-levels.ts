@@ -67,8 +67,8 @@ export const canAddPrincipals = ({ connection }: Cluster): boolean =>
 export const hasKeyQuotas = ({ connection }: Cluster): boolean => connection.supports("key-quotas");
 
 /**
- * Returns whether workers watch the key that announces a restored queue, which they do from level 3
- * on.
+ * Returns whether queue workers can be notified that their queue was restored. They watch the
+ * notification key at feature level 3 and higher.
  */
 export const canWakeWorkers = ({ connection }: Cluster): boolean =>
   connection.supports("ranked-jobs");
@@ -78,8 +78,9 @@ export const tryJump = async (cluster: Cluster, jump: Operation): Promise<boolea
   (await cluster.connection.using("jump", () => cluster.expect(jump, "jumped"))) !== null;
 
 /**
- * Runs a transaction that writes queue or rate limit keys conditionally. Returns null at level 1,
- * where queues and rate limits cannot run, so their keys need no protection.
+ * Runs a transaction that conditionally writes the keys of queues or rate limits. Returns null at
+ * feature level 1. That level supports neither queues nor rate limits, so their keys cannot be in
+ * use and need no protection.
  */
 export const tryGuardedWrite = (
   cluster: Cluster,
@@ -105,8 +106,8 @@ export const tryBecomeSuccessor = async (
 ): Promise<boolean> => (await connection.using("restored-parent", end)) !== null;
 
 /**
- * Returns whether the cluster supports queues with limits or groups (level 4). The probe does not
- * claim any job.
+ * Returns whether the cluster supports queues with limits or groups (feature level 4). It finds out
+ * by sending a test request, which does not claim any job.
  */
 export async function canRunLimits(cluster: Cluster, queue: string): Promise<boolean> {
   const { waiting: prefix, clock, running: into, ranked } = queueKeysOf(queue);

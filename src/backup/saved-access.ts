@@ -47,8 +47,8 @@ export type SavedRole = ValueOf<typeof savedRole>;
 export const savedAccessSchema = struct({
   isAuthEnabled: boolean,
   /**
-   * False if the backup's key was not permitted to read the roles, users and keys. Those lists are
-   * then empty.
+   * False if the backup ran without permission to read the roles, users and named keys. Those lists
+   * are then empty.
    */
   isComplete: boolean,
   roles: array(savedRole, any),
@@ -149,8 +149,8 @@ export class AccessReader {
     }
     return mapInGroups(names, async (name) => {
       const answer = await this.#ask({ kind: "role", role: name });
-      // The "root" role has all rights implicitly, and the permission that is reported for it
-      // cannot be granted, so it is not saved.
+      // The permissions of the "root" role are not saved. The role has all rights implicitly, and a
+      // restore could not grant the permission that the node reports for it.
       return {
         name,
         permissions: answer.kind === "role" && name !== "root" ? answer.permissions : [],

@@ -22,9 +22,11 @@ export function expiryOf({ id, ttlMs, expiresAt }: SavedLease): OwnExpiry {
 type SavedKey = { readonly key: string; readonly lease?: SavedLease | undefined };
 
 /**
- * `offsetMs` is the store's wall-clock time minus the client's monotonic time. Below feature level
- * 3, the store does not support absolute expiry times (`knowsMoments` is false), and the local wall
- * clock is used instead.
+ * Describes the destination store's clock. `offsetMs` is the store's wall-clock time minus the
+ * client's monotonic time.
+ *
+ * Below feature level 3, the store does not support absolute expiry times. `knowsMoments` is then
+ * false, and `offsetMs` is based on the local wall clock.
  */
 type StoreTime = { readonly offsetMs: number; readonly knowsMoments: boolean };
 
@@ -47,8 +49,9 @@ export class SavedExpiry {
   }
 
   /**
-   * Returns whether a saved key has expired. It has not if its lease is still alive in the original
-   * store, because the lease must then have been renewed. For `cluster`, see `BatchWriter.write`.
+   * Returns whether a saved key has expired. If the key's lease is still alive in the original
+   * store, the lease must have been renewed, so the key does not count as expired. For `cluster`,
+   * see `BatchWriter.write`.
    */
   async hasPassed({ lease }: SavedKey, cluster: number | null): Promise<boolean> {
     if (lease?.expiresAt === undefined || lease.expiresAt > (await this.#now())) return false;
@@ -56,8 +59,8 @@ export class SavedExpiry {
   }
 
   /**
-   * Records a skipped key for the warning. Rate limit keys are not reported, because an expired
-   * window is not lost data.
+   * Records that an expired key was skipped, so that it is included in a warning. Rate limit keys
+   * are not recorded, because losing an expired rate limit window is harmless.
    */
   noteLeftOut(key: string): void {
     if (!key.startsWith(rateLimitPrefix)) this.#expired.add(key);
@@ -90,8 +93,9 @@ export class SavedExpiry {
   }
 
   /**
-   * Measures the offset to the store's wall clock. Network latency can only make the offset too
-   * small, so no key is skipped before it expires.
+   * Measures the offset between the client's clock and the store's wall clock. Network latency can
+   * only make the store's time seem earlier than it is, so a key is never treated as expired too
+   * early.
    */
   async #readTime(): Promise<StoreTime> {
     const destination = this.#destination;

@@ -107,8 +107,8 @@ export class BackupSource {
   /** The nodes to request changes from, starting with the one that answered most recently. */
   #serving: Node[] = [];
   /**
-   * The timeout for small queries. It is the timeout of the last status request that got a
-   * response.
+   * The timeout for small queries. It adapts to slow networks by taking on the timeout of the most
+   * recent successful status request.
    */
   #statusMs: number = sourceLimits.statusMs;
 
@@ -143,9 +143,11 @@ export class BackupSource {
   }
 
   /**
-   * Returns the store's clock offset: how far its real-time clock, which drives TTLs and delays, is
-   * ahead of wall-clock time (store/time/clock.ts). The offset is 0 unless a clock was wrong by
-   * more than a second. It is always 0 below feature level 3.
+   * Returns the store's clock offset, which is how far the store's clock for TTLs and delays is
+   * ahead of wall-clock time (store/time/clock.ts).
+   *
+   * The offset is normally 0. It is nonzero only if a system clock was once wrong by more than a
+   * second, and only at feature level 3 or higher.
    */
   async leadMs(): Promise<number> {
     const reply = await orNoTime(this.read({ kind: "time" }, "time"));
@@ -244,9 +246,11 @@ export class BackupSource {
   }
 
   /**
-   * Copies the keys by listing them, which is cheaper for the nodes than a snapshot, especially for
-   * a subset of the keys. If the revision is compacted during the listing, falls back to a node's
-   * snapshot at a later revision, unless `first` asks for a specific revision.
+   * Copies the keys using list requests. Listing is cheaper for the nodes than a snapshot,
+   * especially for a subset of the keys.
+   *
+   * If the revision is compacted during the listing, the keys are copied from a node's snapshot at
+   * a later revision instead. This fallback is not used if `first` asks for a specific revision.
    */
   async copy(first: ListOperation): Promise<KeyCopy> {
     const isAnyRevision = first.revision === noRevision;
@@ -283,9 +287,10 @@ export class BackupSource {
   }
 
   /**
-   * Copies the keys and yields them in pages. At least one page is always yielded.
+   * Copies the keys to a temporary file and then yields them in pages. At least one page is always
+   * yielded.
    *
-   * If the temporary file cannot be written, this lists the keys directly, at the pace at which the
+   * If the temporary file cannot be written, the keys are streamed directly from the cluster as the
    * caller consumes them. The yielded `copy` then holds only the revision and the lease TTLs.
    */
   async *stream(
@@ -382,9 +387,9 @@ export class BackupSource {
   }
 
   /**
-   * Fetches the changes from revision `from` onward as encoded pages, and returns the last revision
-   * covered, which may be less than `to`. A large revision takes several pages. Returns null if the
-   * changes have been compacted.
+   * Fetches the changes starting at revision `from`. Returns them as encoded pages, together with
+   * the last revision that they cover, which may be less than `to`. A large revision can span
+   * several pages. Returns null if the changes have been compacted.
    */
   async changes(revisions: {
     readonly from: Revision;
@@ -494,8 +499,8 @@ export class BackupSource {
     const deadline = addMs(nodes.now, timeoutMs);
     const result = await nodes.submitToNode({ address, deadline, query });
     const denial = denialIn(result);
-    // A denial is only an error for data requests. A backup still works without progress reports or
-    // the TTLs of ended leases.
+    // A permission error is fatal only for requests that read data. A backup still works if it
+    // cannot report its progress or read the TTLs of ended leases.
     const isForData = query.kind === "backup" && !["stored", "ttls"].includes(query.query.kind);
     if (denial !== null && isForData) throw deniedError(explainDenial(denial));
     return result.kind === "node-response" ? result.response : null;

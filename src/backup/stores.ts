@@ -26,9 +26,9 @@ export function catalogsOf(stored: readonly StoredFile[]): Catalog[] {
   const byStore = new Map<StoreId, BackupFile[]>();
   for (const file of files) {
     const { id } = file.owner ?? unnamedOwner;
-    // Files without a store ID belong to the upgraded store only if they predate the upgrade. An
-    // older release does not see files that have an ID, so a later file without one could come from
-    // any store.
+    // Files without a store ID belong to the upgraded store only if they predate the upgrade. A
+    // later file without an ID could come from any store, because older releases ignore files with
+    // an ID and would treat the target as their own.
     const isAdopted = id === noStore && adopter !== undefined && file.timeMs <= adopter.timeMs;
     const store = isAdopted ? adopter.owner!.id : id;
     if (!byStore.has(store)) byStore.set(store, []);
@@ -45,8 +45,8 @@ export type StoreChoice = {
   readonly location: string;
   readonly store?: StoreId | undefined;
   /**
-   * The point to restore to. Stores that did not exist yet or had already been replaced at that
-   * point are ruled out. If omitted, every store that has had keys is a candidate.
+   * The point to restore to. Only stores that were current at that point are considered. If
+   * omitted, all stores that have ever had keys are considered.
    */
   readonly moment?: Moment | undefined;
 };
@@ -86,16 +86,18 @@ function storesWith(moment: Moment, catalogs: readonly Catalog[]): readonly Cata
 }
 
 /**
- * Returns whether `child` has replaced `parent`. It has not if the parent has later files, because
- * the parent then kept running alongside its successor.
+ * Returns whether `child` has replaced `parent`. Returns false if the parent has files that are
+ * newer than the child's first file, because the two stores then ran side by side.
  */
 export const hasReplaced = (child: Catalog, parent: Catalog): boolean =>
   isParentOf(child.owner, parent) && endMs(parent) <= startMs(child);
 
 /**
- * Returns the files of earlier stores that are not needed to restore to `cutoffMs` or any later
- * time. They are ordered for safe removal, so that each store stays linked to `own` until its last
- * file is gone.
+ * Returns the obsolete files of the stores that came before `own`. A file is obsolete if no restore
+ * to `cutoffMs` or a later time needs it.
+ *
+ * The files are in a safe order for removal: until a store's last file is removed, the remaining
+ * files still show how that store is related to `own`.
  */
 export function obsoleteEarlierFiles(
   own: Catalog,
@@ -143,8 +145,8 @@ export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog
 }
 
 /**
- * Returns the store that holds the latest state, for callers that have no `--store` flag. Returns
- * null if no store ever had keys, and throws if there are several candidates.
+ * Returns the store that holds the latest state, for commands that have no `--store` flag. Returns
+ * null if no store ever had keys. Throws if more than one store qualifies.
  */
 export function lastSuccessor(catalogs: readonly Catalog[], location: string): Catalog | null {
   const last = unreplacedStores(catalogs.filter(({ isBlank }) => !isBlank));

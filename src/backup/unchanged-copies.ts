@@ -1,7 +1,9 @@
 /**
- * Finds stores on a target that were restored but never written to afterward, as happens in a
- * restore drill or a build step. Such a store holds no data that its parent lacks. Its files do not
- * record which revision was restored, so its keys are compared against the parent's history.
+ * Finds stores in a backup target that were restored but never modified afterward, as happens in a
+ * restore drill or a build step. Such a store is just a copy of its parent.
+ *
+ * A store's files do not record which revision was restored. To detect a copy, the store's keys are
+ * therefore compared with the states in its parent's history.
  */
 import { createHash } from "node:crypto";
 import { toBinaryString } from "../base/bytes.ts";
@@ -33,8 +35,8 @@ const bookkeepingKinds: readonly QueueKeyKind[] = [
 const verdicts = new WeakMap<Catalog, boolean>();
 
 /**
- * Returns the catalogs without the stores that are unchanged copies of their parent. An unchanged
- * copy is kept if one of its own successors has changed.
+ * Filters out the catalogs of stores that are unchanged copies of their parent. An unchanged copy
+ * is kept if a store that was restored from it has been modified.
  */
 export async function withoutUnchangedCopies(
   target: BackupTarget,
@@ -62,7 +64,8 @@ async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<bo
     for await (const block of target.read(full))
       if (block.kind === "page") difference.apply(block.items);
     if (difference.isEmpty) return true;
-    // The parent may still have been running, so the restored state could match any of these pages.
+    // The parent may have kept changing after its full copy, so compare again after each page of
+    // its changes. Any of those states could be the one that was restored.
     for (const file of parent.changes.filter(({ to }) => to > full.to)) {
       for await (const block of target.read(file)) {
         if (block.kind !== "page") continue;
@@ -79,7 +82,8 @@ async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<bo
 }
 
 /**
- * Returns the store's latest keys, as a map from each key's stable name to a digest of its value.
+ * Reads the store's latest keys from the backup. Returns a map from each key's name, as normalized
+ * by `stableName`, to a digest of its value.
  */
 async function readDigests(target: BackupTarget, store: Catalog): Promise<Map<string, string>> {
   const files = target.with({ store: store.owner.id });
@@ -111,8 +115,8 @@ class Difference {
   }
 
   apply(versions: readonly KeyVersion[]): void {
-    // Rescheduling a job deletes one key and creates another with the same stable name in one
-    // revision, so the delete must be applied first.
+    // Rescheduling a job deletes one key and creates another in the same revision. Both keys have
+    // the same `stableName`, so the delete must be applied first.
     const deletesFirst = versions.toSorted(
       (a, b) => a.revision - b.revision || Number(a.value !== null) - Number(b.value !== null),
     );
@@ -120,7 +124,8 @@ class Difference {
       const name = stableName(key);
       if (name === null) continue;
       const copied = this.#copy.get(name);
-      // A key with a lease may be missing from the copy only because it expired there.
+      // If a key with a lease is missing from the copy, it may simply have expired there, so that
+      // does not count as a difference.
       const isEqual =
         copied === undefined
           ? value === null || lease !== noLease

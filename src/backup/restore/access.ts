@@ -37,9 +37,11 @@ const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
   roles.length + users.length + keys.length === 0;
 
 /**
- * Plans the access changes without writing anything. Throws if the backup has authentication
- * enabled but the cluster's feature level or the caller's key does not allow restoring it, which
- * would leave the data unprotected.
+ * Plans the changes to users, roles and named keys, without writing anything.
+ *
+ * Throws if the backup has authentication enabled but that setting cannot be restored, because the
+ * data would be left unprotected. The cause is either the cluster's feature level or the caller's
+ * permissions.
  */
 export async function planAccess(
   destination: Destination,
@@ -62,8 +64,8 @@ export async function planAccess(
   const current = await new AccessReader((operation) => destination.send(operation)).read();
   const isOpened = saved.isAuthEnabled && current?.isAuthEnabled !== true;
   const ifOpened = isOpened ? [open] : [];
-  // The store's own access rules are newer than the backup's, and restoring them could bring back a
-  // revoked user or key.
+  // The backup comes from this store, so the store's current access rules are newer. Restoring the
+  // saved rules could bring back a revoked user or key.
   if (relation === "own") return nothing(...ifOpened);
   if (!saved.isComplete)
     return nothing(
@@ -117,12 +119,12 @@ function without(permissions: readonly Permission[], others: readonly Permission
 }
 
 /**
- * Computes the changes that turn the current access rules into the saved ones. Saved users and
+ * Computes the changes that turn the current access rules into the saved rules. Saved users and
  * roles replace existing ones with the same name.
  *
- * Other principals are kept, unless the store was blank when the restore began. In that case an
- * earlier attempt restored them and they have since been revoked in the backup, so they are
- * removed.
+ * Users, roles and named keys that are not in the backup are normally kept. They are removed if the
+ * store was blank when the restore began. In that case they can only come from an earlier restore
+ * attempt, and have since been revoked in the backup.
  */
 function planChanges(
   saved: SavedAccess,

@@ -236,8 +236,8 @@ class Restore {
   }
 
   /**
-   * Returns the store's restore mark if it was set by a restore from this backup, and null
-   * otherwise. A backup without a store ID is identified by its location.
+   * Returns the store's restore mark (the flag for an unfinished restore) if it refers to this
+   * backup, and null otherwise. A backup without a store ID is identified by its location.
    */
   #markOf({ restoreMark }: StoreIdentity, saved: StoreId): RestoreMark | null {
     const mark = restoreMark === null ? null : parseRestoreMark(restoreMark);
@@ -297,7 +297,7 @@ class Restore {
     if (isSuccessorOf(identity, loaded.store) || (id !== noStore && id === loaded.store))
       return "own";
     // Files without a store ID can only be matched by cluster ID. A fresh installation has the same
-    // cluster ID, but its lower revision gives it away.
+    // cluster ID, so also require the store to have reached the backup's last revision.
     const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
     if (wasUnnamed && revision > 1 && revision >= loaded.lastRevision)
       if ((await this.#destination.source.clusterId()) === loaded.cluster) return "own";
@@ -354,8 +354,9 @@ class Restore {
   }
 
   /**
-   * Compares all keys and yields the differences that the given pass should write. The "growing"
-   * pass runs second, so it does not count the keys again.
+   * Compares the saved keys with the store's keys, and yields the differences that the given pass
+   * should write. The "growing" pass does not update the key counts, because the "freeing" pass
+   * before it has already counted every key.
    */
   async *#differences(work: Work, pass: Pass): AsyncGenerator<readonly Difference[]> {
     const { loaded, writer, store, cluster } = work;
@@ -432,15 +433,16 @@ class Restore {
   }
 
   /**
-   * Sets the restore mark. An empty store also becomes the successor of the saved store. Returns
-   * false if the feature level does not support the mark.
+   * Marks the store as being restored. If the store is empty, this also makes it the successor of
+   * the saved store. Returns false if the cluster's feature level does not support the restore
+   * mark.
    */
   async #begin({ store, loaded }: Work, mark: string, relation: Relation): Promise<boolean> {
     const { identity, hasKeys } = store;
     const { random = systemRandom() } = this.#options;
     const destination = this.#destination;
-    // The relation "own" also covers successors of the saved store, but this is true only for the
-    // saved store itself.
+    // `isSaved` is true only if the destination is the saved store itself. Checking `relation` is
+    // not enough, because "own" also includes successors of the saved store.
     const isSaved =
       relation === "own" && (identity.id === loaded.store || identity.unnamedUntil !== noRevision);
     const isResumed = this.#markOf(identity, loaded.store) !== null;
@@ -456,8 +458,8 @@ class Restore {
   }
 
   /**
-   * Removes the restore mark. If `parent` is given, the store becomes its successor, so that
-   * backups can continue on the same target.
+   * Removes the restore mark. If `parent` is given, the store is recorded as the successor of
+   * `parent`, so that backups can continue on the same target.
    */
   async #end(mark: string, parent: StoreId | null): Promise<void> {
     const identity = await this.#destination.source.identity();
@@ -481,14 +483,15 @@ class Restore {
 
   async #writeKeys(work: Work): Promise<void> {
     const { loaded, writer, store, onlyAdds } = work;
-    // Freeing space first means that the store never exceeds the larger of its initial and final
-    // size, so the restore cannot hit the quota halfway through.
+    // Apply the changes that free space first. The store then never grows beyond
+    // `max(initial size, final size)`, so the restore cannot hit the quota halfway through.
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
     const isWanted = ({ kind }: Difference): boolean => !onlyAdds || kind === "added";
     for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
-    // At feature level 4, writing jobs makes the store assign their groups new turns in the round
-    // robin. A group whose turn is above the restored counter would have to wait until the counter
-    // caught up, so the saved turns are written last.
+    // At feature level 4, job groups are served round-robin, in the order of their turn numbers.
+    // Writing the jobs made the store assign new turn numbers. A group whose number is above the
+    // queue's restored counter would be stuck until the counter caught up. To prevent that, write
+    // the saved turn numbers last.
     if (this.#prefix === "" && !onlyAdds && writer.jobKeys.hasChangedGroups) {
       const compared = compareKeys(loaded.copy.pages(), this.#list(queuesPrefix));
       await this.#writePass(work, compared, ({ version }) => isTurnKey(version.key));
@@ -537,8 +540,9 @@ function toChange({ kind, version }: Difference, { copy }: Loaded): RestoredChan
 }
 
 /**
- * Treats saved keys that have already expired as missing from the backup: they are not added, and a
- * differing key in the store is deleted.
+ * Adjusts the differences so that saved keys that have already expired are treated as absent from
+ * the backup. An expired key is not added. If the store has a different version of that key, the
+ * key is deleted.
  */
 async function withoutExpired(
   group: readonly Difference[],
@@ -584,8 +588,8 @@ class Size {
   readonly #becomeTtls: boolean;
 
   /**
-   * Set `becomeTtls` if the keys will be written at feature level 3 or higher, where saved leases
-   * turn into per-key TTLs instead of store leases.
+   * Set `becomeTtls` if the keys will be written at feature level 3 or higher. At those levels, a
+   * key with a saved lease gets its own TTL instead of a lease.
    */
   constructor(becomeTtls: boolean) {
     this.#becomeTtls = becomeTtls;

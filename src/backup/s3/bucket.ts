@@ -12,8 +12,9 @@ export type Bucket = {
   readonly hostedUrl: string | null;
   readonly region: string;
   /**
-   * The region to fall back to if the server rejects `region`. It comes from `AWS_` variables that
-   * appear to belong to another account.
+   * The region to try if the server rejects `region`. It comes from the `AWS_` environment
+   * variables, which are ignored at first if they seem to be for a different account than the `S3_`
+   * variables.
    */
   readonly otherRegion?: string;
   /** The prefix of the object keys. It is either empty or ends with a slash. */
@@ -32,8 +33,8 @@ export const encodeComponent = (text: string): string =>
 
 export function findBucket(location: string, variables: Variables): Bucket {
   const parts = location.slice("s3://".length).split("/").filter(Boolean);
-  // URL normalization would remove these segments from object paths, but not from the prefix of a
-  // listing.
+  // Reject "." and ".." segments. URL normalization would remove them from object paths but not
+  // from the prefix in a list request, so listings would miss the objects.
   if (parts.includes(".") || parts.includes(".."))
     throw new RefusedError("the prefix contains a . or .. segment");
   const [name = "", ...path] = parts;
@@ -62,9 +63,9 @@ function addressingStyleOf(variables: Variables): AddressingStyle {
 }
 
 /**
- * Builds the bucket's URLs at a custom endpoint. In "auto" style, path-style addressing is tried
- * first even if the host name starts with the bucket name, because such a host may still serve all
- * buckets.
+ * Builds the bucket's URLs for a custom endpoint. The "auto" style always tries path-style
+ * addressing first. It does so even if the endpoint's host name starts with the bucket name,
+ * because that host may still serve all buckets.
  */
 function urlsAt(
   { protocol, host, hostname, pathname }: URL,
@@ -92,8 +93,8 @@ function regionIn(endpoint: URL | null): string | undefined {
 }
 
 /**
- * Returns the bucket's URL on AWS. The bucket name goes into the host name, unless Amazon's TLS
- * certificate would not match the resulting name.
+ * Returns the bucket's URL on AWS. The bucket name normally goes into the host name. It goes into
+ * the path if Amazon's TLS certificate would not cover that host name.
  */
 function amazonUrl(bucket: string, region: string): string {
   if (!/^[a-z\d-]+$/.test(region)) throw new RefusedError(`"${region}" is not a region`);

@@ -57,9 +57,9 @@ const staleKeyCodes = [
 const pathStyleRefusal = /virtual.?host|path.?style|SecondLevelDomain|InvalidPathAccess/i;
 
 /**
- * Returns whether the error suggests that the server needs virtual-hosted-style URLs. This includes
- * "NoSuchKey" for a listing, because a bucket-specific endpoint takes the bucket name in the path
- * for an object key.
+ * Returns whether the error suggests that the server needs virtual-hosted-style URLs. One such
+ * error is "NoSuchKey" in response to a list request. It occurs when a bucket-specific endpoint
+ * mistakes the bucket name in the path for an object key.
  */
 const wantsHostedBucket = ({ name }: S3Request, { code, message }: RefusedError): boolean =>
   pathStyleRefusal.test(`${code} ${message}`) || (name === undefined && code === "NoSuchKey");
@@ -94,8 +94,8 @@ export class BucketRequests {
   }
 
   /**
-   * Sends a request with retries, and returns what `accept` makes of the successful response. An
-   * error thrown by `accept` counts as a failed attempt.
+   * Sends a request with retries, passes the successful response to `accept`, and returns the
+   * result. An error thrown by `accept` counts as a failed attempt.
    */
   async send<T>(
     request: S3Request,

@@ -38,9 +38,9 @@ function hasTwoAccounts(variables: Variables): boolean {
 }
 
 /**
- * Returns one field of the credentials. If the `S3_` variable is unset, the `AWS_` variable is
- * used, unless it belongs to another account. That account's session token must never be sent to
- * the backup server.
+ * Returns one field of the credentials. The `S3_` environment variable takes precedence. The `AWS_`
+ * variable is the fallback, but only if the two sets of variables are not for different accounts.
+ * Otherwise an unrelated account's session token could be sent to the backup server.
  */
 export function credentialOf(variables: Variables, name: CredentialName): string | undefined {
   const own = variables[`S3_${name}`] || undefined;
@@ -55,8 +55,9 @@ export const credentialSource = (variables: Variables): Source =>
   hasAccount(variables, "S3_") || !hasAccount(variables, "AWS_") ? "S3_" : "AWS_";
 
 /**
- * Returns the custom endpoint, or null to use AWS. The choice does not depend on which variables
- * hold the credentials, because one account at a provider can have many keys.
+ * Returns the custom endpoint, or null to use AWS. The endpoint can come from an `AWS_` variable
+ * even if the credentials come from the `S3_` variables, because different access keys can belong
+ * to the same account.
  */
 export function findEndpoint(variables: Variables): URL | null {
   const setting = firstSetting(variables, "S3_ENDPOINT", ...awsEndpointNames);
@@ -70,8 +71,9 @@ function parseEndpoint({ name, value }: Setting): URL {
 }
 
 /**
- * Returns the variables without the `AWS_` ones if those may refer to a different account and
- * server.
+ * Returns the environment variables that apply to the backup server. If `S3_ENDPOINT` is set and
+ * the `S3_` and `AWS_` variables hold different credentials, the `AWS_` variables are removed,
+ * because they may be meant for another provider.
  */
 export function withoutOtherProvider(variables: Variables): Variables {
   if (!variables["S3_ENDPOINT"] || !hasTwoAccounts(variables)) return variables;

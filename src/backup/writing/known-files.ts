@@ -9,8 +9,8 @@ export class KnownFiles {
   #files: Map<string, BackupFile>;
   readonly #damaged = new Set<string>();
   /**
-   * Files written or removed since the last listing started, which that listing may or may not
-   * reflect. A null value means that the file was removed.
+   * Files that were written or removed after the last listing started. The listing may or may not
+   * include these changes. A null value means that the file was removed.
    */
   #changed = new Map<string, BackupFile | null>();
   #catalog: Catalog | null = null;
@@ -26,8 +26,8 @@ export class KnownFiles {
   }
 
   /**
-   * Builds the catalog of usable files. A restore cannot skip a corrupt file, so everything after
-   * it is useless until there is a later full copy.
+   * Builds the catalog of the files that a restore can use. A restore cannot skip a corrupt file,
+   * so the files that follow one are unusable, up to the next full copy.
    */
   #usableFiles(): Catalog {
     const files = [...this.#files.values()];

@@ -73,8 +73,9 @@ export type Candidate = {
 const defaultSubject = "the cluster";
 
 /**
- * Returns this store's files on the target, and the owner to put in new file names. Throws
- * `OtherStoreError` unless the target is unused or holds the files of this store or its parent.
+ * Returns this store's files on the target, and the `FileOwner` to put in new file names. The
+ * target must be unused, or hold the files of this store or its parent. Otherwise this throws
+ * `OtherStoreError`.
  */
 export async function findOwnFiles(
   candidate: Candidate,
@@ -132,12 +133,13 @@ export class OlderStoreError extends OtherStoreError {
 const samplesMax = 32;
 
 /**
- * Checks that files without a store ID belong to this store, and throws `OtherStoreError` if they
- * do not.
+ * Checks that backup files without a store ID belong to this store, and throws `OtherStoreError` if
+ * they do not.
  *
- * Such files carry only the cluster ID, which a fresh installation shares. So a sample of their
- * keys is compared with the store at the backup's last revision. If that revision has been
- * compacted, it is enough to find one key with the same creation revision in both.
+ * Such files carry only the cluster ID, which is not enough, because a fresh installation has the
+ * same cluster ID. The check therefore compares a sample of the saved keys with the store's keys at
+ * the backup's last revision. If that revision has been compacted, it is enough that one key has
+ * the same creation revision in the backup and in the store.
  */
 async function compareKeys(
   candidate: Candidate,
@@ -147,7 +149,8 @@ async function compareKeys(
   const { source, target, identity, subject = defaultSubject } = candidate;
   const operation = { ...listAllKeys, limit: 1, revision: newest.to };
   const page = await source.read(operation, "listed");
-  // A store that has always had an ID is very unlikely to have written files without one.
+  // If a store has had an ID since it was created, files without an ID are very unlikely to be its
+  // own.
   const wasUnnamed = identity.id === noStore || identity.unnamedUntil > 1;
   const revision = page === null ? noRevision : newest.to;
   const saved = { hasKeys: false, isComplete: catalog.spans().at(-1)?.to === newest.to };

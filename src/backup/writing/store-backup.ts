@@ -49,8 +49,8 @@ export const backupLimits = {
   storeMs: 1000,
   fileBytes: 8 << 20,
   /**
-   * Small changes files are merged once there are this many, or once their total size reaches
-   * `fileBytes`.
+   * The number of small changes files that triggers a merge. They are also merged once their total
+   * size reaches `fileBytes`.
    */
   partsMax: 256,
   /**
@@ -68,8 +68,8 @@ export const backupLimits = {
   checkMs: 2000,
   checkMsMax: 10_000,
   /**
-   * If a store without an ID has not been read for this long, it may have been replaced and must be
-   * checked again.
+   * How long the backup can go without reading from a store that has no ID. After a longer pause,
+   * the store may have been replaced, so the backup verifies it again.
    */
   unobservedMs: 2000,
   /** A new full copy is due once the last one is this old, provided that the store has changed. */
@@ -237,8 +237,8 @@ export class StoreBackup {
   }
 
   /**
-   * Returns the revision that a restore would produce right now, and the time up to which it
-   * includes all writes. Returns null if nothing can be restored.
+   * Returns the revision that a restore would produce right now. All writes made before `timeMs`
+   * are included in that revision. Returns null if nothing can be restored.
    */
   restorable(): { readonly revision: Revision; readonly timeMs: number } | null {
     const span = this.catalog.spans().at(-1);
@@ -262,8 +262,8 @@ export class StoreBackup {
   }
 
   /**
-   * Throws if the store has been replaced or is being restored. If it returns, all earlier reads
-   * are known to have come from this store.
+   * Throws if the store has been replaced or is being restored. A normal return confirms that all
+   * earlier reads came from the expected store.
    */
   async #confirmStore(): Promise<void> {
     const { source } = this.#context;
@@ -277,8 +277,9 @@ export class StoreBackup {
   }
 
   /**
-   * Checks that a store without an ID (below feature level 3) is still the same after a pause or a
-   * gap. Comparing its keys with the backup is the only way to tell.
+   * Checks that the cluster's store was not replaced while the backup was paused or missed some
+   * revisions. This is only needed for a store without an ID (below feature level 3), which can
+   * only be recognized by comparing its keys with the backup.
    */
   async #confirmUnnamed(target: BackupTarget, { hasGap = false } = {}): Promise<void> {
     const { source, clock, limits } = this.#context;
@@ -396,8 +397,8 @@ export class StoreBackup {
       newest !== undefined && newest.name === backupFileName({ ...newest, owner: this.#owner });
     const saved = isOwn ? await this.#readAccess(target, newest) : undefined;
     const bytes = savedAccessSchema.encode(access);
-    // A backup without an operator key must not overwrite the file of a second backup that is
-    // permitted to read more.
+    // Without an operator key, this backup cannot read users and named keys. It must not overwrite
+    // a complete access file that another backup process has written.
     const knowsLess =
       !isFirst && !access.isComplete && saved?.isAuthEnabled === access.isAuthEnabled;
     if (knowsLess || (saved !== undefined && bytesEqual(savedAccessSchema.encode(saved), bytes)))
@@ -447,8 +448,8 @@ export class StoreBackup {
       const catalogOf = (store: StoreId) => catalogs.find(({ owner }) => owner.id === store);
       const own = catalogOf(this.id) ?? (this.#owner.isUpgraded ? catalogOf(noStore) : undefined);
       this.#setOthers(catalogs.filter((catalog) => catalog !== own));
-      // An access file that was written during the listing may be missing from it, so the listing
-      // is ignored in that case.
+      // If an access file was written while the listing was in progress, the listing may not
+      // include it. In that case, keep the known access files.
       if (accessFiles === this.#accessFiles) this.#accessFiles = own?.access ?? [];
       return own?.files ?? [];
     });
@@ -457,8 +458,8 @@ export class StoreBackup {
   }
 
   /**
-   * Verifies the named files, if they are needed to restore the latest state. They may have been
-   * corrupted while no backup was running.
+   * Verifies those files in `names` that are needed to restore the latest state. Files may have
+   * been corrupted while no backup was running.
    */
   async verify(target: BackupTarget, names: ReadonlySet<string>): Promise<void> {
     const { source, report } = this.#context;
@@ -559,8 +560,8 @@ const sizeOf = (pages: readonly QueuedPage[]): number =>
   pages.flatMap(({ parts }) => parts).reduce((sum, { length }) => sum + length, 0);
 
 /**
- * Returns the leading pages of the queue to write as one file. It stops at a gap in the revisions,
- * or once the pages total `bytesMin`.
+ * Returns the pages at the front of the queue that should be written as one file. The file ends at
+ * a gap in the revisions, or once the pages total at least `bytesMin` bytes.
  */
 function takeFile(queue: readonly QueuedPage[], bytesMin: number): readonly QueuedPage[] {
   let count = 1;
