@@ -22,9 +22,9 @@ const refusal = signal<string | null>(null);
  */
 const collectMs = { min: 100, max: 1000 } as const;
 /**
- * Ratio of the delay between renders to the duration of one render. The browser may share a machine
- * with the nodes. Rendering takes longer when that machine is busy, so the UI backs off
- * automatically.
+ * The delay between renders, as a multiple of the duration of the last render. This makes the UI
+ * render less often on a busy machine, which matters because the nodes may run on the same machine
+ * as the browser.
  */
 const updatePeriods = 10;
 let waitMs: number = collectMs.min;

@@ -19,8 +19,8 @@ const timing = {
   pauseMsMin: 1000,
   pauseMsMax: 15_000,
   /**
-   * Ratio of the polling delay to the duration of the last load. This keeps an open tab from
-   * putting much load on the cluster.
+   * The delay between polls, as a multiple of the duration of the last poll. Expensive reads are
+   * thus repeated less often, which limits the load that an open tab puts on the cluster.
    */
   pausePerReading: 10,
 } as const;
@@ -85,8 +85,8 @@ export function useLoaded<Value>(
         render({});
       }
       const pauseMs = timing.pausePerReading * (performance.now() - startedAt);
-      // If the load failed or had to wait for a leader, its duration does not reflect its cost, so
-      // retry after the minimum delay.
+      // Normally, a slower poll leads to a longer delay. If this poll failed or had to wait for a
+      // leader, its duration says nothing about the load it caused, so use the minimum delay.
       const pauseMsMax =
         last.current.error === null && source.value?.isStale !== true
           ? timing.pauseMsMax

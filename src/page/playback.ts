@@ -6,13 +6,13 @@ import { signal } from "@preact/signals";
 import { chosenTime, revision, source } from "./state.ts";
 
 export const isRunning = signal(true);
-/** Playback speed, as a multiple of real time. */
+/** Playback speed multiplier, where 1 is normal speed. */
 export const speed = signal(1);
 
 const frameMs = 50;
 /**
- * Most real time that one frame can account for, so that the simulation does not race to catch up
- * after the browser was suspended.
+ * Upper limit on the elapsed time that one frame adds to the playback. It keeps the simulation from
+ * racing to catch up after the browser was suspended.
  */
 const advanceMsMax = 200;
 
@@ -49,7 +49,9 @@ export function showPresent(): void {
   revision.value += 1;
 }
 
-/** Pauses playback. A real cluster keeps running, so the UI pins the displayed time instead. */
+/**
+ * Pauses playback. A real cluster cannot be paused, so the UI freezes the displayed time instead.
+ */
 export function pause(): void {
   isRunning.value = false;
   if (source.value?.simulate === undefined) chosenTime.value ??= source.value?.now() ?? null;

@@ -54,8 +54,8 @@ export function App(props: {
 }
 
 /**
- * How far back the diagnosis looks for earlier status messages. Comparing with them tells a disk
- * that is slow now from one that was slow in the past.
+ * Age of the earlier status messages that the diagnosis compares with the current ones. The
+ * comparison shows whether a disk is slow right now or was only slow in the past.
  */
 const comparedMs = 5000;
 
@@ -66,8 +66,8 @@ function diagnosisAt(recording: Recording, { at, leader }: ClusterView): Diagnos
     return { state: "broken", text: "Waiting for the first response from a node." };
   if (at < recording.start)
     return { state: "broken", text: "The nodes no longer have data for this time." };
-  // This time is before the web UI was opened. The nodes keep a history of events, but not of the
-  // state of their links and disks, so only the leader is known.
+  // The selected time is before the web UI was opened. The nodes keep a history of events but not
+  // of link and disk health, so the diagnosis can only say which node was the leader.
   return leader === null
     ? { state: "broken", text: "No leader." }
     : { state: "well", text: `Node ${leader.id} is the leader.` };

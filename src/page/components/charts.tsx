@@ -17,8 +17,8 @@ type Line = { readonly label: string; readonly color: string; readonly dash?: nu
 
 export function Charts() {
   const end = currentSource().now();
-  // Drawing the charts is the most expensive work in the web UI, so the end time is rounded down to
-  // redraw them only once per `refreshMs`.
+  // Drawing the charts is the most expensive part of rendering the web UI. The end time is rounded
+  // down so that the charts are redrawn only once per `refreshMs`.
   const rates = ratesOf(currentSource().recording, {
     start: shownStart.value,
     end: Math.floor(end / refreshMs) * refreshMs,
@@ -191,7 +191,8 @@ const showOnClick = (plot: uPlot): void =>
   plot.over.addEventListener("click", () => {
     const { left } = plot.cursor;
     if (left === undefined || left < 0) return;
-    // At first the axis extends beyond the last sample, into the future.
+    // Shortly after the recording starts, the axis extends into the future, so clamp the clicked
+    // time to the last sample.
     chosenTime.value = Math.min(plot.posToVal(left, "x"), plot.data[0].at(-1) ?? 0);
   });
 

@@ -122,15 +122,15 @@ const describePart = ({ name, ms }: ElectionPart): string => `${partNames[name]}
 type ClusterEventItem = {
   readonly at: number;
   readonly id: string;
-  /** Type of event. A `note` is an action applied to the cluster from outside. */
+  /** Type of event. A `note` is a user action or an injected fault. */
   readonly kind: "election" | "node" | "report" | "note";
   readonly text: string;
   readonly election: Election | null;
 };
 
 /**
- * Codes of the node reports that appear in the list. Other reports are either covered by an
- * election's row or only matter to the operator of a single node.
+ * Codes of the node reports that appear in the event list. The remaining reports either repeat what
+ * an election's row already shows or are not relevant to the cluster as a whole.
  */
 const shownReports: readonly string[] = [
   "stepped-down",
@@ -175,8 +175,8 @@ const plain = (kind: ClusterEventItem["kind"], at: number, text: string): Cluste
 });
 
 /**
- * If a node goes down or comes back within this time after a user action on that node, the change
- * is attributed to the action and is not listed separately.
+ * Time window for attributing a node's stop or return to a preceding user action on that node.
+ * Within this window, the event list shows only the action and omits the node's reaction.
  */
 const reactionMsMax = 5000;
 

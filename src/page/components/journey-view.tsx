@@ -12,9 +12,9 @@ import { currentSource, selectedIndex, view } from "../state.ts";
 import { Name } from "./stored-text.tsx";
 
 /**
- * Returns the log index to show when none is selected: the newest put that a majority of nodes has
- * applied. Busy nodes only record timings for a sample of entries, so under load it returns the
- * newest sampled index.
+ * Returns the log index whose timeline is shown by default, which is the newest put that a majority
+ * of nodes has applied. Under load, nodes record timings for only a sample of entries, so this
+ * returns the newest sampled index instead.
  */
 function newestComplete(recording: Recording): number {
   const { nodes, at } = view.value;

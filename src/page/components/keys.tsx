@@ -1,6 +1,6 @@
 /**
- * Panel that lists the first keys in the store at the selected time. It appears alongside the node
- * logs that wrote them.
+ * Panel that lists the first keys in the store as of the selected time. It is displayed alongside
+ * the nodes' logs.
  */
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";

@@ -92,8 +92,8 @@ export function Nodes() {
 }
 
 /**
- * Shows each node's release, the cluster's feature level, and anything that keeps the level from
- * rising. Renders nothing for simulated nodes, which have no release.
+ * Shows each node's release, the cluster's feature level, and anything that blocks an upgrade to a
+ * higher level. Renders nothing for simulated nodes, which have no release.
  */
 function Releases() {
   const messages = messagesAt(currentSource().recording, view.value.at);

@@ -1,6 +1,6 @@
 /**
- * Timeline of the recording. It shows which node was leader when, a slider to select a time, and a
- * button that copies a link to that time.
+ * Timeline of the recording. It shows each node's periods as leader, a slider for selecting a time,
+ * and a button that copies a link to the selected time.
  */
 import { useState } from "preact/hooks";
 import { formatTime } from "../format.ts";

@@ -97,8 +97,8 @@ function State() {
 }
 
 /**
- * Banner that reports a cluster problem. Since it pushes the content down, it appears only if the
- * problem affects the current view.
+ * Banner that reports a cluster problem. The banner pushes the content down, so minor problems are
+ * reported only in the "Operation" view.
  */
 function Trouble({ view }: Pick<Route, "view">) {
   const { state = "well", text } = diagnoseNow() ?? {};

@@ -128,8 +128,8 @@ export function Message() {
 }
 
 /**
- * Hook that runs one action at a time and shows the message it returns, or the error it throws, as
- * a notification.
+ * Hook that runs one action at a time. The action's result message or error is shown as a
+ * notification.
  */
 export function useAction() {
   const [isBusy, setIsBusy] = useState(false);

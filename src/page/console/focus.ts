@@ -12,7 +12,8 @@ export function keepFocus(page: HTMLElement): void {
     path = event.composedPath().filter((target) => target instanceof HTMLElement);
     wasDisabled = false;
   });
-  // Clicking outside the control drops focus deliberately, so it should not be restored.
+  // A user who clicks outside the control is moving focus away on purpose, so focus should not be
+  // restored.
   addEventListener("pointerdown", ({ target }) => {
     if (!path[0]?.contains(target as Node)) path = [];
   });
@@ -30,8 +31,9 @@ export function keepFocus(page: HTMLElement): void {
 }
 
 /**
- * Focuses the closest surviving section in `path`, or that section's primary button. It avoids
- * simply focusing the next button, which could be a delete button.
+ * Focuses the innermost section in `path` that is still in the document, or that section's primary
+ * button if it has one. Simply focusing the next button would be risky, because it could be a
+ * delete button.
  */
 function focusNear(path: readonly HTMLElement[]): void {
   const area = path.find((element) => element.isConnected && element.matches("section, main"));

@@ -228,8 +228,8 @@ export function NewKey({
 }) {
   const start = formatKey(folder);
   const [typed, setTyped] = useState(start);
-  // The folder name may not be valid text, so keep its original bytes and only encode the part that
-  // the user typed after it.
+  // The folder name may not be valid UTF-8, so its original bytes are kept. Only the text typed
+  // after the folder name is encoded.
   const name = typed.startsWith(start) ? folder + toKey(typed.slice(start.length)) : toKey(typed);
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => field.current!.focus(), []);
@@ -279,7 +279,8 @@ async function readVersions(read: Read, key: string, before: Revision): Promise<
     "history",
   );
   if (page.items.length !== 1 || !page.hasMore) return page;
-  // Only one large value fits in a reply, so the version to diff against needs a second request.
+  // With large values, a reply may hold only one version. The diff also needs the previous version,
+  // so fetch it with a second request.
   const next = expectReply(
     await read({ kind: "history", key, before: page.items[0]!.revision, limit: 1 }),
     "history",

@@ -91,8 +91,9 @@ export function TtlForm(props: {
 }
 
 /**
- * Returns the expiry to use when restoring `version`, normally its original lease or deadline. If
- * that has already expired, asks the user whether to restore the key with no expiry (null).
+ * Returns the expiry to use when restoring an old version of a key. This is normally the version's
+ * original lease or deadline. If the version would already have expired, asks the user whether to
+ * restore it without an expiry. Returns null for no expiry, or "cancelled" if the user declines.
  */
 export async function expiryToRestore(
   version: KeyMetadata,

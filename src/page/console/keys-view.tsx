@@ -36,8 +36,8 @@ const folderRoute = (folder: string, find = ""): Route =>
 const isNarrow = (): boolean => matchMedia("(max-width: 899px)").matches;
 
 /**
- * Returns the key prefix to list. The search text is relative to the folder, unless it already
- * starts with the folder's name.
+ * Returns the key prefix to list, which is the current folder followed by the search text. If the
+ * search text already starts with the folder, it is used as is.
  */
 const prefixOf = ({ folder, find }: Route): string =>
   find.startsWith(folder) ? find : folder + find;
@@ -284,8 +284,8 @@ function Rows(props: {
 }
 
 /**
- * Lists the keys that contain the search text anywhere in their name, other than the prefix matches
- * already shown. Also reports how many names have been searched so far.
+ * Lists the keys whose names contain the search text. Keys that start with the text are omitted
+ * because the main list already shows them. Also reports how many names have been searched so far.
  */
 function Matches({ query }: { readonly query: SearchQuery }) {
   const [search, setSearch] = useState<Search>(newSearch);

@@ -44,8 +44,9 @@ async function readNamedKeys(
   read: Read,
   { prefix, from }: { readonly prefix: string; readonly from: string },
 ) {
-  // Nodes can only list the names after a given name, so build a name that sorts just before the
-  // prefix. This works because all characters in these names sort below "~".
+  // The request has no prefix filter and can only start after a given name, so build a name that
+  // sorts just before the prefix. For example, "app" becomes "apo~". This works because every
+  // character in a named key's name sorts before "~".
   const before =
     prefix === ""
       ? ""
@@ -249,8 +250,8 @@ export function OwnKey() {
 }
 
 /**
- * Note that lists the prefixes the signed-in user can read. Renders nothing if the user can read
- * all keys.
+ * Shows a notice that lists the prefixes the signed-in user can read. Renders nothing if the user
+ * can read all keys.
  */
 export function Scope() {
   const { name, grants } = liveCluster().self;

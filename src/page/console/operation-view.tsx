@@ -182,8 +182,8 @@ function Space({ statuses }: Pick<Reports, "statuses">) {
 }
 
 /**
- * Panel that shows the most recent backup. Nodes only know about backups that `cluster backup` has
- * reported to them since they started (see replica/backup-server.ts).
+ * Panel that shows the most recent backup. `cluster backup` reports each backup to the nodes, and a
+ * node forgets these reports when it restarts (see replica/backup-server.ts).
  */
 function LastBackup({ messages, statuses }: Reports) {
   const [last] = statuses.flatMap(({ backup }) => backup ?? []).sort((a, b) => a.ageMs - b.ageMs);

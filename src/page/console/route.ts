@@ -38,8 +38,8 @@ export const routeToKey = (name: string): Route =>
   routeTo({ view: "keys", folder: parentOf(name), name });
 
 /**
- * Longest name to put in a URL. A key can be too long for a URL, so the link to a longer key
- * searches for its first bytes instead.
+ * Maximum number of bytes of a key name to put in a URL. A link to a longer key opens a search for
+ * the key's first bytes instead of the key itself.
  */
 const linkedBytesMax = 1024;
 

@@ -8,7 +8,10 @@ import { lineAt, type Part, partAround, partFrom, partLimits } from "../model/te
 import { Pager } from "./controls.tsx";
 
 type Place = Part & {
-  /** Start offsets of the preceding parts. They stay valid when the current part is edited. */
+  /**
+   * Start offsets of the parts of the text that precede the displayed part. Editing the displayed
+   * part does not change these offsets.
+   */
   readonly earlier: readonly number[];
   /** Range to select when this part is displayed, as offsets into the whole text. */
   readonly selection: Part | null;
@@ -84,8 +87,8 @@ export function TextField(props: {
             placeholder="Find in all parts"
             onKeyDown={(event) => {
               if (event.key !== "Enter") return;
-              // Without this, the Enter keystroke would reach the text area and replace the
-              // selected match.
+              // Without `preventDefault`, the Enter keystroke would reach the text area and replace
+              // the selected match.
               event.preventDefault();
               find(event.currentTarget.value);
             }}
@@ -113,7 +116,8 @@ export function TextField(props: {
         onInput={({ currentTarget: { value, selectionEnd } }) => {
           const whole = replace(place, value);
           const cursor = from + selectionEnd;
-          // Drag and drop can also insert a long text, bypassing the paste handler.
+          // Drag and drop can insert a long text without triggering the paste handler. If the
+          // displayed part has grown too large, switch to a smaller part around the cursor.
           if (value.length > 3 * partLimits.characters) select(whole, { from: cursor, to: cursor });
           else setPlace({ ...place, to: from + value.length });
         }}

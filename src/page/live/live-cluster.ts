@@ -65,7 +65,8 @@ export class LiveCluster implements ClusterSource {
   readonly #linkKey: string | null;
   readonly #onUpdate: () => void;
   /**
-   * Server time minus `performance.now()`, estimated from the message with the lowest delay so far.
+   * Estimated offset from `performance.now()` to the server's clock. It is based on the message
+   * with the lowest network delay so far.
    */
   #clockOffsetMs = Number.NEGATIVE_INFINITY;
   /** History of the network links that were cut from this browser tab. */
@@ -149,8 +150,8 @@ export class LiveCluster implements ClusterSource {
       try {
         const response = await fetch(urlOf("feed"), { headers: headersFor(this.#key) });
         if (!response.ok || response.body === null) throw new Error(await errorOf(response));
-        // The feed starts by replaying all the history that the nodes have kept, so start a new
-        // recording.
+        // The server's feed begins by replaying the nodes' entire retained history, so start a new
+        // recording to avoid duplicates.
         this.recording = new Recording();
         await this.#readLines(response.body);
         this.problem = "the connection was closed";
@@ -231,8 +232,8 @@ export class LiveCluster implements ClusterSource {
 }
 
 /**
- * Converts a control to an action for the local cluster's supervisor (devcluster/control.ts). The
- * supervisor supports only one partition at a time, so restoring a single link heals all links.
+ * Converts a user action to a request for the local cluster's supervisor (devcluster/control.ts).
+ * The supervisor supports only one partition at a time, so restoring a single link heals all links.
  */
 function toAction(control: Control): object {
   switch (control.kind) {

@@ -1,10 +1,10 @@
 /**
- * Signs in to the web UI: determines what the user's key is allowed to do, and opens a connection
- * to the cluster with it.
+ * Signs in to the web UI: determines the permissions of the user's access key, and uses the key to
+ * connect to the cluster.
  *
- * The gateway only recognizes role keys and the key in the link that `cluster up` prints. With a
- * named key, the UI uses only the WebSocket, so everything it displays has passed a node's
- * permission check.
+ * The gateway's HTTP routes accept only role keys and the token in the link that `cluster up`
+ * prints. With a named key, the UI sends all requests to the nodes over the WebSocket, so
+ * everything it displays has passed a node's permission check.
  */
 import { errorMessage } from "../../base/error.ts";
 import { otherSecretText } from "../../client/request.ts";
@@ -70,8 +70,9 @@ async function openRole(key: string): Promise<Session> {
   const grants = prefixGrants(
     role === "reader" ? { read: [""], write: [] } : { read: [], write: [""] },
   );
-  // Fall back to HTTP requests through the gateway if a direct connection fails. The key in a
-  // `cluster up` link is not a cluster key, and some proxies do not forward WebSockets.
+  // If the WebSocket connection to the nodes fails, fall back to HTTP requests through the gateway.
+  // This is needed for the token in a `cluster up` link, which the nodes do not accept, and for
+  // proxies that do not forward WebSockets.
   const requests = await connectToNodes(key).then(
     ({ calls }) => calls,
     (error) => (error instanceof BoatError ? throughGateway(key) : Promise.reject(error)),

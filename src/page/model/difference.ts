@@ -15,8 +15,9 @@ const limits = {
 } as const;
 
 /**
- * Returns the line diff between two values, where null means that the key does not exist. JSON is
- * pretty-printed before the comparison, unless the values differ only in whitespace.
+ * Returns the line diff between two values. A null value means that the key does not exist. JSON
+ * values are pretty-printed before the comparison. If that would hide the only difference, the
+ * original texts are compared instead.
  */
 export function differenceOf(
   before: Uint8Array | null,

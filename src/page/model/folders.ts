@@ -93,8 +93,8 @@ export const keyRow = ({ key, revision, lease }: KeyVersion): KeyRow => ({
 });
 
 /**
- * Reads one page of a folder. `previous` is the last result for the same page. If the store has not
- * changed since then, a single request confirms that and the rows are reused.
+ * Reads one page of a folder. `previous` is the last result for the same page. If the store's
+ * revision has not changed since then, the previous rows are reused instead of being listed again.
  */
 export async function readFolder(
   read: Read,
@@ -108,7 +108,8 @@ export async function readFolder(
   const { entries, next } = await listEntries(read, position);
   const toRow = async ({ folder, first }: Entry): Promise<Row> => {
     const keys = folder === null ? 1 : await countKeys(read, { prefix: folder });
-    // Show a folder with a single key as that key, which saves the user a click.
+    // If a folder contains only one key, show the key instead of the folder, which saves the user a
+    // click.
     return folder === null || keys === 1 ? keyRow(first) : { kind: "folder", name: folder, keys };
   };
   const [total, before, rows] = await Promise.all([

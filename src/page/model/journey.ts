@@ -140,7 +140,7 @@ function firstReaching(
   let first = progress.length;
   while (first > 0 && progress[first - 1]!.at > after && progress[first - 1]![step] >= index)
     first -= 1;
-  // If the oldest event already includes the entry, it predates the recording and its time is
-  // unknown.
+  // If even the oldest recorded event has reached `index`, the step may have happened before the
+  // recording began, so its time is unknown.
   return first === 0 ? null : (progress[first] ?? null);
 }

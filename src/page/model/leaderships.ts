@@ -1,6 +1,6 @@
 /**
- * Works out from a recording which node was leader when, and how long each phase of an election
- * took.
+ * Derives each node's periods as leader from a recording, along with the duration of each election
+ * phase.
  */
 import { lastAt, type Recording, type StateEvent } from "./recording.ts";
 
@@ -13,8 +13,8 @@ export type Leadership = {
 };
 
 /**
- * Returns all leaderships, ordered by term. Followers' records are used too, because a former
- * leader that has restarted has lost its own history.
+ * Returns all periods of leadership, ordered by term. A node loses its event history when it
+ * restarts, so the followers' events are also used to identify past leaders.
  */
 export function leaderships(recording: Recording): readonly Leadership[] {
   const byTerm = new Map<number, Leadership>();

@@ -38,8 +38,9 @@ function stageOf(node: NodeView, index: number): Stage {
 }
 
 /**
- * Returns the index ranges of the visible columns. The window scrolls by half its width each time
- * it fills up, so entries stay in place between those jumps.
+ * Returns the log index range of each visible column. When the log reaches the last column, the
+ * view scrolls by half its width. Scrolling in large steps keeps the entries still most of the
+ * time.
  */
 export function logColumns(
   recording: Recording,

@@ -15,8 +15,9 @@ export const searchLimits = {
   firstNames: 5000,
   furtherNames: 100_000,
   /**
-   * A step ends early after this many matches. It also ends once it has read `bytesPerName` bytes
-   * for each name that it may scan.
+   * A search step ends early once it has found `matchesMax` matches, or once it has read
+   * `bytesPerName * namesMax` bytes, where `namesMax` is the number of names that the step may
+   * scan.
    */
   matchesMax: 50,
   bytesPerName: 200,

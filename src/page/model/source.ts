@@ -37,8 +37,8 @@ export type ClientWrite = {
 };
 
 /**
- * Record of an action applied to the cluster from outside. `node` is the node that the action
- * targeted, if any.
+ * Record of a user action or an injected fault. `node` is the affected node, or null if the action
+ * does not target a single node.
  */
 export type Note = { readonly at: number; readonly text: string; readonly node: number | null };
 
@@ -59,10 +59,7 @@ export type ClusterSource = {
   readonly permissions: Permissions;
   /** The reason why the recording is not receiving updates, or null if it is. */
   readonly problem: string | null;
-  /**
-   * Actions applied to the cluster from outside, oldest first. These are user commands or faults
-   * injected by a test.
-   */
+  /** The user's actions and the faults injected by a test, oldest first. */
   readonly notes: readonly Note[];
   /** True if the last read was served without a leader, so its result may be stale. */
   readonly isStale?: boolean;

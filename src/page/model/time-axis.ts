@@ -2,7 +2,10 @@
 
 const spanMsMin = 10_000;
 
-/** The possible intervals between ticks. Labels show whole seconds, so shorter ones would repeat. */
+/**
+ * The possible intervals between ticks. The minimum is one second, because labels show whole
+ * seconds and closer ticks would have duplicate labels.
+ */
 export const timeStepsMs = [
   ...[1, 2, 5, 10, 15, 30].map((seconds) => seconds * 1000),
   ...[1, 2, 5, 10, 15, 30].map((minutes) => minutes * 60_000),
@@ -10,8 +13,8 @@ export const timeStepsMs = [
 ];
 
 /**
- * Returns the range of the axis for the given sample times. The bounds that uPlot computes cannot be
- * used, because it pads a single sample to the range from 0 to twice its timestamp.
+ * Returns the range of the time axis for the given sample times. uPlot's default range is
+ * unsuitable: with only one sample, it extends from 0 to twice the sample's timestamp.
  */
 export function timeRange(times: ArrayLike<number>): [number, number] | [null, null] {
   const first = times[0];

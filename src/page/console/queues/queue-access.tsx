@@ -56,7 +56,10 @@ export function Moment({ at }: { readonly at: number }) {
   );
 }
 
-/** Label that explains why a queue is not starting jobs, if something is blocking it. */
+/**
+ * Label that explains why a queue is not starting jobs. Renders nothing if the queue is not
+ * blocked.
+ */
 export function QueueLabel({ summary }: { readonly summary: QueueSummary }) {
   const label = labelOfQueue(summary);
   return label === undefined ? null : <span class="queue-label">{label}</span>;
