@@ -43,8 +43,8 @@ export type ClusterFile = {
   /** The highest node ID assigned so far. IDs are never reused. */
   readonly highestNodeId: number;
   /**
-   * Path of the secret file. Null stands for the file `secret` in the data folder; that path is not
-   * stored, so that the folder can be renamed.
+   * Path of the secret file, or null for the default, which is the file `secret` in the data
+   * folder. The default path is not stored, so that the folder can be renamed.
    */
   readonly secretFile: string | null;
   /** How to reach the supervisor, or null if the cluster was shut down cleanly. */

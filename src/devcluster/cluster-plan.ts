@@ -64,10 +64,12 @@ export function planCluster(options: UpOptions): ClusterPlan {
 }
 
 /**
- * Reconstructs the node list when `cluster.json` is missing and the node IDs are too high to all be
- * initial members. Such a cluster has had membership changes, so its log records the members and
- * their addresses. Every node is listed as having joined as a learner, because a learner does not
- * request another membership change when it starts.
+ * Reconstructs the node list when `cluster.json` is missing and some node IDs are too high for an
+ * initial member.
+ *
+ * Such a cluster has had membership changes, so its log records the members and their addresses.
+ * Every node is listed as having joined as a learner, because a learner does not request another
+ * membership change when it starts.
  */
 const joinedMembers = (
   ids: readonly NodeId[],
@@ -83,8 +85,8 @@ const joinedMembers = (
 });
 
 /**
- * Returns the `cluster up N` command to suggest. If N would exceed the node limit, it is left out,
- * and the command then finds the nodes in the data folder.
+ * Returns the `cluster up N` command to suggest to the user. N is omitted if it exceeds the maximum
+ * number of nodes. Without N, the command starts the nodes that it finds in the data folder.
  */
 const upCommand = (count: number): string =>
   count <= nodeLimits.nodesMax ? `cluster up ${count}` : "cluster up";
@@ -125,9 +127,9 @@ export const addressAt = (basePort: number, id: NodeId): Address => ({
 });
 
 /**
- * Creates the error for changing the base port after a membership change. From then on, the
- * addresses are stored in the log and only a leader can update them. If every node moved to a new
- * port, no leader could be elected.
+ * Creates the error for an attempt to change the base port after a membership change. Once the
+ * membership has changed, the node addresses are stored in the log, and only a leader can update
+ * them. If every node moved to a new port, no leader could be elected.
  */
 function portsFixedError({ basePort }: ClusterFile): OperatorError {
   return new OperatorError({

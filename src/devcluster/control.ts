@@ -25,8 +25,8 @@ import type { SupervisorRecord } from "./cluster-file.ts";
 export type ControlRequest =
   | { readonly kind: "state" | "heal" | "down" }
   /**
-   * Acts on one node. "remove" stops a node that has been removed from the cluster, and deletes its
-   * entry from `cluster.json`.
+   * Performs an action on one node. The "remove" action stops a node that is no longer a cluster
+   * member, and deletes its entry from `cluster.json`.
    */
   | { readonly kind: NodeAction | "remove"; readonly node: NodeId }
   | { readonly kind: "partition"; readonly partition: Partition }
@@ -116,8 +116,8 @@ const toErrorDetails = (error: unknown): OperatorErrorDetails =>
 
 /**
  * Sends a request to the supervisor and returns the cluster's state. Returns "not-running" if the
- * supervisor is not running, and "no-reply" if it did not answer but may have executed the request.
- * If the request fails, rethrows the supervisor's error.
+ * supervisor is not running. Returns "no-reply" if the supervisor did not answer, in which case the
+ * request may still have been executed. If the request fails, rethrows the supervisor's error.
  */
 export async function callControl(
   supervisor: SupervisorRecord | null,

@@ -47,7 +47,10 @@ export type ClusterEvent =
   | ({ readonly kind: "ready" } & ClusterReady)
   | { readonly kind: "leader"; readonly node: NodeId; readonly term: number }
   | { readonly kind: "leader-lost"; readonly term: number }
-  /** The HTTP server has started. Emitted only if that happens after the "ready" event. */
+  /**
+   * The HTTP server has started. This event is emitted only if the server starts after the "ready"
+   * event.
+   */
   | { readonly kind: "page"; readonly page: string }
   /** The etcd gateway has started. */
   | { readonly kind: "etcd"; readonly address: string };
@@ -55,8 +58,8 @@ export type ClusterEvent =
 type LocalClusterOptions = {
   readonly plan: ClusterPlan;
   /**
-   * The claim on the data folder. Its purpose is "delete" for a fresh plan, and "supervise"
-   * otherwise.
+   * The exclusive claim on the data folder. The claim's purpose is "delete" if the cluster is
+   * started with `--fresh`, and "supervise" otherwise.
    */
   readonly claim: FolderClaim;
   /** Returns the command-line arguments that start a node: the `node` command and its flags. */
@@ -77,8 +80,8 @@ export type NodeStartOptions = {
 
 /**
  * A node, together with the ID of the node that it replaces. `replaces` is not saved in
- * `cluster.json`. After a supervisor restart, the node has either joined already or joins without
- * replacing another node.
+ * `cluster.json`. If the supervisor restarts before the node has joined, the node therefore joins
+ * without replacing another node.
  */
 type ClusterMember = ClusterNode & { readonly replaces: NodeId | null };
 
@@ -124,8 +127,8 @@ export class LocalCluster {
   }
 
   /**
-   * Resolves with "down" when `cluster down` is run, or with an error when so many nodes have
-   * failed that the rest cannot elect the first leader.
+   * Resolves with "down" when `cluster down` is run. Resolves with an error if too many nodes fail
+   * during startup for a leader to be elected.
    */
   get stopRequested(): Promise<"down" | OperatorError> {
     return this.#stopRequested.promise;
@@ -364,8 +367,8 @@ export class LocalCluster {
   }
 
   /**
-   * Waits until a restarted node answers status requests. A running process does not imply that,
-   * because reading a large journal can take a long time on a busy machine.
+   * Waits until a restarted node answers status requests. This can be long after its process has
+   * started, because reading a large journal is slow on a busy machine.
    */
   async #waitUntilResponding(node: NodeId): Promise<void> {
     const deadline = performance.now() + timing.restartMs;

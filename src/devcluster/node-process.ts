@@ -35,8 +35,8 @@ export interface NodeProcess {
 
 export function spawnNode(args: readonly string[], logPath: string): NodeProcess {
   const child = spawnProgram(args, logPath, { serialization: "json", ipc: () => undefined });
-  // The reaper is armed while the node is paused, because a paused node cannot notice that its IPC
-  // channel has closed.
+  // The reaper kills the node if the supervisor exits. It is only needed while the node is paused,
+  // because a paused node cannot notice that its IPC channel has closed.
   let reaper: OrphanReaper | null = null;
   const disarmReaper = (): void => {
     reaper?.disarm();
@@ -144,8 +144,8 @@ export function readNewLines(path: string, offset: number): LogLines {
 }
 
 /**
- * Returns up to `count` lines from the end of a log. If an error block is near the end, the lines
- * start there, because a stack trace may follow it.
+ * Returns up to `count` lines from the end of a log. If there is an error message near the end, the
+ * result starts at that message, because the very last lines may be just a stack trace.
  */
 export function lastLogLines(path: string, count: number): readonly string[] {
   const { lines } = lastLines(path, errorBlockLinesMax);
