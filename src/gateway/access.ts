@@ -70,10 +70,12 @@ const hostNameOf = (host: string | null): string =>
     .toLowerCase();
 
 /**
- * Guards against DNS rebinding: returns whether the `Host` header refers to this server, and not to
- * another site whose name resolves to it. The check only applies on loopback, since elsewhere the
- * TLS certificate provides the same guarantee. `names` are additional host names that the operator
- * allows, such as a reverse proxy's.
+ * Returns whether the `Host` header names this server. This guards against DNS rebinding, in which
+ * another site's name is made to resolve to this server's address.
+ *
+ * The check only applies on loopback. On other addresses, the TLS certificate provides the same
+ * guarantee. `names` are additional host names that the operator allows, such as the name of a
+ * reverse proxy.
  */
 export function isOwnHost(
   host: string | null,
@@ -98,8 +100,9 @@ export type EtcdSite = {
  * Returns whether to accept a request to the etcd JSON API. That API requires no key, so cross-site
  * requests must be rejected.
  *
- * On a network without TLS, non-browser clients may use any host name for the server. Browsers,
- * which send an `Origin` header with every POST, may only use a listed name.
+ * If the server listens on a network without TLS, non-browser clients may use any host name for it,
+ * but browsers must use a name from `--etcd-host`. Browsers are recognized by the `Origin` header,
+ * which they send with every POST.
  */
 export function isEtcdRequestPermitted(
   { host, origin }: { readonly host: string | null; readonly origin: string | null },
@@ -113,9 +116,11 @@ const isOriginOf = (origin: string, host: string | null): boolean =>
   URL.canParse(origin) && new URL(origin).host === host;
 
 /**
- * Returns whether the request is same-origin or does not come from a browser. Browsers send an
- * `Origin` header with every WebSocket request. For the sites listed in `origins`, the `Host`
- * header may lack the port, because a reverse proxy can strip it.
+ * Returns true for same-origin requests and for requests from non-browser clients. The latter have
+ * no `Origin` header, whereas browsers send one with every WebSocket request.
+ *
+ * For the sites listed in `origins`, the `Host` header may lack the port, because a reverse proxy
+ * can strip it.
  */
 export function isOwnOrigin(headers: Headers, origins: readonly string[] = []): boolean {
   const origin = headers.get("origin");
@@ -128,9 +133,11 @@ export function isOwnOrigin(headers: Headers, origins: readonly string[] = []): 
 export const unbufferedHeaders = { "x-accel-buffering": "no" } as const;
 
 /**
- * Returns whether a page on another site may open the client WebSocket. It may if the operator has
- * listed the site, or if both the site and the server are on loopback. If the cluster has no
- * secret, no site is allowed, because the nodes would accept its requests without a key.
+ * Returns whether a web page from another site may open the `/client` WebSocket. A site is allowed
+ * if the operator has listed it, or if both the site and the server are on loopback.
+ *
+ * If the cluster has no secret, no site is allowed, because the nodes would accept the page's
+ * requests without a key.
  */
 export function isClientOrigin(
   origin: string | null,

@@ -78,8 +78,8 @@ function check({ certificate, key, clientCa }: Certificates, files: CertificateF
 }
 
 /**
- * Throws if the TLS library rejects the certificate or key. It supports fewer key types than the
- * parser does.
+ * Throws if the TLS library rejects the certificate or key. Parsing the files is not a sufficient
+ * check, because the TLS library supports fewer key types than the parser.
  */
 function checkUsable(
   { certificate, key }: Pick<Certificates, "certificate" | "key">,
@@ -152,8 +152,8 @@ function describeValidity({ from, to }: Validity, flag: string): string | null {
 }
 
 /**
- * Throws if the certificate has expired or is not valid yet. A server still starts with such a
- * certificate, and waits for it to be replaced.
+ * Throws if the certificate has expired or is not valid yet. This check is not run at startup: a
+ * server starts even with such a certificate, and then waits for the files to be replaced.
  */
 export function checkValidity(certificates: Certificates, { flag }: CertificateFiles): void {
   const message = describeValidity(validityOf(certificates), flag);

@@ -9,7 +9,8 @@ export type NodeAction = (typeof nodeActions)[number];
 
 /**
  * A simulated network partition. A node that is not in any group keeps all its links, so it can act
- * as a bridge between two groups. If there is only one group, it is cut off from all other nodes.
+ * as a bridge between two groups. If only one group is given, that group is cut off from all other
+ * nodes.
  */
 export type Partition = {
   readonly groups: readonly (readonly NodeId[])[];

@@ -139,8 +139,8 @@ export class GatewayProcess {
 export type GatewayMessage = { readonly port: number | null; readonly problem: string | null };
 
 /**
- * A message from `cluster up` to its nodes with the problems of the shared gateways, which the
- * nodes then report as their own.
+ * A message from `cluster up` to its nodes that lists the problems of the shared gateways. The
+ * nodes include these problems in their own status.
  */
 export type GatewayProblems = { readonly kind: "gateways"; readonly problems: readonly string[] };
 

@@ -38,8 +38,8 @@ const limits = {
 export type RelayedClient = {
   readonly udp: Network;
   /**
-   * Maps a node's numeric address to the name that the client last used for it. The client expects
-   * responses to come from that name.
+   * Maps a node's numeric address to the address string that the client last used for that node.
+   * Responses must carry the same string as their sender, because the client expects it.
    */
   readonly names: Map<string, string>;
   webSocket: ServerWebSocket<RelayedClient> | null;
@@ -68,8 +68,8 @@ export class Relay {
   constructor(options: RelayOptions) {
     this.#options = options;
     for (const node of options.nodes) {
-      // Clients reject port 0, so substitute port 1. An embedded node without a port responds at
-      // any address.
+      // An embedded node that does not listen on a port has port 0, which clients reject. Advertise
+      // port 1 instead. The number does not matter, because such a node responds at any address.
       const address = { ...node.address, port: node.address.port || 1 };
       this.#addresses.set(formatAddress(address), address);
     }
@@ -122,8 +122,9 @@ export class Relay {
     const udp = await openSocket(localAddressFor(this.#options), {
       onDatagram: (from, bytes) => {
         const source = formatAddress(from);
-        // Only the port has to match, because a node may respond from another of its machine's
-        // addresses. The client identifies the node by its encrypted channel.
+        // Only the port has to match, because a node on a machine with several IP addresses may
+        // respond from a different one. The client identifies the node by its encrypted channel
+        // rather than by its address.
         const mayBeNode =
           names.has(source) || this.#addresses.values().some(({ port }) => port === from.port);
         if (mayBeNode) client.webSocket?.send(encodeFrame(names.get(source) ?? source, bytes));

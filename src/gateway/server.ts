@@ -108,8 +108,8 @@ const limits = {
   feedMs: 500,
   feedsMax: 32,
   /**
-   * Maximum number of bytes buffered for a feed. Above it, the feed skips polls to bound its
-   * memory, and the events stay on the nodes.
+   * Maximum number of bytes buffered for an activity feed. Above this limit, the feed stops polling
+   * the nodes until its client catches up. In the meantime, new events stay on the nodes.
    */
   feedWaitingBytesMax: 1 << 20,
   bodyBytesMax: 2 * storeLimits.valueBytesMax,
@@ -119,8 +119,8 @@ export class Gateway {
   readonly #options: GatewayOptions;
   readonly #isLocal: boolean;
   /**
-   * Whether it is safe to accept keys: the server is either on loopback, or uses TLS and the
-   * cluster has a secret.
+   * Whether it is safe to accept keys from clients. This is true on loopback. On other addresses,
+   * it requires both TLS and a cluster secret.
    */
   readonly #isPrivate: boolean;
   readonly #observer: ClusterObserver;
@@ -294,8 +294,9 @@ export class Gateway {
     const pathname = `${whole}/`.startsWith(`${path}/`) ? whole.slice(path.length) || "/" : whole;
     const isHead = request.method === "HEAD";
     const route = `${isHead ? "GET" : request.method} ${pathname}`;
-    // A browser only sends the Authorization header from this server's own web UI. So a listed
-    // origin with that header is accepted even if a proxy has rewritten the Host header.
+    // Browsers send the Authorization header only for requests from this server's own web UI. A
+    // request with that header and an origin listed in `origins` is therefore accepted, even if a
+    // proxy has rewritten the Host header.
     const isPermittedSite =
       route === "GET /client"
         ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })
@@ -359,8 +360,8 @@ export class Gateway {
   }
 
   /**
-   * Opens an activity feed. Each feed has its own observer, because it starts with the oldest
-   * events that the nodes still have.
+   * Opens an activity feed. Each feed needs its own `ClusterObserver`, because a new feed starts
+   * from the oldest events that the nodes still have.
    */
   #feed(closed: AbortSignal, nodes: readonly NodeAddress[]): Response {
     if (this.#feeds.size >= limits.feedsMax)
@@ -420,7 +421,8 @@ export class Gateway {
     const consistency = query.has("stale") ? "stale" : "linearizable";
     const outcome = await cluster.send({ operation, consistency }, limits.requestMs);
     if (outcome.kind === "committed") {
-      // Key times are opt-in, because clients written for an earlier release cannot decode them.
+      // The timestamps of keys are only included on request, because clients written for an earlier
+      // release cannot decode them.
       const reply = query.has("times") ? outcome.reply : replyWithoutTimes(outcome.reply);
       return new Response(replySchema.encode(reply), { headers: binary });
     }
@@ -477,9 +479,11 @@ const feedHeaders = {
 };
 
 /**
- * Returns the error message for a request without a valid key. Named keys are not accepted here,
- * because the server would run the request with its own key. They must use the WebSocket, where the
- * nodes check them.
+ * Returns the error message for a request without a valid key.
+ *
+ * Named keys are not accepted in ordinary HTTP requests, because the server would execute the
+ * request with its own key. Clients with a named key must use the WebSocket, where the nodes check
+ * the key.
  */
 function explainMissingKey(route: string, role: HttpRole, headers: Headers): string {
   const isNamed = /^Bearer +(named|child):/i.test(headers.get("authorization") ?? "");

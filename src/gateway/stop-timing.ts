@@ -1,6 +1,6 @@
 /**
- * Timeouts for a gateway's graceful shutdown. Together with stopping a node, they stay below the
- * 10 s that `docker stop` allows.
+ * Timeouts for a gateway's graceful shutdown. They are short enough for both the gateway and its
+ * node to stop within the 10 s that `docker stop` allows.
  */
 export const stopTiming = {
   /**

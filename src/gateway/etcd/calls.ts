@@ -68,8 +68,8 @@ export abstract class OpenCall {
   /** Which of the client's requests have arrived. "some" means that more may follow. */
   requests: "none" | "some" | "all" = "none";
   /**
-   * The call's start time. `place` is its index in `OpenCalls`, or -1 if it is not open.
-   * `OpenCalls` sets both fields.
+   * The call's start time. `place` is the call's index in the array in `OpenCalls`, or -1 if the
+   * call is not open. `OpenCalls` sets both fields.
    */
   startedAt = 0;
   place = -1;
@@ -148,15 +148,15 @@ export class OpenCalls {
   }
 
   /**
-   * Cancels a call's work, for example because the client disconnected. A Lock or Campaign call
-   * stays open until it has deleted its key.
+   * Cancels a call's handler, for example because the client disconnected. A Lock or Campaign call
+   * stays open until it has deleted its key from the lock's queue.
    */
   cancel(open: OpenCall, reason?: EtcdError): void {
     if (!isQueued(open)) this.remove(open, reason?.code ?? "cancelled");
     open.call.cancel(reason);
   }
 
-  /** Sends the error to the client and cancels the call's work. */
+  /** Sends the error to the client and cancels the call's handler. */
   abort(open: OpenCall, error: EtcdError): void {
     open.interrupt(error);
     this.cancel(open, error);
@@ -169,8 +169,9 @@ export class OpenCalls {
   stopWaiting(): void {
     for (const open of [...this.#calls]) {
       const { method, call, requests } = open;
-      // A Lock or Campaign call must delete its key before it responds. Otherwise it could delete
-      // the key that the client's retry has created.
+      // A Lock or Campaign call must delete its key before it responds. If it responded first, the
+      // client could retry and create the same key again, and the late delete would remove that new
+      // key.
       if (isQueued(open)) call.cancel(etcdError("stopped"));
       else if (endless.has(method) || (hasManyRequests(method) && requests !== "all"))
         this.abort(open, etcdError("stopped"));

@@ -100,7 +100,8 @@ export type EtcdErrorName = keyof typeof texts;
 
 export const toEtcdError = (error: Error): EtcdError => {
   if (error instanceof EtcdError) return error;
-  // Transactions are the only recursive messages, and each nesting level counts as an operation.
+  // Only transactions can be nested, and each nested transaction counts as an operation. A message
+  // that is nested too deeply therefore has too many operations.
   if (error instanceof NestingError) return etcdError("tooManyOperations");
   const isMalformed = error instanceof DecodeError;
   return new EtcdError(isMalformed ? "invalidArgument" : "internal", error.message);

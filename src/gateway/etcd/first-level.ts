@@ -64,8 +64,8 @@ export async function sendTransaction(
 }
 
 /**
- * Returns the answer to a user query. If the node's release does not support users, answers as if
- * there were none.
+ * Returns the answer to a query about users or roles. If the node runs a release without user
+ * support, the query is answered from an empty user table.
  */
 export const orWithoutUsers = async (
   answer: Promise<UserAnswer>,
@@ -74,8 +74,8 @@ export const orWithoutUsers = async (
   (await ifSupported(answer)) ?? answerUserQuery(new UserTable(), query, null);
 
 /**
- * Returns the answer to a user change. Level 1 does not support users, so there it throws
- * "unimplemented", except for "disable-auth", which returns null.
+ * Returns the result of a change to users or roles. Feature level 1 does not support users. At that
+ * level, "disable-auth" returns null, and every other change throws an "unimplemented" error.
  */
 export async function orUnimplemented(
   answer: Promise<UserAnswer>,
@@ -91,8 +91,8 @@ export const namesClientUrls = ({ supportedLevel }: NodeStatus): boolean =>
   supportedLevel > firstLevel;
 
 /**
- * Throws if the caller may not list the lease's keys. The first release has no permissions, so the
- * check always passes there.
+ * Throws if the caller may not list the lease's keys. The check always passes on nodes that run the
+ * first release, which has no permissions.
  */
 export async function checkLeaseRight(store: EtcdStore, lease: LeaseId): Promise<void> {
   await ifSupported(store.request({ kind: "lease-keys", lease, after: "" }));
@@ -149,9 +149,11 @@ function withoutUpdates(
 }
 
 /**
- * Runs a transaction at level 1, where a put cannot keep a key's existing value or lease. The
- * existing values and leases are read first and then written back explicitly, with a retry if they
- * changed in between. Returns null if the transaction is too large for this level.
+ * Runs a transaction at feature level 1, where a put cannot keep a key's existing value or lease.
+ * To emulate that, this reads the existing values and leases first and writes them back explicitly.
+ * It retries if they changed in between.
+ *
+ * Returns null if the transaction is too large for level 1.
  */
 async function transactAtFirstLevel(
   store: EtcdStore,

@@ -27,7 +27,8 @@ export class JsonValueReader {
   #isEscaped = false;
 
   /**
-   * Consumes a chunk of the body, and yields the top-level objects and arrays that it completes.
+   * Consumes a chunk of the body, and yields every top-level object or array that ends in this
+   * chunk.
    */
   *read(chunk: Uint8Array): Generator<unknown> {
     for (let from = 0; from < chunk.length; ) {
@@ -43,8 +44,8 @@ export class JsonValueReader {
   }
 
   /**
-   * Ends the input. Returns a trailing value that is not an object or array, if there is one.
-   * Throws if the last value is incomplete.
+   * Signals the end of the input. If the input ended with a scalar such as a number, returns that
+   * value in an array. Throws if the last value is incomplete.
    */
   finish(): readonly unknown[] {
     const rest = this.#take();

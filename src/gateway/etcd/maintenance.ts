@@ -30,8 +30,8 @@ export const etcdClusterVersion = "3.7.0";
 type Alarm = { readonly memberID: number; readonly alarm: "NOSPACE" };
 
 /**
- * Returns a NOSPACE alarm for each member that determines the quota, if the store is nearly full
- * and a value of the maximum size would not fit.
+ * Returns NOSPACE alarms if the store is nearly full and has no space for a value of the maximum
+ * size. There is one alarm for each member whose capacity determines the quota.
  */
 function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
   const space = clusterSpace(statuses);
@@ -42,8 +42,9 @@ function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
 }
 
 /**
- * Returns the active alarms. The other nodes are queried to find out which members determine the
- * quota, but only if `own` indicates an alarm or has no space information.
+ * Returns the active alarms. If the status in `own` shows that there is enough space, no other node
+ * is contacted. Otherwise all nodes are queried to find the members whose capacity determines the
+ * quota.
  */
 export async function readAlarms(
   own: NodeStatus,
@@ -90,8 +91,9 @@ export function describeStatus(
 const blobBytesMax = 32 << 10;
 
 /**
- * An etcd snapshot file consists of whole sectors followed by a SHA-256. etcdctl only checks that
- * the file size matches this layout, so the export is padded to such a size with empty lines.
+ * An etcd snapshot file consists of whole sectors followed by a SHA-256 hash. We send an export
+ * instead, and pad it with empty lines to a size that fits this layout. That is enough, because
+ * etcdctl only checks the file size.
  */
 const sectorBytes = 512;
 const checksumBytes = 32;

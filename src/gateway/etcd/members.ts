@@ -31,8 +31,9 @@ export type ServerIdentity = {
 };
 
 /**
- * Timeouts for status requests. The gateway's own node gets longer, so that it does not look dead
- * when it is busy. Other nodes get less, so that a dead one does not delay the response.
+ * Timeouts for status requests. The timeout for the gateway's own node is longer, so that a busy
+ * node is not mistaken for a dead one. The timeout for other nodes is shorter, so that a dead node
+ * does not hold up the response.
  */
 const responseMs = { own: 3000, other: 1000 } as const;
 
@@ -113,8 +114,8 @@ export class MemberView {
     const isSufficient =
       own !== null && (node === null || (!isLinearizable && memberIds(own).length > 0));
     const status = isSufficient ? own : await this.leading();
-    // Merge the URLs from several nodes, because nodes of older releases report none, and our own
-    // node may be the first to hear of a new URL.
+    // Merge the client URLs that several nodes report. A single node is not enough: older releases
+    // report no URLs, and a new URL may so far be known only to this gateway's own node.
     const isInformed = own !== null && namesClientUrls(own);
     const sources = isInformed ? [status, own] : await Promise.all(this.#askAll());
     const clientUrls = new Map(sources.flatMap((source) => [...(source?.clientUrls ?? [])]));
@@ -157,12 +158,12 @@ type ListingServer = {
 };
 
 /**
- * Builds the member list. Each member is listed with the client URLs that it has announced, or with
- * none if it has no gateway.
+ * Builds the member list. Each member is listed with the client URLs that it has announced. A
+ * member without a gateway has no client URLs.
  *
- * `askedUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". It may
- * be a proxy or a forwarded port, and the only address that the client can reach. It is therefore
- * listed too, unless the operator has configured the gateway's URLs explicitly.
+ * `askedUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". With a
+ * proxy or a forwarded port, this may be the only address that the client can reach. It is
+ * therefore added to the list, unless the operator has configured the gateway's URLs explicitly.
  */
 export function listMembers(
   status: NodeStatus,
@@ -184,8 +185,8 @@ export function listMembers(
   });
   const own = members.find(({ ID }) => ID === server.id);
   const voters = members.filter(({ isLearner }) => !isLearner);
-  // Clients ignore the URLs of learners, so list the gateway's URL under a voter if they would
-  // otherwise have none.
+  // Clients ignore the URLs of learners. If that would leave them without any usable URL, list this
+  // gateway's URL under a voter instead.
   const isOwnUsable =
     own?.isLearner === false || (server.isNode && voters.some((one) => one.clientURLs.length > 0));
   const holder = (isOwnUsable ? own : undefined) ?? voters[0];

@@ -16,21 +16,24 @@ type ProbedServices = Pick<EtcdServices, "store" | "view" | "observe" | "findKey
 type Answer = { readonly status: number; readonly body: string; readonly type?: string };
 
 /**
- * A health check. It returns a description of the problem, or null if it passes. It also fails if
- * it throws or the node does not respond.
+ * A health check. It returns null if the check passes, and a description of the problem otherwise.
+ * A check also counts as failed if it throws or the node does not respond.
  */
 type Check = (own: NodeStatus, services: ProbedServices) => Promise<string | null>;
 
 /**
- * Always passes once the node has returned its status, because the node serves reads in the same
- * loop as status requests.
+ * Checks that the node can serve serializable reads. No actual read is needed: the node has just
+ * answered a status request, and it serves reads from the same loop.
  */
 const serializableRead: Check = async () => null;
 
 /**
- * Checks that a linearizable read works. The gateway's own node is checked first, because the read
- * could succeed through another node. The restore mark is checked explicitly, because during a
- * restore the revision is readable but keys are not.
+ * Checks that a linearizable read works. The read alone is not a sufficient test, so two things are
+ * checked first:
+ *
+ * - The state of the gateway's own node, because the read could succeed through another node.
+ * - Whether a restore is in progress, because the revision can be read during a restore but the
+ *   keys cannot.
  */
 const linearizableRead: Check = async (own, services) =>
   readinessProblem(own, ["disk", "disk-space", "leader", "applied"]) ??
@@ -45,8 +48,8 @@ const checksByPath = new Map<string, ReadonlyMap<string, Check>>([
   [
     "/readyz",
     new Map<string, Check>([
-      // Only the journal needs checking, because a node stops if its store diverges from the
-      // leader's.
+      // Only the journal is checked for corruption. The store needs no check, because a node stops
+      // if its store diverges from the leader's.
       ["data_corruption", async (own) => readinessProblem(own, ["journal"])],
       ["serializable_read", serializableRead],
       ["linearizable_read", linearizableRead],

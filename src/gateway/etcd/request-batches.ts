@@ -1,14 +1,17 @@
 /**
- * Batches requests under load. Each datagram and journal entry costs the nodes far more than an
- * extra request inside it, but requests from many etcd clients arrive one at a time.
+ * Batches requests under load. Requests from many etcd clients arrive one at a time, but the nodes
+ * handle them far more cheaply when they share a datagram and a journal entry.
  *
- * While many requests are in flight, new ones are held until the next response arrives. After a
- * large batch, they are held for a fixed time instead, because fewer batches also mean fewer writes
- * to the client connections.
+ * While many requests are in flight, new requests are held until the next response arrives. After a
+ * large batch, new requests are held for a fixed time instead. That results in fewer batches, and
+ * therefore fewer writes to the client connections.
  */
 
 const limits = {
-  /** Requests are normally sent immediately while fewer than this many are in flight. */
+  /**
+   * New requests are held for batching once this many requests are in flight. Below this number,
+   * they are normally sent immediately.
+   */
   inFlightMax: 8,
   /** Maximum time that a request is held. */
   waitMs: 3,
@@ -57,8 +60,9 @@ export class RequestBatches {
 }
 
 /**
- * Coalesces identical reads. Callers that arrive while a read is in flight share the next read
- * instead of the current one, so that no caller sees a state from before its call.
+ * Coalesces identical reads. A caller that arrives while a read is in flight waits for the next
+ * read, which it shares with other waiting callers. Reusing the read in flight could return a state
+ * from before the call.
  */
 export class SharedReads {
   /** For each ID, the read in flight and the read that is queued after it. */

@@ -166,9 +166,10 @@ const command = <Request>(
   });
 
 /**
- * Restricts a method to authenticated users, or to root, while authentication is enabled. This is
- * needed for methods that send no request on the caller's behalf, or that start working before they
- * send one.
+ * Restricts a method to authenticated users, or to root, while authentication is enabled.
+ *
+ * Normally the nodes check permissions when they receive a request on the caller's behalf. This
+ * wrapper is for methods that send no such request, or that do other work before sending it.
  */
 const onlyFor = (needed: "user" | "root", method: Method): Method => ({
   ...method,
@@ -529,7 +530,8 @@ const all = Object.entries(services).flatMap(([service, methods]) =>
   Object.entries(methods).map(([name, [jsonPath, method]]) => ({
     grpcPath: `/${service}/${name}`,
     jsonPath,
-    // Metrics are keyed by method object, so methods that share a handler each need their own copy.
+    // Metrics are keyed by the method object. Some methods share one object, so give each method
+    // its own copy.
     method: { ...method },
   })),
 );

@@ -44,8 +44,9 @@ const recentMs = 100;
 const renewalsInFlightMax = 8;
 
 /**
- * A read that returns the current and the compacted revision on nodes of every release. It returns
- * no data, because no version precedes the first revision.
+ * A read operation that returns the current revision and the compacted revision, and that works on
+ * nodes of every release. It asks for a key's history before the first revision, so the reply never
+ * contains any data.
  */
 export const readRevisions: Operation = {
   kind: "history",
@@ -85,9 +86,9 @@ type PageReader = <Paged extends ListOperation | CountOperation>(
 ) => Promise<Extract<Reply, { kind: Paged extends ListOperation ? "listed" : "counted" }>>;
 
 /**
- * Caches the number of keys that remain after recently read pages. Every page of a Range response
- * must report that count, and computing it is slow if many keys have changed since the revision or
- * the node runs the first release.
+ * Caches how many keys are left in a range after a recently read page. A client that pages through
+ * a range gets this count in every Range response. Computing the count is slow if many keys have
+ * changed since the requested revision, or if the node runs the first release.
  */
 class RemainingKeys {
   static readonly #limits = { countsMax: 256, keyBytesMax: 4096 } as const;
@@ -114,8 +115,8 @@ export type StoreCaller = {
 };
 
 /**
- * State shared by the `EtcdStore` instances of all callers. It never exposes a value, or a key name
- * that the caller has not read itself.
+ * State shared by the `EtcdStore` instances of all callers. Sharing it is safe, because it reveals
+ * no values to a caller, and only key names that the caller has already read.
  */
 class Shared {
   readonly reads = new RequestBatches();
@@ -284,8 +285,9 @@ export class EtcdStore {
   }
 
   /**
-   * Makes `waitForWrites` wait for this write. Use it for writes that read a past revision after
-   * they are applied, which a compaction would break.
+   * Delays compactions until this write has finished (see `waitForWrites`). Use it for a write that
+   * is followed by a read at a past revision, because a compaction in between would make that read
+   * fail.
    */
   delayCompaction<Response>(write: Promise<Response>): Promise<Response> {
     this.#shared.writesBeforeCompaction.add(write);
@@ -293,8 +295,9 @@ export class EtcdStore {
   }
 
   /**
-   * Waits for the writes registered with `delayCompaction`. Call this before compacting. Writes
-   * that start later get higher revisions, so they are not awaited.
+   * Waits for the writes that are currently registered with `delayCompaction`. Call this before
+   * compacting. Writes that start later are not awaited, because they get higher revisions and the
+   * compaction cannot affect them.
    */
   async waitForWrites(): Promise<void> {
     await Promise.allSettled(this.#shared.writesBeforeCompaction);
@@ -348,8 +351,9 @@ export class EtcdStore {
     return async (operation) => {
       const reply = await this.request(operation, isStale, pin);
       if (reply.kind === "revision-unavailable") {
-        // If the client gave no revision, the first page's revision has since been compacted, so
-        // the list must restart. A stale read also restarts, at the leader.
+        // The revision is unavailable. If the client did not ask for a specific revision, the
+        // revision of the first page has been compacted, and the list must restart. A stale read
+        // restarts too, this time at the leader.
         throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);
       }
       if (reply.kind !== "listed" && reply.kind !== "counted") throw unexpected(reply);

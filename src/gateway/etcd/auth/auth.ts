@@ -33,8 +33,8 @@ type Authenticator = {
 };
 
 /**
- * Checks a user's password and issues a token, without writing to the store. If the password
- * changes concurrently, the token carries the old password's digest and is therefore invalid.
+ * Checks a user's password and issues a token, without writing to the store. A concurrent password
+ * change is safe, because the token contains a digest of the old password and will be rejected.
  */
 export async function authenticate(
   { store, tokens, passwords }: Authenticator,

@@ -1,9 +1,10 @@
 /**
- * Selects the `EtcdStore` for each call based on its credentials. The gateway only passes on who
- * the caller claims to be. The nodes decide whether that matters and what the caller may do.
+ * Selects the `EtcdStore` for each call, based on the call's credentials. The gateway only forwards
+ * the caller's identity. The nodes decide whether authentication is required and what the caller
+ * may do.
  *
- * Each caller has its own `EtcdStore`, so lease renewals, lock queue reads and other combined
- * requests are never shared between callers.
+ * Each caller has its own `EtcdStore`, so requests from different callers are never combined. This
+ * applies to lease renewals and lock queue reads, for example.
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
@@ -13,7 +14,10 @@ import { isUserName } from "../../../store/operations/user-commands.ts";
 import type { EtcdErrorName } from "../errors.ts";
 import type { EtcdServices } from "../services.ts";
 
-/** Maximum number of cached callers. It allows one token and one certificate per user. */
+/**
+ * Maximum number of cached callers. There is enough space for every user to connect with both a
+ * token and a certificate.
+ */
 const knownMax = 2 * accessLimits.principalsMax;
 
 export class Callers {

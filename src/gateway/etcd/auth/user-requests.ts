@@ -73,9 +73,9 @@ export type AuthStatus = Extract<UserAnswer, { kind: "status" }>;
 const queryBytesMax = 64 << 10;
 
 /**
- * Asks the leader for the auth status and whether the caller may read each range. If the ranges
- * need several queries, the status comes from the first. Throws if the caller's credentials are
- * invalid.
+ * Asks the leader for the authentication status, and whether the caller may read each of the
+ * ranges. If the ranges have to be split across several queries, the status is taken from the first
+ * query. Throws if the caller's credentials are invalid.
  */
 export async function readStatus(
   store: EtcdStore,
@@ -99,9 +99,11 @@ export async function readStatus(
 }
 
 /**
- * If authentication is enabled, throws unless the caller is a valid user or root, as `needed`
- * demands. Without a leader, the check uses any node's local state, so that operators can still
- * inspect the members.
+ * Throws if authentication is enabled and the caller does not qualify. `needed` is "user" to accept
+ * any valid user, or "root" to require the root role.
+ *
+ * If there is no leader, the check uses any node's local state, so that operators can still inspect
+ * the members.
  */
 export async function checkCaller(store: EtcdStore, needed: "user" | "root"): Promise<void> {
   if (store.caller === null) return;

@@ -271,8 +271,8 @@ class GrpcWriter extends OpenCall implements ResponseWriter<unknown> {
     this.#stream.send(prefix);
     for (const piece of pieces) {
       if (this.hasEnded || this.call.cancelReason !== null) return;
-      // Yield to the event loop. Frames are only flushed at the end of an iteration, so the socket
-      // cannot signal backpressure before then.
+      // Yield to the event loop. Frames are only flushed at the end of an event loop iteration, so
+      // the socket cannot signal backpressure before then.
       if (this.#stream.send(piece)) await new Promise(setImmediate);
       else await this.#stream.drained();
     }
@@ -286,8 +286,9 @@ class GrpcWriter extends OpenCall implements ResponseWriter<unknown> {
   }
 
   /**
-   * Sends the final status. If no response was sent, the headers and status go into a single block
-   * ("Trailers-Only"), because clients apply their retry policy only in that case.
+   * Sends the final status. If no response has been sent, the headers and the status go into a
+   * single header block ("Trailers-Only"). Clients apply their retry policy only to errors in that
+   * form.
    */
   protected sendStatus(error: EtcdError | null): void {
     if (this.hasEnded) return;

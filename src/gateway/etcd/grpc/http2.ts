@@ -64,13 +64,13 @@ const limits = {
   streamsMax: 10_000,
   /**
    * Delay before acknowledging a ping. To estimate bandwidth, grpc-go sends a ping after each
-   * response unless its previous ping is still unanswered. Acknowledging immediately would double
-   * its number of writes.
+   * response, with at most one ping outstanding. Acknowledging immediately would double the number
+   * of writes that such a client makes.
    */
   pingDelayMs: 50,
   /**
-   * During a graceful shutdown, how long to wait for the client to acknowledge our ping. `lingerMs`
-   * is how long to then wait for it to close the connection.
+   * Timeouts for a graceful shutdown. `goAwayPingMs` limits the wait for the client to acknowledge
+   * our ping. `lingerMs` limits the wait for the client to close the connection afterward.
    */
   goAwayPingMs: 1000,
   lingerMs: 250,
@@ -141,8 +141,8 @@ export class Http2Connection {
   #lastServedStream = windowMax;
   #isClosed = false;
   /**
-   * The client's window updates minus the bytes sent, so that the send window is
-   * `defaultWindow + credit`.
+   * The sum of the client's WINDOW_UPDATE increments, minus the bytes sent. The connection's send
+   * window is `defaultWindow + credit`.
    */
   credit = 0;
   initialStreamWindow = defaultWindow;
@@ -264,8 +264,9 @@ export class Http2Connection {
   }
 
   /**
-   * Writes the last frames and closes the socket. It keeps reading briefly, because unread data
-   * would make the kernel reset the connection, and the client could lose the last responses.
+   * Writes the last frames and closes the socket. The socket is read for a short while longer.
+   * Closing it with unread data would make the kernel reset the connection, and the client could
+   * lose the last responses.
    */
   #end(output: readonly Frame[]): void {
     const socket = this.#socket;
@@ -391,8 +392,8 @@ export class Http2Connection {
       this.#unacknowledgedBytes = 0;
     }
     const stream = this.#streams.get(id);
-    // Ignore streams beyond the GOAWAY limit. The client would treat a reset as a failure and would
-    // not retry the request.
+    // Ignore streams with a higher ID than the last one announced in GOAWAY. Do not reset them,
+    // because the client would treat a reset as a failure and would not retry the request.
     if (id > this.#lastServedStream) return;
     if (stream === undefined) return this.reset(id, errors.streamClosed);
     if (stream.hasClientEnded) return stream.reset(errors.streamClosed);
@@ -497,8 +498,8 @@ export class Http2Stream {
   handler: StreamHandler | null = null;
   hasClientEnded = false;
   /**
-   * The client's window updates minus the bytes sent. It is relative to the initial window, so
-   * changing that setting does not require updating each stream.
+   * The sum of the client's WINDOW_UPDATE increments, minus the bytes sent. The initial window size
+   * is not included, so a change to that setting does not require updating each stream.
    */
   credit = 0;
   #unacknowledgedBytes = 0;
@@ -659,15 +660,15 @@ function decodedBytes(headers: Headers): number {
 }
 
 /**
- * Validates a request's headers (RFC 9113, sections 8.2 and 8.3). `earlier` are the headers of a
- * previous valid request. Most requests start with the same HPACK table entries, which do not need
- * to be checked again.
+ * Validates a request's headers (RFC 9113, sections 8.2 and 8.3). `earlier` holds the headers of a
+ * previous valid request. Most requests start with the same headers from the HPACK table, and that
+ * shared prefix does not need to be checked again.
  */
 function areRequestHeaders(headers: Headers, earlier: Headers): boolean {
   let from = 0;
   while (from < headers.length && headers[from] === earlier[from]) from += 1;
-  // If the shared prefix includes a regular header, it also includes all pseudo-headers, which are
-  // therefore valid.
+  // Pseudo-headers come before regular headers. If the prefix shared with `earlier` includes a
+  // regular header, all pseudo-headers have therefore been validated already.
   let hasRegular = from > 0 && headers[from - 1]![0][0] !== ":";
   let seen = hasRegular ? requiredPseudoHeaders : 0;
   for (let at = hasRegular ? from : 0; at < headers.length; at++) {

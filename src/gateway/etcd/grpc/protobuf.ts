@@ -20,8 +20,8 @@ import { emptyBytes, fromBinaryString, toBinaryString } from "../../../base/byte
 export class DecodeError extends Error {}
 
 /**
- * Maximum nesting depth of messages. Transactions can validly nest 128 deep, and each one takes two
- * levels.
+ * Maximum nesting depth of messages. A valid request can nest 128 transactions, and each
+ * transaction adds two levels of messages.
  */
 export const depthMax = 300;
 
@@ -103,8 +103,8 @@ protobuf.Reader.recursionLimit = protobuf.util.recursionLimit = depthMax;
 /** The registry of all messages, in which `protobufjs` looks up field types by name. */
 const schema = new protobuf.Root();
 /**
- * A deferred declaration for each message. They are added to `schema` on first use, because
- * messages can be recursive.
+ * One function per message that builds its `protobufjs` type. The types are only added to `schema`
+ * on first use, because messages can be recursive.
  */
 const declarations: (() => protobuf.Type)[] = [];
 
@@ -240,8 +240,9 @@ export const enumeration = <Name extends string>(
 });
 
 /**
- * Declares a message. When it is used as a field of another message, it is null if absent. `names`
- * says whether the .proto file spells the field names in snake case or exactly as declared.
+ * Declares a message type. A field of this type is null when it is absent. `names` specifies
+ * whether the .proto file spells the field names in snake case or exactly as they are declared
+ * here.
  */
 export function message<F extends Fields>(
   fields: F,
@@ -356,8 +357,8 @@ function compileMessage(name: string, entries: Entries, empty: Values): Compiled
   return {
     type,
     fromWire(wire) {
-      // `protobufjs` treats a known field with the wrong wire type as an unknown field, but it
-      // should be an error.
+      // Reject a known field that has the wrong wire type. `protobufjs` would silently treat it as
+      // an unknown field.
       for (const unknown of (wire["$unknowns"] ?? []) as Uint8Array[]) {
         if (new protobuf.Reader(unknown).uint32() >>> 3 in type.fieldsById)
           throw new DecodeError("a field has another type");

@@ -11,8 +11,8 @@ import type { PutRequest, RangeRequest, RequestOp, TxnRequest } from "../message
 import { type Keys, toKeyRange } from "../store.ts";
 
 /**
- * Maximum number of comparisons, or of operations per branch, in a transaction. For a nested
- * transaction, those of the enclosing transactions count too.
+ * Maximum number of comparisons in a transaction, and maximum number of operations in each branch.
+ * For a nested transaction, the enclosing transactions count toward the limit too.
  */
 export const operationsMax = 128;
 
@@ -38,8 +38,9 @@ export function checkPut({ key, value, lease, ignoreValue, ignoreLease }: PutReq
 const writeBytesMax = (3 << 19) - 17;
 
 /**
- * Throws if a write request is too large. `contentBytes` is the approximate size of its keys and
- * values, which avoids encoding the request unless it is near the limit.
+ * Throws if a write request is too large. `contentBytes` is the approximate size of the request's
+ * keys and values. The request is encoded to find its exact size only if that estimate is near the
+ * limit.
  */
 export function checkSize<Request>(
   type: Message<Request>,
@@ -114,7 +115,7 @@ const isInSome = (ranges: readonly KeyRange[], key: string): boolean =>
 
 function writesOf({ requestPut, requestDeleteRange, requestTxn }: RequestOp): Writes {
   if (requestTxn !== null) {
-    // Only one branch is executed, so both may write the same key.
+    // Only one of the two branches is executed, so they are allowed to write the same key.
     const branches = [checkWrites(requestTxn.success), checkWrites(requestTxn.failure)];
     return {
       puts: branches.flatMap(({ puts }) => puts),

@@ -30,8 +30,8 @@ export function toCondition(compare: Compare): Condition {
   switch (target) {
     case "VALUE": {
       const condition = { kind: "value", keys, relation, value: compare.value } as const;
-      // In etcd, every value comparison is false if the key is missing. In the store, "!=" would be
-      // true, so it also has to check that the key exists.
+      // In etcd, every value comparison is false if the key is missing. In our store, "!=" is true
+      // for a missing key, so add a condition that the key exists.
       return relation === "!="
         ? { kind: "and", operands: [{ kind: "exists", keys }, condition] }
         : condition;

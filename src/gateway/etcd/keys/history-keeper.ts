@@ -5,8 +5,8 @@
 import type { EtcdStore } from "../store.ts";
 
 /**
- * How long to retain history. It suits Kubernetes, which every five minutes compacts the revisions
- * that are more than five minutes old.
+ * How long the store should retain history. Ten minutes is enough for Kubernetes, which runs a
+ * compaction every five minutes and keeps the last five minutes of revisions.
  */
 export const keptHistoryMs = 10 * 60 * 1000;
 
@@ -22,7 +22,10 @@ export class HistoryKeeper {
     this.#ask(retryMs.min);
   }
 
-  /** Sends the request again, because a new store does not inherit the setting. */
+  /**
+   * Asks the new store to retain history too, because it does not inherit that setting from the
+   * store it replaced.
+   */
   onStoreReplaced(): void {
     this.#ask(retryMs.min);
   }

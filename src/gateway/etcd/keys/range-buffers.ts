@@ -9,14 +9,18 @@ import { Spool, TemporaryFileError } from "../../../backup/spool.ts";
 import { EtcdError } from "../errors.ts";
 
 export const rangeLimits = {
-  /** The memory budget for all ranges together. `fileBytesMax` is the same for temporary files. */
+  /**
+   * The memory limit for all Range requests combined. `fileBytesMax` is the corresponding limit for
+   * temporary files.
+   */
   memoryBytesMax: 64 << 20,
   fileBytesMax: 8 * 2 ** 30,
   /** Maximum number of multi-page ranges that are read concurrently. */
   readersMax: 8,
   /**
-   * Maximum number of page requests in flight. A node serves about one large page per replica turn,
-   * so further requests would keep being rejected until they time out.
+   * Maximum number of page requests in flight. A node serves only about one large page per
+   * iteration of its main loop and rejects the rest. Without this limit, requests would be rejected
+   * repeatedly until they timed out.
    */
   pagesMax: 64,
   /** Maximum amount of data that one range sorts in memory. */

@@ -71,8 +71,8 @@ export function listedSource(
   };
   let isListing = false;
   const countAt = (at: Revision): Promise<Count> => {
-    // Use the cached count only if pages are being listed too. A count-only request has to reach a
-    // node to find out whether its revision has been compacted.
+    // Use the cached count only if this source also lists pages. A count-only request must always
+    // go to a node, because the cache cannot tell whether the revision has been compacted.
     const keys = isListing ? store.remainingKeys.get(range, at) : undefined;
     if (keys !== undefined) return Promise.resolve({ keys, revision: at });
     return countPages({ count: read, list: read }, range, at);
@@ -83,8 +83,8 @@ export function listedSource(
     isReversed,
     async *pages() {
       isListing = true;
-      // Send the count in the same message as the first page request, so that the node almost
-      // always answers both at the same revision.
+      // Send the count request in the same message as the first page request, so that the node
+      // almost always answers both at the same revision.
       if (Number.isFinite(keysMax)) early = countAt(revision).catch(() => null);
       const first = { ...listAllKeys, ...range, includeValues, revision };
       for await (const page of readAhead(readPagesInOrder(read, first, { keysMax, isReversed }))) {
@@ -118,8 +118,8 @@ async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Pag
   yield first.value;
   for (let next = await pages.next(); !next.done; ) {
     const following = pages.next();
-    // Yield to the event loop so that the client can send the prefetch request. If the caller stops
-    // early, its result is ignored.
+    // Yield to the event loop so that the client can send the request for the following page. If
+    // the caller stops iterating early, that page is ignored.
     await Promise.race([following, nextTurn().then(() => nextTurn())]);
     yield next.value;
     next = await following;
@@ -127,8 +127,9 @@ async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Pag
 }
 
 /**
- * Returns a source that copies the range the way a backup does, which does not depend on history.
- * It is used for ranges whose revision gets compacted before a listing can finish.
+ * Returns a source that copies the range in the same way as a backup, without relying on the
+ * store's history. It is used when compactions keep removing the revision before a listing can
+ * finish.
  */
 export async function copiedSource(
   store: EtcdStore,

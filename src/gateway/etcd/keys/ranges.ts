@@ -45,7 +45,7 @@ type Collected = {
   readonly buffer: RangeBuffer;
 };
 
-/** The memory budget shared by all ranges in one call. */
+/** Tracks how many bytes of memory are left for the Range responses in one call. */
 export class RangeAllowance {
   bytesLeft = 64 << 20;
 
@@ -169,7 +169,8 @@ async function readKey(store: EtcdStore, request: RangeRequest): Promise<RangeRe
 }
 
 /**
- * Thrown when too many large ranges are being read, so that this one has to wait and start over.
+ * Thrown when too many large ranges are being read at once. The affected read has to wait for a
+ * free slot and then start over.
  */
 class MustWait extends Error {}
 
@@ -289,8 +290,8 @@ function selectedPages(
 }
 
 /**
- * Returns how many keys to read before sorting. When key order determines which keys are returned,
- * etcd reads only `limit + 1` keys. Otherwise it reads all of them.
+ * Returns how many keys to read before sorting. If the result is simply the first `limit` keys in
+ * key order, etcd reads only `limit + 1` keys. Otherwise it reads the whole range.
  */
 function readLimit(request: RangeRequest): number {
   const { limit } = request;
@@ -335,8 +336,9 @@ const toKeyValues = (request: RangeRequest, items: readonly KeyVersion[]): reado
     : items.map(toKeyValue);
 
 /**
- * Strips the value for a `keys_only` response. etcd reads the lease together with the value, so it
- * reports the lease only if it had to sort by value.
+ * Strips the value for a `keys_only` response. As in etcd, the lease is stripped too, except when
+ * sorting by value. etcd stores the lease with the value, and reads neither unless the sort
+ * requires it.
  */
 const withoutValue = (kv: KeyValue, { sortTarget }: RangeRequest): KeyValue => ({
   ...kv,

@@ -27,8 +27,8 @@ export async function transact(
   checkTxn(request, operationsMax);
   checkWrites(request.success);
   checkWrites(request.failure);
-  // A transaction that only contains ranges bypasses etcd's log, so the write size limit does not
-  // apply to it.
+  // In etcd, a transaction that contains only Range operations is not written to the log, so the
+  // size limit for writes does not apply.
   if ([...request.success, ...request.failure].some(({ requestRange }) => requestRange === null))
     checkSize(txnRequest, request, contentBytesOf(request));
   const response = await executeTransaction(store, request, caller);
@@ -53,8 +53,8 @@ async function execute(
   allowance: RangeAllowance,
 ): Promise<TxnResponse | null> {
   const later = store.caller === null ? [] : rangesReadLater(request);
-  // These ranges are read separately after the transaction. Check permissions up front, because by
-  // then the writes would already be applied.
+  // The ranges in `later` are read separately, after the transaction. Check their permissions now,
+  // because a denial at that point would come after the writes had been applied.
   if (later.length > 0 && (await readStatus(store, later)).mayRead.includes(false))
     throw new DeniedError("permissionDenied");
   const past = await readPast(store, request, allowance);

@@ -59,11 +59,13 @@ const toNested = (
 });
 
 /**
- * Returns whether the keys are read after the transaction instead of inside it.
+ * Returns whether the keys are read after the transaction instead of inside it. There are two
+ * cases:
  *
- * Long keys are read afterward, because the list operation repeats the key and could make the
- * request too large. At level 1, the previous values for `prev_kv` are read afterward, because a
- * session could not cache them for many writes, and retries would have unknown outcomes.
+ * - Long keys. A list operation inside the transaction would repeat the key, which could make the
+ *   request too large.
+ * - The previous values for `prev_kv` at feature level 1. A session could not cache replies with
+ *   those values for many writes, so a retried write would have an unknown outcome.
  */
 export const isReadLater = (keys: Keys | RangeRequest, { isUnbounded }: Translation): boolean =>
   isUnbounded ? isLong(keys) : !("limit" in keys);

@@ -128,10 +128,11 @@ export class TxnResponder {
   }
 
   /**
-   * Returns the keys as the list operation saw them, which includes earlier writes in the
-   * transaction but not later ones. If the reply is incomplete, that state is rebuilt from the
-   * revisions before and after the transaction, which works because a transaction changes each key
-   * at most once.
+   * Returns the keys in a range as they were at this point in the transaction, after its earlier
+   * writes and before its later writes.
+   *
+   * If `reply` is incomplete, that state is rebuilt from the revisions before and after the
+   * transaction. This works because a transaction changes each key at most once.
    */
   async #rangeOf(request: RangeRequest, reply: Listed, isLater: boolean): Promise<RangeResponse> {
     const { revision, items, continueAfter } = reply;
@@ -143,8 +144,9 @@ export class TxnResponder {
       );
     const keys = toKeyRange(request);
     const isTouched = (other: KeyRange): boolean => overlap(keys, other);
-    // If nothing has been written yet, `revision` is the revision before the transaction. If no
-    // later write touches the range, the final state is the right one.
+    // Reading at `revision` is correct in two cases. If the transaction has written nothing yet,
+    // `revision` is the revision before the transaction. If none of its later writes touch the
+    // range, the range is already in its final state.
     if (this.#written.length === 0 || !this.#laterWrites.values().some(isTouched))
       return read(request, revision);
     const before = previousRevision(revision);
@@ -170,8 +172,8 @@ const toKeyVersion = ({ key, value, version, ...rest }: KeyValue): KeyVersion =>
 });
 
 /**
- * Rethrows the error of a follow-up read. The transaction has already been applied, so the error
- * must not suggest otherwise.
+ * Rethrows an error from a read that follows a transaction. The transaction has already been
+ * applied, so the error is converted to one that does not imply that the transaction failed.
  */
 function asApplied(error: unknown): never {
   if (!(error instanceof EtcdError) || error.code !== "resourceExhausted")

@@ -69,8 +69,8 @@ export async function deleteRange(
         : { ...request, key: operation.from, rangeEnd: operation.to || "\0" };
       const response = await executeAlone(store, { requestDeleteRange: part }, caller);
       if (response !== null) return response.responseDeleteRange;
-      // A first rejection can mean that the part grew after it was listed. A second one means that
-      // it is simply too large.
+      // This part of the range was too large to delete. The first time, keys may have been added
+      // since it was listed, so try again. If the same part is rejected twice, give up.
       if (refused === operation.to) throw etcdError("requestTooLarge");
       refused = operation.to;
       return null;
@@ -81,7 +81,7 @@ export async function deleteRange(
     return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };
   };
   const list = store.pageReader({ revision: 0, isStale: false })<ListOperation>;
-  // Only feature level 1 needs to delete in several parts, and each part then gets its own
+  // Only at feature level 1 is a range deleted in several parts. Each part then gets its own
   // revision.
   const parts = await Array.fromAsync(deleteInParts({ remove, list }, range));
   const deleted = parts.reduce((sum, part) => sum + part.deleted, 0);

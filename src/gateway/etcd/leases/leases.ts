@@ -48,16 +48,16 @@ type KeepAliveResponse = MessageOf<typeof leaseKeepAliveResponse>;
 
 /** Renews a lease. The response has a TTL of 0 if the lease does not exist. */
 export async function keepAlive(store: EtcdStore, ID: EtcdLeaseId): Promise<KeepAliveResponse> {
-  // As in etcd, report a revision from before the renewal, because the lease could already be
-  // revoked at the next revision.
+  // As in etcd, report a revision from before the renewal. By any later revision, the lease might
+  // already have been revoked.
   const { revision } = store;
   const ttlMs = await store.renewLease(toStoreLease(ID).lease);
   return { header: store.header(revision || undefined), ID, TTL: Math.ceil(ttlMs / 1000) };
 }
 
 /**
- * Maximum number of unanswered requests per stream. The Go client resends an unanswered request
- * after half a second.
+ * Maximum number of unanswered keep-alive requests per stream. It allows two per lease, because the
+ * Go client resends an unanswered request after half a second.
  */
 const unansweredMax = 2 * storeLimits.leasesMax;
 
@@ -102,8 +102,8 @@ export async function timeToLive(
   const { now, items } = id > 0 ? await listLeases(store, id - 1, 1) : noLeases;
   const [lease] = items;
   if (lease?.lease !== id) {
-    // The list omits other users' leases. As in etcd, asking for the keys of such a lease must fail
-    // with a permission error.
+    // The lease may exist but belong to another user, since `listLeases` omits those leases. As in
+    // etcd, asking for the keys of such a lease must fail with a permission error.
     if (keys && id > 0 && store.caller !== null) await checkLeaseRight(store, id);
     return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
   }

@@ -68,8 +68,8 @@ export async function acquire(
       await waitForDeletion(feed, [queue[place - 1]!.key, key], revision, signal);
     }
   } catch (error) {
-    // Delete the key only if this call created it, because an earlier call with the same lease may
-    // hold the lock. If the delete fails, the key expires with its lease.
+    // Delete the key only if this call created it. An existing key belongs to an earlier call with
+    // the same lease, which may hold the lock. If the delete fails, the key expires with its lease.
     if (existing === undefined) await resign(store, leader).catch(() => undefined);
     throw error;
   }
@@ -192,7 +192,8 @@ export async function observeLeader(
   const admit = async () => guard?.admit(store, toKeyRange(queueOf(name)));
   const permit = await feed.repeat(admit, () => !signal.aborted);
   if (permit instanceof DeniedError) throw permit;
-  // If permission is revoked, ending the call also aborts `signal`, which stops the loop below.
+  // End the call if the caller loses read permission. That also aborts `signal`, which stops the
+  // loop below.
   using _ = permit?.hold((error) => writer.end(error));
   let sent: KeyValue | null = null;
   const send = async (header: Header, kv: KeyValue): Promise<void> => {

@@ -50,8 +50,9 @@ export class ChangeFeed {
   readonly client: Client;
   readonly readers = new Set<FeedReader>();
   /**
-   * The changes at the revision of the last compaction made through this gateway. etcd allows a
-   * watch to start at that revision, but the store discards its changes.
+   * The changes made at the revision that this gateway most recently compacted to. They are kept
+   * here because etcd allows a watch to start at the compacted revision, whereas our store discards
+   * that revision's changes.
    */
   kept: KeptRevision = { revision: noRevision, changes: [] };
   readonly #leaderListeners = new Set<() => void>();
@@ -93,9 +94,9 @@ export class ChangeFeed {
   }
 
   /**
-   * Prepares for a compaction by saving the changes at `revision` and waiting for the readers to
-   * pass it. Readers that are up to date must not lose changes or previous values to the
-   * compaction.
+   * Prepares for a compaction at `revision`. Saves that revision's changes and waits for the
+   * readers to move past it. Otherwise even a reader that is keeping up could lose changes or
+   * previous values to the compaction.
    */
   async prepareCompaction(revision: Revision): Promise<void> {
     if (revision === noRevision) return;
@@ -146,8 +147,10 @@ export class ChangeFeed {
   }
 
   /**
-   * Polls for a leader while there are listeners. Only failed reads count as a lost leader, because
-   * readers also go silent while they wait behind other readers or after this process was paused.
+   * Polls the cluster to detect a lost leader, for as long as there are listeners.
+   *
+   * Only failed reads count as evidence. A reader that receives nothing is inconclusive, because it
+   * may be queued behind other readers, or this process may have been paused.
    */
   async #checkLeader(): Promise<void> {
     this.#isCheckingLeader = true;
@@ -187,8 +190,8 @@ export class FeedReader implements Disposable {
    */
   #handling: Revision | null = null;
   /**
-   * The first revision that the consumer needs. Compacting earlier changes does not close the
-   * reader.
+   * The first revision that the consumer needs. The reader stays open if only changes before this
+   * revision are compacted.
    */
   neededFrom = noRevision;
 
@@ -235,11 +238,12 @@ export class FeedReader implements Disposable {
       const update = await this.#stream.next(Number.POSITIVE_INFINITY);
       if (this.isClosed || update.kind === "closed") return { kind: "closed" };
       if (update.kind === "refused") throw etcdError("tooManyRequests");
-      // The store was replaced, so report a compaction, which makes etcd clients list the keys
-      // again. After any other error they would resume at their old revision.
+      // The store was replaced. Report this as a compaction, which makes etcd clients list the keys
+      // again. After any other error, they would resume at their old revision.
       //
-      // Some clients resume at the revision in the error instead. It must not be a revision of the
-      // old store, or they would skip changes in the new one.
+      // Some clients instead resume at the revision that the error reports. Report the lowest
+      // possible revision, because resuming at a revision of the old store would skip changes in
+      // the new store.
       if (update.kind === "replaced" && update.by.kind === "other-store") {
         this.close();
         return { kind: "compacted", first: nextRevision(noRevision) };
@@ -276,8 +280,8 @@ export class FeedReader implements Disposable {
   }
 
   /**
-   * Returns the changes that the consumer needs from the compacted revisions between `next`
-   * (inclusive) and `first` (exclusive), or null if they are lost.
+   * Tries to recover the changes that the consumer needs from the compacted revisions in
+   * `[next, first)`. Returns null if those changes are lost.
    */
   #compactedChanges({
     next,
@@ -290,8 +294,8 @@ export class FeedReader implements Disposable {
   }
 
   /**
-   * Opens the watch at the leader, because a follower only learns of a commit with the leader's
-   * next message.
+   * Opens the watch on the leader. A follower would deliver changes later, because it only learns
+   * of a commit from the leader's next message.
    */
   #watch(): WatchStream {
     return this.#feed.client.watch({ ...filterOf(this.#range), from: this.#next, atLeader: true });

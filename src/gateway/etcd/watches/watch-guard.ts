@@ -1,10 +1,10 @@
 /**
  * Cancels watches whose caller has lost permission to read the watched keys.
  *
- * All callers share the change feed, so it runs with the gateway's own permissions. Each watch
- * therefore gets a permit from the leader when it starts, and the permit is checked again whenever
- * users or roles change. A watch sends nothing unless its permit was confirmed within the last
- * second.
+ * All callers share the change feed, so the feed runs with the gateway's own permissions. Each
+ * watch therefore needs a permit, which records that the leader has confirmed the caller's read
+ * permission. The permit is obtained when the watch starts, and is checked again whenever users or
+ * roles change. A watch sends changes only if its permit was confirmed within the last second.
  */
 import { addMs } from "../../../base/ids.ts";
 import type { KeyInterval } from "../../../store/operations/rights.ts";
@@ -17,8 +17,9 @@ export const permitTiming = {
   checkMs: 300,
   validMs: 900,
   /**
-   * For this long after the leader reports that authentication is disabled, resumed watches are
-   * created without asking it again. Their changes are still held until the next check.
+   * How long to cache the leader's answer that authentication is disabled. During this time,
+   * resumed watches are created without asking the leader again. Their changes are still held back
+   * until the next permission check.
    */
   recentMs: 100,
 } as const;
@@ -73,9 +74,10 @@ export class WatchGuard {
   }
 
   /**
-   * Returns a permit if the caller behind `store` may read `range`, and an error otherwise.
-   * `isResumed` allows a fast path, because the Go client resumes its watches one at a time and
-   * should not wait for the leader on each.
+   * Returns a permit if the caller that `store` acts for may read `range`, and an error otherwise.
+   *
+   * If `isResumed` is true, a recent answer that authentication is disabled is reused. The Go
+   * client resumes its watches one at a time, so asking the leader for each watch would be slow.
    */
   async admit(
     store: EtcdStore,
@@ -108,8 +110,8 @@ export class WatchGuard {
         return checked.checkedAt >= oldestValid();
       },
       confirm: async (isWanted) => {
-        // Compute the threshold only once, so that slow checks cannot hold back the changes
-        // forever.
+        // Compute the required check time once, outside the loop. If it moved forward with the
+        // clock, slow checks might never satisfy it, and the changes would be held back forever.
         const needed = oldestValid();
         while (checked.checkedAt < needed && this.#held.has(checked) && isWanted())
           if (checked.checkedAt > never || !(await this.#checkNow())) await this.#nextCheck;

@@ -86,7 +86,10 @@ class Responses {
   #last: Promise<void> = Promise.resolve();
   /** An upper bound on the revisions of all events sent so far. */
   revision = noRevision;
-  /** While this is set, events with a revision above `revision` must wait for it. */
+  /**
+   * Pauses delivery. While it is set, events with a revision above `revision` are held back until
+   * its promise resolves.
+   */
   hold: PromiseWithResolvers<void> | null = null;
   isClosed = false;
 
@@ -168,9 +171,10 @@ export class WatchSession {
 
   /**
    * Returns the revision at which a watch is created. A watch without a start revision needs the
-   * exact current revision, so that it neither misses nor repeats a change. For other watches a
-   * cached revision is enough, which matters because the Go client resumes its watches one at a
-   * time.
+   * exact current revision, so that it neither misses nor repeats a change.
+   *
+   * Other watches use a cached revision. This speeds up reconnecting, because the Go client resumes
+   * its watches one at a time.
    */
   #revisionFor({ startRevision }: WatchCreateRequest): Promise<Revision> {
     const { store } = this.#source;
@@ -186,8 +190,8 @@ export class WatchSession {
   }
 
   /**
-   * Retries a read until the cluster responds. The Go client would abandon all watches on a stream
-   * that ends with "no leader".
+   * Retries a read until the cluster responds. Ending the stream with a "no leader" error instead
+   * would make the Go client abandon all watches on that stream.
    */
   readonly #read: PatientRead = (read) =>
     this.#source.feed.repeat(read, () => !this.#responses.isClosed);
@@ -266,8 +270,9 @@ export class WatchSession {
   }
 
   /**
-   * Sends a progress response with a revision such that every watch has sent all changes up to it
-   * and none after it. Clients resume all their watches from that revision after reconnecting.
+   * Sends a progress response for the whole stream. Every watch must have sent all changes up to
+   * the reported revision and no later changes, because clients resume all their watches from that
+   * revision after reconnecting.
    *
    * As in etcd, nothing is sent if there are no watches, or if any watch starts at a later revision
    * or is lagging.
@@ -278,8 +283,8 @@ export class WatchSession {
     const readers = (): readonly FeedReader[] => this.#openWatches.map(({ reader }) => reader);
     const current = await this.#read(() => store.currentRevision());
     await feed.waitFor(readers(), current);
-    // Hold back the watches that are ahead. Under constant writes, they would otherwise never all
-    // be at the same revision.
+    // Pause the watches that are ahead until the others catch up. Under a constant write load, the
+    // watches would otherwise never all be at the same revision.
     const revision = maxRevision(responses.revision, current);
     const hold = Promise.withResolvers<void>();
     responses.revision = revision;
@@ -302,8 +307,8 @@ export class WatchSession {
   }
 
   /**
-   * Sends a progress notification to each watch that asked for them and has had no changes since
-   * the last interval.
+   * Sends a progress notification to each watch that has `progress_notify` set and has had no
+   * changes during the last interval.
    */
   async #notify(): Promise<void> {
     const { store, feed } = this.#source;
@@ -392,8 +397,8 @@ class Watch {
       const update = await this.reader.read();
       if (update.kind === "closed") return;
       if (update.kind === "compacted") {
-        // A client may retry at the reported revision, so it must be higher than the watch's start
-        // revision.
+        // A client may restart its watch at the revision that the error reports. That revision must
+        // be higher than the watch's start revision, or the retry would fail in the same way.
         const compacted = previousRevision(update.first);
         return this.#endAsCompacted(compacted > this.#first ? compacted : update.first);
       }
