@@ -2,18 +2,20 @@
  * Converts journals from format 1 to format 2. The nodes must be stopped.
  *
  * Old entries cannot stay in the log, because replaying them would assign different revisions.
- * Instead they are all folded into one snapshot, `converted.snap`, which holds the state at the end
- * of the most up-to-date log among a majority. That log's node could have won the next election,
- * and would then have committed exactly these entries (Raft paper §5.4.1). Every node gets a new
- * journal that starts from this snapshot. Given the file, a node can convert itself, even on
- * another machine.
+ * Instead, they are all folded into one snapshot, `converted.snap`. Every node gets a new journal
+ * that starts from this snapshot. Given that file, a node can convert itself, even on another
+ * machine.
+ *
+ * The snapshot holds the state at the end of the most up-to-date log among a majority of the nodes.
+ * This is safe because the node with that log could have won the next election, and would then have
+ * committed exactly these entries (Raft paper §5.4.1).
  *
  * Two rules guard against operator mistakes:
  *
- * - A node rejects a state that is older than its own log, so a majority never drops an
+ * - A node rejects a snapshot that is older than its own log, so a majority never drops an
  *   acknowledged write.
- * - New incarnations are derived from the snapshot's last entry, so nodes that were converted from
- *   different states reject each other.
+ * - New incarnation numbers are derived from the snapshot's last entry, so nodes that were
+ *   converted from different snapshots reject each other.
  */
 
 import { must } from "../base/assert.ts";
@@ -65,11 +67,13 @@ export type ConversionOptions = {
   /** The nodes whose journals are in format 1. */
   readonly nodes: readonly NodeId[];
   /**
-   * The situation in which the conversion runs. A copied journal is never converted itself.
+   * The scope of the conversion. It determines how journals that were copied from elsewhere are
+   * treated. In every scope, copied journals themselves stay unconverted.
    *
    * - "node": a single node, the only one in `nodes`, is starting.
-   * - "folder": a whole folder is converted, and copied journals do not count toward the majority.
-   * - "copies": copied journals do count, because an operator collected them on purpose.
+   * - "folder": a whole folder is converted. Copied journals do not count toward the majority.
+   * - "copies": copied journals count toward the majority, because an operator collected them on
+   *   purpose.
    */
   readonly scope: "node" | "folder" | "copies";
   readonly report: (text: string) => void;
@@ -119,8 +123,9 @@ export function planConversion(options: ConversionOptions): ConversionPlan {
       throw mixedClustersError(disk.folder, `${convertedStateName} and the files of node ${node}`);
     if (!isAhead(journal, state.id.last)) return journal;
     const problem = outdatedStateError(disk.folder, { node, last: state.id.last });
-    // A local cluster can start without this node. In the other scopes, fail now, because the
-    // outdated state is about to be used.
+    // This node's log is ahead of the converted state. In the "folder" scope, skip the node,
+    // because a local cluster can start without it. In the other scopes, fail now, before the
+    // outdated state is used.
     if (scope === "folder") return { ...journal, problem };
     throw problem;
   });
@@ -189,8 +194,8 @@ function computeState(options: ConversionOptions, journals: readonly NodeJournal
 }
 
 /**
- * Returns the most up-to-date complete log. Throws unless a majority of its voters would have voted
- * for its node.
+ * Returns the most up-to-date complete log. Throws if the node with that log could not have won the
+ * votes of a majority.
  */
 function selectLog(
   { disk, scope, nodes }: ConversionOptions,
@@ -303,8 +308,8 @@ function newJournal(state: ClusterState, old: NodeState, isEmpty: boolean): NewJ
   const { last, configuration } = state.header;
   const { identity, hardState, segment, openCount } = old;
   const changed = (incarnation: number) => convertIncarnation(incarnation, last);
-  // A node that has yet to join keeps an empty log, because it asks to be added to the cluster only
-  // while its log is empty.
+  // A node that has not joined the cluster yet must keep an empty log. Otherwise it would never ask
+  // to join.
   const isJoining = isEmpty && !memberIds(configuration).includes(identity.node);
   return {
     identity: { ...identity, incarnation: changed(identity.incarnation) },

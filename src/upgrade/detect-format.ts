@@ -49,15 +49,18 @@ export const filesOf = (disk: Disk): FolderFiles => ({
 });
 
 /**
- * How much of the log a quick check reads. Nearly every node start finds only a format 2 location
- * file, and must not pay for reading the whole log twice.
+ * Maximum number of log bytes that a quick check reads. The check runs on every node start, and
+ * nearly always finds just a format 2 location file. The limit keeps such a start from reading the
+ * whole log twice.
  */
 const quickCheckBytesMax = 1 << 16;
 
 /**
- * Returns the format of a node's journal, or null if there is no evidence either way. A journal
- * counts as format 1 until its conversion is complete. With "quick", only the start of the log is
- * read if the journal has a format 2 location file and no format 1 location file.
+ * Returns the format of a node's journal, or null if there is no evidence for either format. A
+ * journal counts as format 1 until its conversion is complete.
+ *
+ * The "quick" effort saves time in the common case, where the journal's only location file is in
+ * format 2. It then reads just the start of the log.
  */
 export function detectFormat(
   files: FolderFiles,
@@ -79,8 +82,8 @@ export function detectFormat(
     const { size, read } = open(segments[0]!);
     return formatOfCommands([{ size: Math.min(size, quickCheckBytesMax), read }]) ?? 2;
   }
-  // `converted.snap` shows that the cluster was in format 1. Converting a journal removes its old
-  // location file, so a journal that still has one has not been converted.
+  // If `converted.snap` exists, the cluster used to be in format 1. Conversion removes a journal's
+  // format 1 location file, so a journal that still has that file has not been converted.
   const isLeftOver = old !== null && names.includes(convertedStateName);
   const format =
     formatOfCommands(openEach(segments, open)) ?? (isLeftOver ? 1 : formatOfLocation(old, current));
@@ -98,8 +101,8 @@ export const isFormatUnknown = (files: FolderFiles, node: NodeId): boolean =>
 export function hasRaisedLevel(files: FolderFiles, node: NodeId): boolean {
   const { names, open } = files;
   const snapshots = snapshotNames(node, names).filter((name) => parseSnapshotName(name) !== null);
-  // A crash can leave several snapshots, and we cannot tell here which one is active, so all of
-  // them must have a level.
+  // A crash can leave several snapshots, and we cannot tell here which one is active. Snapshots
+  // therefore count as evidence only if every one of them records a feature level.
   const hasLevel = (name: string): boolean =>
     (readSnapshotVersion(open(name)) ?? 0) >= snapshotVersions.withLevel;
   return (snapshots.length > 0 && snapshots.every(hasLevel)) || hasEntry(files, node, "level");
@@ -185,9 +188,9 @@ export function formatOfCommands(segments: Iterable<ByteSource>): DataFormat | n
 }
 
 /**
- * Infers the format from the ends recorded in the format 1 (`old`) and format 2 (`current`)
- * location files. If both exist, the journal is in format 2 only if it has grown since the old one
- * was written.
+ * Infers the format from the location files, which record where the journal ended. `old` is the
+ * position in the format 1 file, and `current` is the position in the format 2 file. If both files
+ * exist, the journal is in format 2 only if `current` is past `old`.
  */
 function formatOfLocation(old: JournalEnd | null, current: JournalEnd | null): DataFormat | null {
   if (old === null) return current === null ? null : 2;

@@ -74,8 +74,8 @@ export const decodeFormat1Command = (bytes: Uint8Array): StoreCommand | null =>
   decodeFields(bytes, readCommand);
 
 /**
- * Decodes a format 1 reply, or returns null if it is malformed. `current` fills in the revision for
- * replies that have one in format 2 but had none in format 1.
+ * Decodes a format 1 reply, or returns null if it is malformed. Some replies have a revision field
+ * in format 2 but not in format 1. That field is set to `current`.
  */
 export const decodeFormat1Reply = (bytes: Uint8Array, current: Revision): Reply | null =>
   decodeFields(bytes, (fields) => readReply(fields, current));

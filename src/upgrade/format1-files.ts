@@ -16,8 +16,8 @@ import { locationFileName } from "../storage/file-names.ts";
 import { batchHeaderRecordBytes } from "../storage/record.ts";
 
 /**
- * Describes format 1 location files. The end that they record can include a final batch header that
- * was never synced.
+ * Describes the location files of format 1. Such a file records where the journal ends, and that
+ * position may include a final batch header that was never synced to disk.
  */
 export const format1Location: LocationFormat = {
   word: "home",

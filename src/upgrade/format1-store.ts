@@ -87,7 +87,7 @@ export function applyFormat1Command(
     case "client-urls":
     case "store-id":
     case "time":
-    case "quota": // Format 1 has none of these.
+    case "quota": // These commands do not exist in format 1.
       return null;
     default:
       return unreachable(command);
@@ -173,8 +173,8 @@ function applyWrite(store: Format1Store, position: Position, operation: Operatio
 }
 
 /**
- * Applies a put. Unlike the current store, format 1 reports an unknown lease ahead of a failed
- * condition.
+ * Applies a put. If the lease is unknown and the condition also fails, format 1 reports the unknown
+ * lease, unlike the current store.
  */
 function applyPut(
   store: Format1Store,

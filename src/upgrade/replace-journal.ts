@@ -78,8 +78,9 @@ export function finishReplacement(disk: Disk, node: NodeId): void {
   assert(first !== null, "the new journal was synced before it got its name");
   const { segment, snapshot } = first.record;
   if (locationFileNumbers(node, disk.list(), format1Location.word).length > 0) {
-    // The folder may have been copied since a crash interrupted the conversion. Check first, so
-    // that the new location file does not mark a copy as the original.
+    // If a crash interrupted the conversion, the folder may have been copied in the meantime. Check
+    // for that before writing the new location file, which would make a copy look like the
+    // original.
     checkNotCopied(disk, node, format1Location);
     recordLocation(disk, node, { segment, bytes: first.length });
     removeAll(disk, locationNames(node, disk.list()));
