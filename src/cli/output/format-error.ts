@@ -73,9 +73,7 @@ export function formatError(
   return formatResult(result, format);
 }
 
-/**
- * The indentation for wrapped lines. It matches the width of the label column in an error message, such as `  why  `.
- */
+/** The indentation for wrapped lines. It aligns them with the text after a label such as "why". */
 const margin = " ".repeat(7);
 
 function formatText(

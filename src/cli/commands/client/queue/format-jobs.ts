@@ -80,8 +80,8 @@ export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): 
   });
 
 /**
- * Formats jobs as a table. The time column shows the finish time of a finished job, the start time
- * of a running job, and the due time of any other job.
+ * Formats jobs as a table. The time column shows the job's finish time, falling back to its start
+ * time and then to its due time.
  */
 export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
   table(
