@@ -123,8 +123,8 @@ function without(permissions: readonly Permission[], others: readonly Permission
  * roles replace existing ones with the same name.
  *
  * Users, roles and named keys that are not in the backup are normally kept. They are removed if the
- * store was blank when the restore began. In that case they can only come from an earlier restore
- * attempt, and have since been revoked in the backup.
+ * store had no access rules when the restore began (`relation` is "blank"). In that case they come
+ * from an earlier restore attempt, and have since been revoked in the backup.
  */
 function planChanges(
   saved: SavedAccess,
