@@ -119,7 +119,7 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
   test.each([
     ["a UDP address", "127.0.0.1:7101", "a browser cannot use UDP"],
     ["a secret file", { nodes: `ws://${gateway}`, secretFile: "key" }, "cannot read secretFile"],
-    ["an invalid key", { nodes: `ws://${gateway}`, secret: "key" }, "is not a key"],
+    ["an invalid key", { nodes: `ws://${gateway}`, secret: "key" }, "is not a valid key"],
     ["no key", `ws://${gateway}`, "prints as the secret option"],
   ])("with %s, the error says what to pass", async (_, options, advice) => {
     const message = await page.evaluate(
