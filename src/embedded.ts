@@ -92,8 +92,9 @@ async function startNode(
 }
 
 /**
- * Returns a secret file that this process can read. If the process that runs a shared node read its
- * secret from a pipe, other processes cannot open that pipe and use their own `secretFile` instead.
+ * Returns the path of a secret file that this process can read. Normally this is the file that the
+ * node uses. However, the process that runs a shared node may have read its secret from a pipe.
+ * Other processes cannot open that pipe, so they use their own `secretFile` option.
  */
 const readableSecretFile = ({ secretFile }: Access, own: Settings): string | null =>
   secretFile !== null && isExportedPipe(secretFile) ? (own.secretFile ?? secretFile) : secretFile;
@@ -108,8 +109,8 @@ function reportFailure(
 ): BoatError {
   const message = `the embedded node has failed: ${cause.message}`;
   const error = new BoatError(message, { code: "node-failed", applied: "no", cause });
-  // The callbacks are deferred so that the client is already closed when they run, and so that any
-  // exception they throw surfaces as the application's own.
+  // Defer the callbacks so that they run after the client has closed. An exception from a callback
+  // then also surfaces as an uncaught exception in the application.
   systemClock.defer(() => {
     log({ level: "error", message });
     onFailure?.(error);
@@ -147,10 +148,10 @@ async function startBackup(
 
 /**
  * Allows `open` to use a data folder that was copied or moved to another disk while its node was
- * stopped. Call it once after the move. Returns false if the folder is not a copy.
+ * stopped. Call this function once after the move. Returns false if the folder is not a copy.
  *
- * Never use it on a backup of a cluster member's folder, because that node would forget the votes
- * it has cast since the backup.
+ * Never call it on a cluster member's folder that was restored from a backup. The node would forget
+ * the votes that it has cast since the backup was made.
  */
 export async function acceptCopiedData(
   options: Pick<OpenOptions, "data" | "id">,

@@ -11,9 +11,9 @@ export type RunCoordinator = {
 };
 
 /**
- * Minimum TTL of the key that marks a run as claimed. An instance whose clock lags by less than
- * this will not repeat the run. The key includes the scheduled time, so it does not block the next
- * run.
+ * Minimum TTL of the key that marks a run as claimed. An instance will not repeat the run as long
+ * as its clock lags by less than this TTL. The key includes the scheduled time, so it does not
+ * block the next run.
  */
 const rememberMsMin = 3_600_000;
 

@@ -84,11 +84,13 @@ function endSpan(started: Context, { attributes, error }: Message): void {
 }
 
 /**
- * Starts a span for a client call, but only inside a span that is still recording. This leaves out
- * a worker's own requests, whose parent would be the finished span in which `work` was called.
+ * Starts a span for a client call, but only if the active span is still recording. This keeps a
+ * queue worker's own requests out of the trace. They would otherwise become children of the span
+ * that was active when `Queue.work` was called, which has already ended.
  */
 function startCall({ attributes }: CallMessage): Context | null {
-  // `trace.getActiveSpan` does not exist in version 1.1 of the API, which the peer range allows.
+  // We cannot use `trace.getActiveSpan`. It is missing from `@opentelemetry/api` 1.1, which our
+  // peer dependency range allows.
   if (trace.getSpan(context.active())?.isRecording() !== true) return null;
   const options = { kind: SpanKind.CLIENT, attributes };
   return startSpan(attributes["db.operation.name"], options, context.active());
@@ -98,8 +100,8 @@ function startAdd(message: JobMessage): Context {
   const options = { kind: SpanKind.PRODUCER, attributes: message.attributes };
   const started = startSpan(spanName(message), options, context.active());
   const own = trace.getSpanContext(started)!;
-  // A job added by a handler is only linked to the current trace. Otherwise, a job that keeps
-  // re-adding itself would produce an endless trace.
+  // A job that is added from inside a job handler links to the current trace instead of continuing
+  // it. Otherwise, a job that keeps re-adding itself would produce an endless trace.
   const isLinked = started.getValue(inJobKey) === true;
   if (isSpanContextValid(own)) message.trace = { ...formatTrace(own), isLinked };
   return started;

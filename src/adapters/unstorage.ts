@@ -42,8 +42,8 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
   const watches = new Set<AbortController>();
   const getInstance = async (): Promise<Boat> => {
     if (options.boat !== undefined) return options.boat;
-    // Frameworks add their own options, which `connect` would reject, so only known options are
-    // passed on.
+    // Pass on only the known options. Frameworks add options of their own, and `connect` would
+    // reject those.
     const { nodes, secretFile, secret, timeoutMs } = options;
     const known: Record<keyof ConnectOptions, unknown> = { nodes, secretFile, secret, timeoutMs };
     opened ??= connect(known as ConnectOptions);
@@ -108,8 +108,8 @@ export function boatDriver(options: DriverOptions = {}): BoatDriver {
 export { boatDriver as default };
 
 /**
- * Returns the store's current revision. It lists an empty range, which a named key can read without
- * any permissions.
+ * Returns the store's current revision by listing an empty range. Listing an empty range requires
+ * no permissions, so this works with any credential.
  */
 const currentRevision = async (boat: Boat): Promise<number> =>
   (await boat.list({ from: "\0", to: "\0" }, { limit: 1, keysOnly: true })).revision;

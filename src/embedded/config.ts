@@ -174,8 +174,8 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
 }
 
 /**
- * Returns the ID of the node whose files are in the folder, or 1 if there is none. With a fixed
- * default of 1, a folder that belongs to node 2 would look empty.
+ * Returns the ID of the node whose files are in the folder, or 1 if the folder has no node files.
+ * Always defaulting to 1 would make a folder that belongs to node 2 look empty.
  */
 function idInFolder(folder: string, refuse: Refuse): NodeId {
   const [first = nodeId(1), ...others] = nodesInFolder(listFolder(folder));
@@ -193,8 +193,8 @@ const bindTo = (own: Address): Address =>
   isLoopback(own.host) || /^[\d.]+$|:/.test(own.host) ? own : { ...own, host: "::" };
 
 /**
- * Rejects a wildcard as the advertised address. That address is written to the log when the first
- * other node joins, so it must be reachable.
+ * Rejects a wildcard such as `0.0.0.0` as the advertised address. When a second node joins, the
+ * address is written to the Raft log, and other nodes must be able to reach it.
  */
 function checkReachable({ advertise }: NodeConfig, refuse: Refuse): void {
   if (!isWildcard(advertise.host)) return;
@@ -203,8 +203,9 @@ function checkReachable({ advertise }: NodeConfig, refuse: Refuse): void {
 }
 
 /**
- * Validates the secret. A node with a port must have one unless `insecure` is set, so that it never
- * runs unprotected by accident, for example because the secret file was lost.
+ * Validates the secret. A node that opens a port must have a secret unless `insecure` is set. This
+ * prevents the node from running unprotected by accident, for example after the secret file was
+ * lost.
  */
 function checkSecret(
   { insecure = false }: Settings,

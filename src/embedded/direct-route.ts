@@ -35,8 +35,9 @@ import { streamBudgets, unusedStreams } from "../protocol/stream/streams.ts";
 export type DirectAccess = { readonly node: Endpoint; readonly counters: SharedArrayBuffer };
 
 /**
- * A batch of messages as posted between threads. A short batch is a string with one character per
- * byte, which the runtimes deliver in half the time of an object containing a buffer.
+ * A batch of messages as posted between threads. A short batch is encoded as a string with one
+ * character per byte, because runtimes deliver a string twice as fast as an object that contains a
+ * buffer.
  */
 export type Batch = string | { readonly kind: "batch"; readonly buffer: ArrayBuffer };
 
@@ -131,8 +132,9 @@ class Link {
 }
 
 /**
- * The host in the address of a direct client, whose port is the client's number. It cannot collide
- * with a network client, because the source address of a datagram is always numeric.
+ * The host name in the addresses of in-process clients. The port of such an address is the client's
+ * number. These addresses cannot collide with those of network clients, whose host is always a
+ * numeric IP address.
  */
 const ownHost = "localhost";
 const ownClient: Sender = { cluster: 0, node: 0, incarnation: 0, role: "operator" };
@@ -143,8 +145,8 @@ export class DirectServer {
   readonly #link: Link;
   #socket: Parameters<OpenDirectRoute>[0] | null = null;
   /**
-   * The source address of the last request. The object is reused because responses are only batched
-   * into one message if their addresses are the same object.
+   * The source address of the last request. The object is reused so that responses can be batched
+   * into one message, which requires them to share the same address object.
    */
   #lastSource: Address = { host: ownHost, port: 0 };
 
@@ -182,8 +184,8 @@ type Connection = {
   readonly link: Link;
   readonly sender: Sender;
   /**
-   * The node's addresses, or null if it has no port and so answers at every address (see
-   * thread-network.ts).
+   * The node's addresses, or null if the node has no port. A node without a port receives every
+   * datagram, whatever its destination address (see thread-network.ts).
    */
   readonly addresses: readonly Address[] | null;
 };

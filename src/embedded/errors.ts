@@ -53,8 +53,8 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
   if (typeof suggestion === "string") return [withOptionNames(suggestion)];
   if ("embedded" in suggestion) return [suggestion.embedded];
   const { purpose, command, dataFiles = [], args = [], flags = [] } = suggestion;
-  // These commands need a local cluster's supervisor, which an embedded node does not have, so they
-  // are dropped or reworded.
+  // `cluster down`, `cluster replace` and `cluster restart` need the supervisor of a local cluster.
+  // An embedded node has no supervisor, so these suggestions are dropped or reworded.
   if (command === "cluster down") return [];
   if (command.startsWith("cluster replace ")) {
     const how = "open an empty folder with a new `id`, `join`, and this node's id as `replaces`";

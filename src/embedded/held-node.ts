@@ -1,8 +1,7 @@
 /**
  * Runs the node for a data folder that this thread has locked. The node is restarted if another
- * client of the shared node supplies options that it does not have yet (see
- * sharing/folder-settings.ts). The locks are held throughout, so no other process can take the
- * folder during a restart.
+ * client of the shared node supplies new options (see sharing/folder-settings.ts). The locks stay
+ * held during a restart, so no other process can take over the folder.
  *
  *     starting ──▶ serving ◀──▶ restarting      any state ──▶ stopping
  */
@@ -86,8 +85,9 @@ export class HeldNode {
     const former = this.run.settings;
     const formerTuning = this.#tuning;
     this.#tuning = this.#withRoomForStore(mergeTuning(formerTuning, tuning));
-    // Only accept network options if the application passed `shared`. Otherwise it would not expect
-    // another program to open a port on its node.
+    // Accept another client's network options only if this application passed `shared`. An
+    // application that did not opt in to sharing would not expect another program to open a port on
+    // its node.
     const mayAddNetwork = this.#task.isShared === true && !hasNetworkSettings(former);
     const settings = this.#withTuning({ ...former, ...(mayAddNetwork && network) });
     if (isDeepStrictEqual(settings, former)) return false;
@@ -109,8 +109,9 @@ export class HeldNode {
   }
 
   /**
-   * Drops `memoryBytes` from the options if it would leave the store nearly full. A script that
-   * passes a small value must not push a running application's store over its quota.
+   * Drops `memoryBytes` from the options if the resulting quota would leave the store nearly full.
+   * A script that opens the folder with a small value must not push a running application's store
+   * over its quota.
    */
   #withRoomForStore(tuning: Tuning): Tuning {
     const { memoryBytes, ...others } = tuning;

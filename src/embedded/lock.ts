@@ -1,9 +1,9 @@
 /**
  * Locks the journal of an embedded node (see platform/locks/journal-lock.ts).
  *
- * An earlier release does not know about this lock and may be running on the same folder. The node
- * therefore only opens a journal that such a release would reject: one that is sealed or has a
- * raised feature level. The node seals every new journal.
+ * An earlier release does not know about this lock and may be running on the same folder. To be
+ * safe, the node only opens journals that such a release would reject, namely journals with a seal
+ * file or a raised feature level. The node adds a seal file to every new journal.
  */
 
 import { dataFlag } from "../base/data-flag.ts";
@@ -70,14 +70,15 @@ export async function lockEmbeddedJournal(
 }
 
 /**
- * How long to wait for the serving process to identify itself. After that, the error only describes
- * the lock.
+ * How long to wait for the process that holds the folder to identify itself. If it does not, the
+ * error message describes only the lock.
  */
 const helloMs = 2000;
 
 /**
- * Builds the "folder is locked" error for a caller that did not pass `shared`, saying which process
- * has the folder. It never suggests using another folder, because that would split the data.
+ * Builds the "folder is locked" error for a caller that did not pass `shared`. The message names
+ * the process that holds the folder. It never suggests using another folder, because the
+ * application's data would then be split between two folders.
  */
 export async function explainHeld(error: FolderHeldError, place: Place): Promise<OperatorError> {
   const signal = AbortSignal.timeout(helloMs);

@@ -7,7 +7,10 @@ import type { Batch, DirectAccess } from "./direct-route.ts";
 import type { Settings } from "./options.ts";
 import type { NetworkSettings, Tuning } from "./sharing/folder-settings.ts";
 
-/** The job given to a node's thread: the function that the application called, and its options. */
+/**
+ * The task for a node's thread: the name of the function that the application called, and the
+ * options of that call.
+ */
 export type Task = {
   readonly call: "open" | "acceptCopiedData";
   readonly settings: Settings;
@@ -20,8 +23,8 @@ export type Task = {
   /** During a takeover, the tuning options that the node had in the previous serving process. */
   readonly lastTuning?: Tuning;
   /**
-   * Whether the serving process must check or restore the store first. If so, other callers of
-   * `open` wait until the "admit-openers" message.
+   * True if the store must be checked or restored before it is used. Other callers of `open` then
+   * wait until the node's thread receives the "admit-openers" message.
    */
   readonly awaitsRestore?: boolean;
 };
@@ -63,8 +66,8 @@ export type Welcome = {
 };
 
 /**
- * The result of opening with `shared` when another caller is already running the node. `access` is
- * derived from this caller's options alone.
+ * The result of opening a folder with `shared` when another caller is already running the node.
+ * `access` reflects only this caller's own options, which may differ from the running node's.
  */
 export type Held = {
   readonly kind: "held";

@@ -19,8 +19,8 @@ import type { LogEntry, OpenOptions } from "./options.ts";
 export type Listeners = Pick<OpenOptions, "log" | "signal">;
 
 /**
- * The node behind an embedded client. It runs in a thread of this process, or of another process
- * that serves the shared folder (see sharing/shared-node.ts).
+ * The node behind an embedded client. The node runs in a worker thread, either in this process or
+ * in another process that shares the data folder (see sharing/shared-node.ts).
  */
 export type RunningNode = {
   /**
@@ -33,8 +33,8 @@ export type RunningNode = {
    */
   readonly admitOpeners: () => void;
   /**
-   * Waits for `lastWork`, then stops the node, which first transfers leadership if it is the
-   * leader. Resolves once the node has stopped, and never rejects.
+   * Waits for `lastWork` and then stops the node. A leader transfers its leadership first. Resolves
+   * once the node has stopped, and never rejects.
    */
   readonly stop: (lastWork?: Promise<void>) => Promise<void>;
 };
@@ -59,8 +59,8 @@ export class NodeThread implements RunningNode {
   readonly #exited = deferred<void>();
   #isReady = false;
   /**
-   * Why the thread is exiting: a failure, null for a clean stop, or undefined if no reason has been
-   * reported yet.
+   * The reason why the thread is exiting: a failure, null for a clean stop, or undefined if no
+   * reason has been reported yet.
    */
   #failure: Failure | null | undefined;
 
@@ -68,9 +68,9 @@ export class NodeThread implements RunningNode {
     this.#clients = clients;
     this.#folder = task.settings.data;
     this.#listeners = listeners;
-    // Do not pass on the application's Node.js flags, which could load its instrumentation or
-    // change how the worker's code is parsed. Also drop WATCH_REPORT_DEPENDENCIES, which
-    // `node --watch` sets and which makes the runtime post its own messages from every thread.
+    // Do not pass on NODE_OPTIONS, because the application's flags could load instrumentation or
+    // change how the worker's code is parsed. Also drop WATCH_REPORT_DEPENDENCIES. `node --watch`
+    // sets this variable to make the runtime post its own messages from every thread.
     const { NODE_OPTIONS: _, WATCH_REPORT_DEPENDENCIES: __, ...env } = process.env;
     // Without this limit, the young generation alone would grow to 48 MiB on Node.js. The `smol`
     // option has a similar effect on Bun.
@@ -167,8 +167,8 @@ export class NodeThread implements RunningNode {
   }
 
   /**
-   * Records why the node stopped and terminates the thread, which a pending join request could
-   * otherwise keep alive.
+   * Records why the node stopped, and terminates the thread. A pending join request could otherwise
+   * keep the thread alive.
    */
   #end(failure: Failure | null): void {
     if (this.#failure === undefined) this.#failure = failure;
@@ -176,8 +176,8 @@ export class NodeThread implements RunningNode {
   }
 
   /**
-   * Handles the thread's exit. A failure is only reported to the application at this point, so that
-   * it can reopen the folder immediately.
+   * Handles the thread's exit. A failure is not reported until this point, so that the application
+   * can reopen the folder as soon as it learns of the failure.
    */
   #onExit(): void {
     const unexplained = describeFailure(new Error("the node's thread has exited"));

@@ -25,9 +25,9 @@ export type OpenOptions = {
    */
   readonly data: string;
   /**
-   * Allows the folder to be opened more than once, from this process or from others. If it is
-   * already open, the client uses the running node, and takes over running it when its current
-   * owner exits or closes it.
+   * Allows the data folder to be opened more than once, from this process or from others. If the
+   * folder is already open, the client uses the node that is already running. When the process that
+   * runs the node exits or closes its client, one of the remaining clients takes over.
    *
    * Defaults to false, in which case `open` fails with `folder-locked` if the folder is in use.
    */
@@ -88,9 +88,9 @@ export type OpenOptions = {
    */
   readonly repair?: boolean;
   /**
-   * How much memory the node may add to the process, in bytes. It also determines the store's
-   * quota. Defaults to a quarter of the container's memory limit or the machine's memory. The
-   * minimum is 128 MiB.
+   * The amount of memory, in bytes, that the node may use on top of the application's own. This
+   * also determines the store's quota. Defaults to a quarter of the container's memory limit or the
+   * machine's memory. The minimum is 128 MiB.
    */
   readonly memoryBytes?: number;
   /**
@@ -100,17 +100,17 @@ export type OpenOptions = {
    */
   readonly backup?: string;
   /**
-   * The backup retention period in milliseconds, at least 1000. Backup files are deleted once they
-   * are no longer needed to restore to any time within this period. By default, all files are kept.
-   * Requires `backup`.
+   * The backup retention period in milliseconds, at least 1000. The store can be restored to any
+   * time within this period, and backup files that are not needed for that are deleted. By default,
+   * all files are kept. Requires `backup`.
    */
   readonly backupKeepMs?: number;
   /**
-   * Restores from `backup` on startup if the store is empty. When `open` resolves, the store
-   * contains the backup's data, if there is a backup yet.
+   * Restores from `backup` on startup if the store is empty. If a backup exists, the store contains
+   * its data by the time `open` resolves.
    *
-   * If the folder holds a different store, it is replaced only if it has no keys. Otherwise `open`
-   * fails. Requires `backup`. Defaults to false.
+   * The data folder may hold a different store than the backup does. If that store has no keys, it
+   * is replaced. If it has keys, `open` fails. Requires `backup`. Defaults to false.
    */
   readonly restoreIfEmpty?: boolean;
   /** Interval between the leader's heartbeats, in milliseconds. Defaults to 60. */
@@ -199,8 +199,8 @@ export function toSettings(options: OpenOptions, call: string): Settings {
 }
 
 /**
- * Prepares the secret file for use by the node's threads. If it is a pipe, it can only be read
- * once, so this thread reads it and passes the content on.
+ * Prepares the secret file for use by the node's threads. A pipe can only be read once, so if the
+ * file is a pipe, this thread reads it and passes the content on.
  */
 function prepareSecretFile(path: string): string {
   try {

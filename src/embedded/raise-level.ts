@@ -1,6 +1,6 @@
 /**
- * Raises the feature level of a data folder written by an earlier release, if its node is the only
- * member of its cluster.
+ * Raises the feature level of a data folder that was written by an earlier release. This applies
+ * only to single-node clusters.
  *
  * The folder's lock proves that no other node is running. However, a client of the shared node may
  * be running an earlier release, and could not take over the node at a higher level. The level is
@@ -42,9 +42,9 @@ type Parts = {
 };
 
 /**
- * Raises the feature level. Resolves once the level has been raised, or a warning has been logged
- * that says why it was not. If a client is holding it back, the wait continues in the background
- * for as long as the thread runs.
+ * Raises the feature level. Resolves once the level has been raised, or after logging a warning
+ * that explains why it was not. If a client from an earlier release is connected, this keeps
+ * waiting in the background and raises the level after that client exits.
  */
 export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise<void> {
   const decided = deferred<void>();

@@ -11,8 +11,9 @@ export function startWorker(options: WorkerOptions): Worker {
 }
 
 /**
- * Returns the worker's code from the built package. This is the fallback in a bundle, which has no
- * worker.ts, but does include the built code if it existed at bundling time.
+ * Returns the worker's code from the built package. This is the fallback for bundled applications,
+ * where worker.ts does not exist. A bundle includes the code only if the package was built before
+ * bundling.
  */
 function builtProgram(): string {
   try {

@@ -1,10 +1,10 @@
 /**
- * Carries datagrams between a node that has no port and the other clients of that shared node (see
+ * Carries datagrams between a shared node that has no network port and its other clients (see
  * sharing/). A *link* sends batches of datagrams through the data folder's socket.
  *
- * Both sides run their usual code on top of it, including channels, sessions and retries, so when
- * another process takes over the node, the clients only need a new link. Clients in the node's own
- * process use direct-route.ts instead.
+ * Both sides run their usual code on top of the link, including channels, sessions and retries.
+ * When another process takes over the node, the clients therefore only need a new link. Clients in
+ * the node's own process use direct-route.ts instead.
  *
  * A batch holds the datagrams of one `send` call. Each datagram is: client port (u16), length
  * (u32), bytes.
@@ -102,8 +102,9 @@ export class NodeNetwork {
 }
 
 /**
- * The clients' side of a link. Datagrams go to the node whatever their destination address, because
- * the node's log may still contain an address from when it had a port.
+ * The clients' side of a link. Every datagram goes to the node, whatever its destination address.
+ * This is needed because the Raft log may still contain an address from a time when the node had a
+ * network port.
  */
 export class ClientNetwork {
   /**

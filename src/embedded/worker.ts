@@ -64,8 +64,8 @@ async function runNode(
 ): Promise<void> {
   const { backup = null, cluster: expected = null } = task;
   const hasPort = config.listen.port !== 0;
-  // A takeover must not replace the store that the clients know with an empty one, so the node's
-  // files must still exist.
+  // On a takeover, check that the node's files still exist. Otherwise the node would start with an
+  // empty store in place of the one that the clients have been using.
   if (expected !== null && !nodesInFolder(listFolder(config.dataFolder)).includes(config.id))
     throw folderLostError(config.dataFolder);
   const place = { folder: config.dataFolder, node: config.id };

@@ -38,9 +38,9 @@ export function checkValue(
 }
 
 /**
- * @internal Throws a BoatError unless the value is an object that has only the listed fields, since
- * an unknown field would be silently ignored. A value that is safe to ignore (see `isIgnorable`)
- * only causes a warning.
+ * @internal Throws a BoatError unless the value is an object with only the listed fields. Without
+ * this check, an unknown field would be silently ignored. A value that is safe to ignore (see
+ * `isIgnorable`) only causes a warning.
  */
 export function checkFields(
   value: object,
@@ -65,9 +65,9 @@ export function checkFields(
 }
 
 /**
- * Returns whether a call still produces the right result if this object is ignored, as with the
- * signal in `get(key, signal)`. A Date, Map or Promise is not safe to ignore, because the caller
- * meant it to carry options.
+ * Returns whether an object that was passed in place of the options is safe to ignore. For example,
+ * `get(key, signal)` still returns the right result if the signal is ignored. A Date, Map or
+ * Promise is not safe to ignore, because the caller probably meant it to carry options.
  */
 function isIgnorable(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return false;

@@ -75,8 +75,8 @@ import * as writes from "./writes.ts";
 const defaultTimeoutMs = 5000;
 
 /**
- * Describes a client that is derived from the root client: either a namespace, or a view that pins
- * all of a recipe's requests to one store.
+ * Describes how a client is derived from the root client. A derived client is either a namespace,
+ * or a view that sends all of its requests to the same store and fails if that store is replaced.
  */
 type Origin = { readonly root: Boat; readonly prefix: string; readonly pin?: StorePin };
 
@@ -154,8 +154,8 @@ export class Boat {
     const client = await Client.open(target);
     client.onStoreReplaced(() => warn("store-replaced", explainNewStore(client.store)));
     const deadline = addMs(client.now, timeoutMs);
-    // A status reply lists all members. Asking for it now lets the client continue if the nodes
-    // that it was configured with fail later.
+    // Request each node's status now, because the reply lists all cluster members. The client can
+    // then keep working even if its configured nodes fail later.
     for (const { address } of target.nodes)
       void client.submitToNode({ address, deadline, query: { kind: "status" } });
     return new Boat(new Calls(client, target, timeoutMs, hint));
@@ -296,8 +296,8 @@ export class Boat {
   }
 
   /**
-   * Returns the current time, in milliseconds, of a clock key: a key that the `schedule` and `take`
-   * transaction steps use as their `clock`.
+   * Returns the current time of a clock key, in milliseconds. A clock key is a key that is passed
+   * as `clock` to the `schedule` and `take` transaction steps.
    */
   readClock(key: string, options: CallOptions = {}): Promise<number> {
     return reads.readClock(this.#requests, key, options);
@@ -342,8 +342,8 @@ export class Boat {
   }
 
   /**
-   * Checks a sliding-window rate limit. The call is allowed and counted unless `limit` calls with
-   * this name were already counted in the last `windowMs`. Pass `cost: 0` to check whether a call
+   * Checks a sliding-window rate limit. If fewer than `limit` calls with this name were counted in
+   * the last `windowMs`, the call is allowed and counted. Pass `cost: 0` to check whether a call
    * would be allowed without counting it. Requires feature level 2.
    */
   rateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
@@ -359,8 +359,8 @@ export class Boat {
   }
 
   /**
-   * Resets a rate limit by clearing the calls counted in all its windows. Returns whether there
-   * were any.
+   * Resets a rate limit by clearing the calls counted in all its windows. Returns true if any calls
+   * were cleared.
    */
   resetRateLimit(name: string, options: CallOptions = {}): Promise<boolean> {
     return resetRateLimit(this.#host, name, options);
@@ -395,9 +395,9 @@ export class Boat {
    */
   lock(name: string, options?: LockOptions): Promise<Lock>;
   /**
-   * Acquires the lock, runs `work`, releases the lock and returns the result. Throws a
-   * LockLostError if the lock was lost before `work` finished, in which case another client may
-   * have done the same work.
+   * Acquires the lock, runs the `work` callback, releases the lock, and returns the callback's
+   * result. Throws a LockLostError if the lock was lost before the callback finished. In that case,
+   * another client may have done the same work.
    */
   lock<T>(name: string, work: (held: Held) => T | Promise<T>): Promise<T>;
   lock<T>(name: string, options: LockOptions, work: (held: Held) => T | Promise<T>): Promise<T>;
@@ -429,9 +429,9 @@ export class Boat {
   }
 
   /**
-   * Joins a leader election and runs `work` once this process is elected. It behaves like `lock`,
-   * but is meant for a task that one process performs for as long as it lives. In the meantime,
-   * `leader` returns this `candidate`.
+   * Joins a leader election and runs `work` once this process is elected. This behaves like `lock`,
+   * but is meant for long-running tasks that the elected process performs until it exits. While
+   * this process is the leader, `leader` returns its `candidate`.
    */
   elect<T>(
     name: string,
@@ -538,16 +538,17 @@ export class Boat {
 
   /**
    * Returns metrics for the embedded node, the queues and the backup, in the Prometheus text format
-   * of `/metrics`. For a client from `connect`, the metrics cover all nodes. Nodes that do not
-   * respond are omitted.
+   * of `/metrics`. If the client was created by `connect`, the metrics cover all nodes. Nodes that
+   * do not respond are omitted.
    */
   metrics(options: CallOptions = {}): Promise<string> {
     return this.#monitor.metrics(options);
   }
 
   /**
-   * Runs the `/readyz` or `/livez` health checks on the embedded node, or on all nodes for a client
-   * from `connect`. An unhealthy node is reported in the result and does not make the call throw.
+   * Runs the `/readyz` or `/livez` health checks on the embedded node, or on all nodes if the
+   * client was created by `connect`. An unhealthy node is reported in the result and does not make
+   * the call throw.
    */
   health(options: HealthOptions = {}): Promise<Health> {
     return this.#monitor.health(options);
@@ -564,14 +565,15 @@ export class Boat {
   /**
    * Shuts the client down gracefully. `await using` does the same.
    *
-   * It lets running jobs finish, aborts and waits for work that runs under this client's locks,
-   * releases its locks and leases, and then closes the client. Keys written with `ttlMs` are kept.
-   * An embedded node transfers its leadership and stops.
+   * This lets running jobs finish. It then aborts the callbacks that are running under this
+   * client's locks, waits for them to return, releases all locks and leases, and closes the client.
+   * Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
    *
    * When called with options, it returns the jobs that it had to abort. Those jobs will run again.
    */
   dispose<Outcome extends { cutJobs: CutJob[] }>(options: DisposeOptions): Promise<Outcome>;
-  // The type parameter above keeps `async () => {}` a valid test double for both overloads.
+  // The overload above is generic only so that tests can still mock `dispose` with
+  // `async () => {}`, which must type-check against both overloads.
   dispose(): Promise<void>;
   async dispose(options?: DisposeOptions): Promise<unknown> {
     const resultOf = (cutJobs: CutJob[]) => (options === undefined ? undefined : { cutJobs });

@@ -56,8 +56,8 @@ type SendOptions = {
   readonly retryOf?: RequestId | null;
   readonly pin?: StorePin | undefined;
   /**
-   * Tells `settle` whether a reply means that the call took effect. By default, it does if the
-   * store executed the write.
+   * Tells `settle` whether a reply means that the call took effect. By default, any write that the
+   * store executed counts as having taken effect.
    */
   readonly isApplied?: IsApplied;
 };
@@ -72,8 +72,8 @@ export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable"
 export type Requests = Pick<Calls, "read" | "send"> & {
   readonly supports?: Calls["supports"] | undefined;
   /**
-   * True if keys get a namespace prefix, in which case a key that starts with `queue/` does not
-   * belong to a queue.
+   * True if keys get a namespace prefix. Inside a namespace, a key that starts with `queue/` is an
+   * ordinary key and does not belong to a queue.
    */
   readonly isNamespaced?: boolean;
 };
@@ -100,8 +100,8 @@ export class Calls {
   readonly #target: ClientTarget;
   readonly #closed = new AbortController();
   /**
-   * Pending while the most recently created watch fetches its start revision. Writes issued in the
-   * meantime wait for it, so that the watch is guaranteed to report them.
+   * A promise that is pending while the newest watch fetches its start revision. Writes wait for
+   * this promise, so that the watch is guaranteed to report them.
    */
   #startingWatch: Promise<unknown> | null = null;
 
@@ -140,8 +140,8 @@ export class Calls {
   }
 
   /**
-   * Returns the timeout for the first request of a lock, mirror or worker. It is unlimited while an
-   * embedded node is still waiting for its peers to start.
+   * Returns the timeout for the first request of a lock, mirror or worker. There is no timeout
+   * while an embedded node is still waiting for its peers to start.
    */
   readonly startTimeoutMs = (): number =>
     this.#start?.join() === true ? Number.POSITIVE_INFINITY : this.timeoutMs;
@@ -161,7 +161,7 @@ export class Calls {
 
   /**
    * Throws if the client was closed because its embedded node failed. Iterators call this when they
-   * finish, since a deliberate close should end them without an error.
+   * finish, so that a node failure surfaces as an error while a deliberate close does not.
    */
   throwIfFailed(): void {
     if (this.closed.reason instanceof BoatError) throw closedError(this.closed);
@@ -177,8 +177,8 @@ export class Calls {
   }
 
   /**
-   * Returns the target with the nodes that the client currently knows about. The nodes that it was
-   * configured with may have left the cluster.
+   * Returns the client's connection settings, updated with the nodes that the client currently
+   * knows about. The originally configured nodes may have left the cluster.
    */
   currentTarget(): ClientTarget {
     return { ...this.#target, nodes: this.client.report() };
@@ -269,8 +269,8 @@ export class Calls {
   }
 
   /**
-   * Adds the embedded node's data folder to the CLI commands in a failure's advice, because the CLI
-   * can find such a node only through its folder.
+   * Adds the embedded node's data folder to the CLI commands that a failure suggests. The CLI needs
+   * the folder to find an embedded node.
    */
   #withFolder(failure: Failed["failure"]): Failed["failure"] {
     if (this.#node === null || failure.advice === undefined) return failure;
@@ -317,8 +317,8 @@ export class Calls {
 }
 
 /**
- * Converts a reply to the result of `settle`. `succeeded` is non-enumerable because applications
- * compare the result with `{ applied }`.
+ * Converts a reply to the result of `settle`. `succeeded` is non-enumerable, so that the result is
+ * still deeply equal to `{ applied }`, which applications compare it with.
  */
 function settledBy(reply: Reply, isApplied: IsApplied): SettledOutcome {
   const outcome = { applied: isApplied(reply) };

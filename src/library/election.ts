@@ -50,8 +50,8 @@ export function observe(
     [calls.closed, options.signal],
     () => calls.throwIfFailed(),
   );
-  // A generator queues `return` and `throw` behind a pending `next`, which would wait until the
-  // leader changes. Aborting first unblocks it.
+  // A generator does not process `return` or `throw` until a pending `next` has finished, and
+  // `next` waits until the leader changes. Abort first, so that `next` finishes immediately.
   const finish = generator.return.bind(generator);
   const fail = generator.throw.bind(generator);
   generator.return = (value) => {
@@ -97,8 +97,8 @@ async function* leaders(
   yield candidateOf(queue.first);
   while (!signal.aborted) {
     yield* changesOfLeader(calls, queue, signal);
-    // The changes were compacted or the store was replaced, so the best we can do is report the
-    // current leader.
+    // The watch cannot continue, because the history was compacted or the store was replaced. The
+    // best we can do is report the current leader.
     const known = queue.first;
     queue = await readQueueAgain(calls, name, signal);
     const leader = candidateOf(queue.first);
@@ -107,8 +107,8 @@ async function* leaders(
 }
 
 /**
- * Yields each new leader. Returns if the next changes were compacted, the store was replaced, or
- * the signal is aborted.
+ * Yields each new leader. Ends when the signal is aborted, the store is replaced, or the history
+ * that the watch needs has been compacted.
  */
 async function* changesOfLeader(
   calls: Calls,

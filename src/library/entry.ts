@@ -33,8 +33,8 @@ export type Entry = {
    * When the key was last written, in Unix milliseconds. Absent in `txn` results and for writes
    * made below feature level 3.
    *
-   * The store rounds timestamps down as they age. The field is therefore non-enumerable, so that
-   * two reads of the same entry still compare equal.
+   * The store rounds older timestamps down, so this value can change between reads. The field is
+   * non-enumerable, so that two reads of the same entry still compare equal.
    */
   readonly changedAt?: number;
   /** The value as raw bytes. */
@@ -61,7 +61,10 @@ export type Listed<Item = Entry> = Item[] & {
    * later changes.
    */
   readonly revision: number;
-  /** True if the range has more keys than the limit or this page allowed. */
+  /**
+   * True if more keys remain in the range, because the result was cut off by `limit` or the page
+   * size.
+   */
   readonly hasMore: boolean;
 };
 
@@ -88,8 +91,8 @@ export function encodeKey(key: string): string {
 }
 
 /**
- * @internal Returns whether the string takes more than `bytesMax` bytes in UTF-8. It encodes the
- * string only if the length alone does not decide.
+ * @internal Returns whether the string is longer than `bytesMax` bytes in UTF-8. To save time, the
+ * string is only encoded if a check of `text.length` is inconclusive.
  */
 export function isLongerThan(text: string, bytesMax: number): boolean {
   if (typeof text !== "string" || 3 * text.length <= bytesMax) return false;

@@ -1,9 +1,10 @@
 /**
- * Records which stores have been verified to contain a backup target's data, so that the
- * application can still start while that target is down.
+ * Remembers which stores have passed the `restoreIfEmpty` check, which verifies that a store
+ * contains the data of a backup target. An application whose store has passed can start even while
+ * the target is down.
  *
- * Each record is the name of an empty file, so any process that opens the folder can add one
- * without holding the folder's locks.
+ * Each result is recorded in the name of an empty file, so any process that opens the data folder
+ * can add a record without holding the folder's locks.
  */
 import { createHash } from "node:crypto";
 import { existsSync, rmSync, writeFileSync } from "node:fs";
@@ -12,18 +13,18 @@ import { storeWord } from "../../backup/stores.ts";
 import type { StoreId } from "../../base/ids.ts";
 import { inheritOwner } from "../../platform/file-owner.ts";
 
-/** Releases that support this feature level or higher write these records. */
+/** The feature level of the first release that records which stores have been checked. */
 const firstRecordedLevel = 4;
 /**
- * A marker file that stands in for the records that an earlier release never wrote. It is removed
- * when the first real record is added.
+ * The name of a marker file for folders from an earlier release, which did not record checked
+ * stores. While the marker exists, every store counts as checked. It is removed when the first real
+ * record is added.
  */
 const earlierReleaseName = "backup.earlier.checked";
 
 /**
- * Adds the marker file if the folder was last used by a release that wrote no records. Such an
- * application could start while its backup target was down, and must still be able to after an
- * upgrade.
+ * Adds the marker file if the folder was last used by a release that did not record checked stores.
+ * Those releases could start while the backup target was down, and an upgrade must not break that.
  */
 export function noteEarlierRelease(folder: string, level: number): void {
   if (level < firstRecordedLevel) addRecord(join(folder, earlierReleaseName));
@@ -63,7 +64,7 @@ function addRecord(path: string): void {
     writeFileSync(path, "", { mode: 0o600, flag: "wx" });
     inheritOwner(path);
   } catch {
-    // The file already exists or cannot be written. If it is missing, the next start just needs the
-    // target to be reachable.
+    // The file already exists or cannot be written. A missing record is harmless: it only means
+    // that the backup target must be reachable at the next start.
   }
 }

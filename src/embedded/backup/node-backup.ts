@@ -29,11 +29,11 @@ const timing = {
   pollMs: 500,
   /** The delay before a failed backup restarts. */
   restartMs: 10_000,
-  /** An instance that is not the leader logs a warning when the backup lags by more than this. */
+  /** The backup lag above which an instance that is not the leader logs a warning. */
   lagWarningMs: 60_000,
   /**
-   * At shutdown, how long to wait for a leader to answer. `lastWriteMs` is how long to keep
-   * retrying requests to the backup target.
+   * Timeouts for the final backup at shutdown. `lastReadMs` limits the wait for a leader to
+   * respond, and `lastWriteMs` limits the retries of requests to the backup target.
    */
   lastReadMs: 1500,
   lastWriteMs: 10_000,
@@ -51,11 +51,13 @@ export type BackupSettings = {
 type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
 
 /**
- * Decides when an instance that is not running the backup should warn that the backup is lagging.
+ * Decides when to warn that the backup is lagging, on an instance that does not run the backup
+ * itself.
  *
- * A restarted node has no backup report at first, and its first report shows the age of the last
- * backup file, so the reported age alone would cause false alarms. Lag is instead measured from the
- * latest time that any report has covered, or from this instance's start if that is later.
+ * The backup age that the node reports would cause false alarms on its own. After a restart, the
+ * node has no report at first, and its first report shows the age of the last backup file. The
+ * alarm therefore tracks the latest time at which the backup is known to have been current, and
+ * measures the lag from then. It never measures from before this instance started.
  */
 export class LagAlarm {
   #coveredUntil: number;
@@ -88,7 +90,7 @@ export class NodeBackup {
   #supervised = Promise.resolve();
   #stopped: Promise<void> | null = null;
   #run: Run | null = null;
-  /** Why and when the last backup run failed, or null. */
+  /** The error message and the time of the last backup failure, or null. */
   #ended: { readonly message: string; readonly at: number } | null = null;
 
   private constructor(node: OwnNode, settings: BackupSettings) {
@@ -212,8 +214,8 @@ export class NodeBackup {
     const stop = async (): Promise<void> => {
       reading.abort();
       this.#node.client.timeOutAll();
-      // Changes that were read but not saved yet can be read again later, so abort immediately. If
-      // the node has failed they cannot, so allow time to save them.
+      // Normally, abort the writes immediately, because unsaved changes can be read from the node
+      // again later. A failed node cannot be read again, so in that case allow time to save them.
       const timer = setTimeout(() => writing.abort(), this.#hasNodeFailed ? timing.lastWriteMs : 0);
       await ended;
       clearTimeout(timer);
@@ -258,8 +260,8 @@ export class NodeBackup {
     } catch (error) {
       if (!(error instanceof OperatorError) || !isClusterAway(error)) throw error;
       // The other instances have stopped, so there is no leader. Fall back to a stale read, which
-      // still returns only committed writes. If the backup is ahead of this node, it already has
-      // them all.
+      // still returns only committed writes. An `OlderStoreError` is ignored, because it means that
+      // the backup is ahead of this node and already contains all of the node's writes.
       await this.#create(this.#node.access(writing.signal, "stale"), target)
         .catchUp()
         .catch((failure) => {

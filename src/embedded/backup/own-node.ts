@@ -36,8 +36,8 @@ export class OwnNode {
   }
 
   /**
-   * Returns the options through which backup and restore code accesses the store. Once `signal` is
-   * aborted, that code throws the signal's reason.
+   * Returns the options that the backup and restore code needs to access the store. Once `signal`
+   * is aborted, operations that use these options throw the signal's reason.
    */
   access(signal: AbortSignal, consistency: ReadConsistency = "linearizable"): DestinationOptions {
     const { client } = this;

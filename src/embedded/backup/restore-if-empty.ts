@@ -1,10 +1,10 @@
 /**
- * Implements the `restoreIfEmpty` option: returns once the store contains the backup's data, or
- * throws. Whether it does is decided by comparing store IDs (see store-check.ts).
+ * Implements the `restoreIfEmpty` option, which makes sure that the store contains the backup's
+ * data and throws if that cannot be done. The check compares store IDs (see store-check.ts).
  *
- * If the node has a different store with no keys, the backup is restored over it. An interrupted
- * restore is finished. The instance whose node is the leader does this work while the other
- * instances wait.
+ * If the node's store is not the backed-up store and has no keys, the backup is restored over it.
+ * An interrupted restore is completed. The instance whose node is the leader performs the restore
+ * while the other instances wait.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { isClusterAway } from "../../backup/backup.ts";
@@ -33,15 +33,16 @@ const timing = {
   /** Timeout for a single read of the store's state. */
   readMs: 1000,
   /**
-   * If the store has been checked before, startup continues without the backup target after waiting
-   * this long for it.
+   * How long to wait for the backup target before starting without it. Applies only if the store
+   * passed the check on an earlier start.
    */
   optionalListMs: 5000,
   /** Interval between log messages about waiting or about a restore's progress. */
   reportMs: 10_000,
   /**
-   * An instance that is not the leader performs the restore if the store has not changed for this
-   * long. The leader may be a standalone node, which would never do it.
+   * If the store has not changed for this long, an instance that is not the leader performs the
+   * restore. This is needed because the leader may be a standalone node, and standalone nodes never
+   * start a restore.
    */
   takeOverMs: 15_000,
   /**
@@ -53,7 +54,9 @@ const timing = {
 
 const strayKeys = { readMax: 100, namedMax: 3 } as const;
 
-/** Error codes that mean that another instance started or finished a restore in the meantime. */
+/**
+ * Error codes indicating that another instance has started or finished a restore in the meantime.
+ */
 const raceCodes = ["cluster-not-empty", "store-replaced", "outcome-unknown", "outcome-expired"];
 
 type Context = {
@@ -71,10 +74,13 @@ type StoreState =
   /** The store contains the backup's data, or the target has no backup. */
   | { readonly kind: "ready" }
   | { readonly kind: "unknown"; readonly reason: string }
-  /** A different store that has no keys. `isUsed` is true if it had keys in the past. */
+  /**
+   * The store is not the backed-up store, and has no keys. `isUsed` is true if it had keys in the
+   * past.
+   */
   | { readonly kind: "empty"; readonly source: StoreId | undefined; readonly isUsed: boolean }
   | { readonly kind: "marked"; readonly source: StoreId | undefined }
-  /** A different store that has keys. `keys` holds the first of them. */
+  /** The store is not the backed-up store, and has keys. `keys` holds the first few. */
   | { readonly kind: "stray"; readonly lack: string; readonly keys: readonly string[] };
 
 export async function restoreIfEmpty(context: Context): Promise<void> {
@@ -122,8 +128,8 @@ const hasOnlyLocks = (keys: readonly string[]): boolean =>
   keys.length < strayKeys.readMax && keys.every(isLockEntry);
 
 /**
- * Compares the store with the backup target. It lists the target only once for each store that it
- * sees.
+ * Compares the node's store with the backup target. The target's contents are listed once and
+ * cached until the store ID changes.
  */
 class Examiner {
   readonly #context: Context;
@@ -178,8 +184,9 @@ class Examiner {
   }
 
   /**
-   * Returns whether this instance can start without a leader. An instance that already has its data
-   * may start before the others, even though its store may be behind the backup.
+   * Returns whether this instance can start while the cluster has no leader. An instance that
+   * already has the backed-up store may start before the other instances, even if its copy is
+   * behind the backup.
    */
   async #isReadyWithoutLeader(status: NodeStatus | null): Promise<boolean> {
     const identity = status?.identity ?? noIdentity;
@@ -208,11 +215,13 @@ class Examiner {
   }
 
   /**
-   * Lists the stores in the backup target that have ever had keys.
+   * Lists the stores in the backup target, except for stores that have never had any keys.
    *
-   * Returns an empty list if the target's folder is missing, as it is before the first backup. It
-   * also does so if the target is down and this store has been checked before, so that an outage of
-   * the target does not keep the application from starting.
+   * Returns an empty list in two cases:
+   *
+   * - The target's folder does not exist, which is normal before the first backup.
+   * - The target is down, and this store passed the check on an earlier start. An outage of the
+   *   target then does not keep the application from starting.
    */
   async #listSaved({ id }: StoreIdentity, isUsed: boolean): Promise<readonly Catalog[]> {
     if (this.#listing?.store === id) return this.#listing.saved;

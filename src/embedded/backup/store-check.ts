@@ -13,7 +13,7 @@ import { withoutUnchangedCopies } from "../../backup/unchanged-copies.ts";
 import { type Candidate, findOwnFiles, OtherStoreError } from "../../backup/writing/ownership.ts";
 
 /**
- * Returns the reason the store lacks the backup's data, or null if nothing is missing. `saved`
+ * Returns the reason why the store lacks the backup's data, or null if nothing is missing. `saved`
  * lists the backed-up stores that have keys.
  */
 export async function findLack(
@@ -36,10 +36,10 @@ export async function findLack(
 type Replaceable = Pick<Candidate, "identity" | "target"> & { readonly revision: number };
 
 /**
- * Returns the store that a later restore created to replace the given one, if any. This happens
- * when an old disk is put back into use.
+ * Returns the backed-up store that has replaced `store` through a later restore, if any. A node can
+ * end up with a replaced store when an old disk is put back into use.
  *
- * A restore that was never written to afterward, such as a test restore, does not count as a
+ * A restored store that was never written to, such as a test restore, does not count as a
  * replacement.
  */
 export async function findReplacement(
@@ -70,8 +70,9 @@ function findLaterStore(
   const own = saved.find(({ owner }) => owner.id === identity.id);
   const complete = saved.filter(({ fulls }) => fulls.length > 0);
   if (own !== undefined) return complete.find((child) => hasReplaced(child, own));
-  // The store has no backup files of its own, but may be the successor of a saved store. A later
-  // restore of the same parent can be recognized by its jump to a higher revision.
+  // The store has no backup files of its own, but it may have been restored from a backed-up store
+  // (its parent). Look for a later restore of the same parent. Each restore jumps to a higher
+  // revision, so a later restore has a higher revision than this store.
   const parent = saved.find((other) => isParentOf(identity, other));
   return complete.find(
     (other) =>

@@ -14,7 +14,10 @@ import { enter, findServingProcess, type Place } from "./greeting.ts";
 
 export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
   readonly id: Place["node"];
-  /** The machine that reaches the node through the folder's socket. Null if the node has a port. */
+  /**
+   * A `ClientMachine` whose sockets reach the node through the socket in the data folder. Null if
+   * the node has a network port.
+   */
   readonly machine: ClientMachine | null;
   /**
    * Describes the folder's state for error messages. It reflects the latest connection attempt,
@@ -42,10 +45,10 @@ const defaultGreetingMs = 5000;
 
 /**
  * Finds the embedded node of a data folder. Returns null if no application has ever used the
- * folder, or if a standalone node holds it now.
+ * folder, or if a standalone node currently holds it.
  *
- * If no application answers, the node is assumed to have no port. That is not an error, because the
- * folder may be changing owners, and some commands only need its files.
+ * It is not an error if no application responds, because the folder may be changing owners and some
+ * commands only need its files. In that case the node is assumed to have no network port.
  */
 export async function findFolderNode(
   folder: string,
@@ -84,8 +87,8 @@ export async function findFolderNode(
 }
 
 /**
- * Connects to the process that serves the folder, updating `visit` along the way. Returns null if
- * no process holds the folder or `signal` is aborted.
+ * Connects to the process that serves the folder, and records the folder's state in `visit` as the
+ * attempt progresses. Returns null if no process holds the folder or `signal` is aborted.
  */
 async function enterFolder(
   place: Place,
@@ -110,7 +113,7 @@ async function enterFolder(
 
 /**
  * Returns the IDs of the embedded nodes in a folder. An unreadable folder is treated as empty,
- * because the path is often just the flag's default value.
+ * because the path is often just the default value of `--data`.
  */
 function embeddedNodesIn(folder: string): readonly Place["node"][] {
   try {
@@ -121,8 +124,8 @@ function embeddedNodesIn(folder: string): readonly Place["node"][] {
 }
 
 /**
- * Returns a machine whose sockets reach the node through the folder's socket. Each one has its own
- * connection, which is opened on the first send.
+ * Returns a `ClientMachine` that reaches the node through the socket in the data folder. Each
+ * client socket gets its own connection, which is opened on the first send.
  */
 const folderMachine = (place: Place, visit: Visit): ClientMachine => ({
   ...realMachine,

@@ -1,6 +1,7 @@
 /**
- * The options that configure a folder's node, and so affect every process that opens the folder. An
- * option set by any one of them applies to the node, no matter which process runs it.
+ * The options that configure a folder's node, and so affect every process that opens the folder.
+ * Any of those processes can set such an option, and it applies no matter which process runs the
+ * node.
  */
 import type { OpenOptions, Settings } from "../options.ts";
 
@@ -33,8 +34,8 @@ export const tuningOf = (settings: Tuning): Tuning => given(settings, tuningName
 const timingOf = (settings: Tuning): Tuning => given(settings, ["heartbeatMs", "electionMs"]);
 
 /**
- * Merges two sets of tuning options by taking the larger memory limit and the slower timing, so the
- * order of the arguments does not matter.
+ * Merges two sets of tuning options. It picks the larger memory limit and the slower heartbeat and
+ * election timing, so the order of the arguments does not matter.
  */
 export function mergeTuning(one: Tuning, other: Tuning): Tuning {
   const difference = (name: keyof Tuning): number => (one[name] ?? 0) - (other[name] ?? 0);
@@ -44,7 +45,8 @@ export function mergeTuning(one: Tuning, other: Tuning): Tuning {
 }
 
 /**
- * Fills in the options that `own` leaves unset with their values from the previous serving process.
+ * Fills in the options that are unset in `own` from `last`, the options of the process that
+ * previously ran the node.
  */
 export function inheritTuning(own: Tuning, { last }: { readonly last: Tuning }): Tuning {
   const hasTiming = Object.keys(timingOf(own)).length > 0;

@@ -110,9 +110,9 @@ export type ServingProcess = {
 type NoServingProcess = { readonly kind: "free" | "unshared" };
 
 /**
- * Number of closed connections after which the folder counts as unshared. A process that does not
- * share closes every connection, whereas a process that is exiting closes only one, so it is worth
- * retrying.
+ * The number of closed connections after which we conclude that the folder is not shared. One is
+ * not enough, because a process that shares the folder also closes a connection when it exits. A
+ * process that does not share the folder closes every connection.
  */
 const attemptsMax = 3;
 
@@ -150,7 +150,7 @@ async function connectWhenReady(place: Place, signal: AbortSignal) {
   return "free";
 }
 
-/** Sleeps in real time, even if a test runner has installed fake timers. */
+/** Sleeps on the system clock, so it works even if a test runner has installed fake timers. */
 export const pause = (ms: number): Promise<void> =>
   new Promise((resolve) => systemClock.scheduleAt(addMs(systemClock.now(), ms), resolve));
 

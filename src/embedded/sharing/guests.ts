@@ -37,11 +37,14 @@ export class Guests {
    */
   readonly #welcomed = new Map<Frames, Opener | null>();
   /**
-   * Maps each backup location that the serving process does not write to itself to the guest that
-   * runs that backup.
+   * The guest that is responsible for each backup location. Locations that the serving process
+   * writes to itself are not included.
    */
   readonly #backupMakers = new Map<string, Frames>();
-  /** Serializes the welcomes, because a guest's options can cause the node to restart. */
+  /**
+   * The most recently queued welcome. Guests are welcomed one at a time, because a guest's options
+   * can cause the node to restart.
+   */
   #lastWelcome = Promise.resolve();
 
   constructor(place: Place, network: NodeNetwork) {
@@ -68,8 +71,8 @@ export class Guests {
   }
 
   /**
-   * Starts welcoming callers of `open`. They wait for this as well as `admit`, so that they cannot
-   * write before a restore has finished.
+   * Starts welcoming the guests that called `open`. Those guests wait for both `admit` and this
+   * method, so that they cannot write before a restore has finished.
    */
   admitOpeners(): void {
     this.#restored.resolve();
@@ -103,7 +106,7 @@ export class Guests {
   async #welcome(frames: Frames, opener: Opener | null, host: Host): Promise<void> {
     if (!this.#connections.has(frames)) return;
     // Only the first guest may set the port or the secret, because guests that are already
-    // connected could not switch to new ones.
+    // connected cannot switch to a different port or secret.
     const network = this.#welcomed.size === 0 ? opener?.network : undefined;
     if (opener !== null && (await host.adopt({ ...opener, network: network ?? {} })))
       this.#greetAgain(() => true);

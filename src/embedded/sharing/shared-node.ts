@@ -1,9 +1,9 @@
 /**
- * Implements `open({ shared: true })`. It runs the node if the folder is free, and otherwise
- * connects as a guest to the process that does.
+ * Implements `open({ shared: true })`. If the folder is free, this process runs the node. Otherwise
+ * it connects as a guest to the process that runs the node, called the serving process.
  *
- * When that process exits, the guest that wins the takeover lock starts the node. To clients this
- * looks like a node restart, since their sessions and leases are stored in the journal.
+ * When the serving process exits, the guest that wins the takeover lock starts the node. To clients
+ * this looks like a node restart, since their sessions and leases are stored in the journal.
  */
 import { formatAddress } from "../../base/address.ts";
 import { exitCodes, OperatorError } from "../../base/error.ts";
@@ -71,8 +71,8 @@ export class SharedNode implements RunningNode {
   /** Whether this process runs the node or is a guest. Null while a takeover is in progress. */
   #role: Role | null = null;
   /**
-   * The node ID and access settings derived from this caller's own options. Set once a thread has
-   * validated them and found the folder locked.
+   * The node ID and access settings derived from this caller's own options. Null until a worker
+   * thread has validated the options and found the folder locked.
    */
   #own: Held | null = null;
   /**
@@ -125,8 +125,9 @@ export class SharedNode implements RunningNode {
   }
 
   /**
-   * Returns whether this caller is responsible for its backup. If the serving process does not have
-   * the same `backup` option, one of the guests runs that backup.
+   * Returns whether this caller must run the backup that its `backup` option specifies. The serving
+   * process always runs its own backup. A backup to any other location is run by one of the guests
+   * that specified that location.
    */
   readonly makesBackup = (): boolean =>
     this.#role?.kind === "serving" || (this.#role !== null && this.#role.backup !== this.#backup);
@@ -137,8 +138,8 @@ export class SharedNode implements RunningNode {
   }
 
   async stop(lastWork?: Promise<void>): Promise<void> {
-    // Stop the thread before any other `await`, so that the next `open` sees it stopping and waits
-    // for it.
+    // Stop the thread before any other `await`, so that a subsequent `open` call sees that the
+    // thread is stopping and waits for it to exit.
     if (this.#role?.kind === "serving") await this.#role.thread.stop(lastWork);
     else await lastWork;
     this.#stopping.abort();
@@ -266,8 +267,8 @@ export class SharedNode implements RunningNode {
   }
 
   /**
-   * Switches the clients over to the node behind `role`. Throws if that node does not match this
-   * caller's options, or the node that the clients used before.
+   * Switches the clients over to the node that `role` describes. Throws if that node conflicts with
+   * this caller's options or differs from the node that the clients used before.
    */
   #adopt(role: Role): void {
     const { data } = this.#settings;
@@ -276,8 +277,8 @@ export class SharedNode implements RunningNode {
     if (role.kind === "guest") {
       this.#lastTuning = role.tuning ?? this.#lastTuning;
       const inherits = this.#access === null && !hasNetworkSettings(this.#settings);
-      // Inherit the serving process's network options, so that a script that shares a cluster
-      // member's folder runs that same member if it takes over.
+      // Inherit the serving process's network options. For example, a script may open the folder of
+      // a cluster member. If the script takes over the node, it must run as that same member.
       if (inherits)
         this.#settings = { ...this.#settings, ...role.settings, id: this.#own?.node ?? 1 };
       const expected = inherits ? role.access : (this.#access ?? this.#own?.access ?? role.access);
