@@ -310,7 +310,7 @@ export class ReplicaTransport {
   #reportWrongIncarnation(sender: NodeId): void {
     if (!this.peers.shouldReport(sender)) return;
     const text =
-      `n${this.#settings.me} ignores n${sender}: the data folder of n${sender} was replaced, so its votes are lost. ` +
+      `n${this.#settings.me} is ignoring n${sender}: the data folder of n${sender} was replaced, so its votes are lost. ` +
       "Use the original data folder (not a backup), or replace the node";
     this.#report({ code: "peer-rejected", text });
   }

@@ -87,7 +87,7 @@ test("`cluster recover` works with all logs, with a single log and with a damage
       await old.interrupt();
       expect((await recover("--dry-run")).stdout).toContain("no acknowledged write is lost");
       const { stdout } = await recover("--dry-run", "--from", "1");
-      expect(stdout).toContain("this log may lack any write after entry");
+      expect(stdout).toContain("this log may be missing any write after entry");
       expect(stdout).not.toContain("no acknowledged write is lost");
     },
   );

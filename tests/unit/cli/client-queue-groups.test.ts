@@ -124,6 +124,6 @@ test("if a named key's quota is full, `add` reports which queue is using the spa
   const { exit, stderr } = await run(`add web/hooks "${"x".repeat(100_000)}"`);
   expect(exit).toBe(1);
   expect(stderr).toContain("error[store-full]");
-  expect(stderr).toContain('The queue "web/hooks" takes');
+  expect(stderr).toContain('Queue "web/hooks" uses');
   expect(stderr).toContain("`rusty-boat client queue cancel web/hooks --group acme` deletes those");
 });

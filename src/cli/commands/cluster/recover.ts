@@ -252,7 +252,7 @@ function formatReport({
   const isOutdated = isLessUpToDate(source.last, best.last);
   if (isOutdated) {
     lines.push(
-      `warning: node${best.node}'s log is more up to date; this log may lack any write after entry ${Math.min(index, source.commitIndex)}`,
+      `warning: node${best.node}'s log is more up to date; this log may be missing any write after entry ${Math.min(index, source.commitIndex)}`,
     );
   }
   const isAlone =

@@ -125,4 +125,4 @@ export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<s
 const describeSpace = (space: QueueSpace | null): string =>
   space === null || space.bytes < explainedBytesMin
     ? ""
-    : `. The queue ${JSON.stringify(space.queue)} takes ${formatBytes(space.bytes)}, ${space.content}: ${space.remedy}`;
+    : `. Queue ${JSON.stringify(space.queue)} uses ${formatBytes(space.bytes)}, ${space.content}: ${space.remedy}`;

@@ -64,7 +64,7 @@ test.each(quotas)(
     const { code, message } = await errorOf(queue.add("x".repeat(200_000)));
     expect(code).toBe("store-full");
     expect(message).toMatch(
-      /The queue "app\/flooded" takes \d+ ?KiB, mostly waiting and delayed jobs, 200 of them/,
+      /Queue "app\/flooded" uses \d+ ?KiB, mostly waiting and delayed jobs, 200 of them/,
     );
     expect(message).toContain(
       "`rusty-boat client queue cancel app/flooded --group 'it'\\''s'` deletes those",

@@ -18,7 +18,7 @@ import { countNames, formatCountsLine } from "./format-jobs.ts";
 import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
 
 const groupsCommand = command({
-  description: "List the groups of a queue, those with the most waiting and delayed jobs first.",
+  description: "List the groups in a queue, largest backlog of waiting and delayed jobs first.",
   args: {
     name,
     limit: option("Maximum number of groups", countIn({ min: 1, max: 1000, example: 100 }), {
@@ -73,17 +73,21 @@ const rateType: ValueType<NonNullable<QueueLimits["rate"]> | "none"> = {
 
 const limitsCommand = command({
   description:
-    "Show the limits of a queue, or change some and keep the others. The value none removes a limit.",
+    "Show or change the limits of a queue. Limits that you do not pass are kept, and the value none removes a limit.",
   args: {
     name,
-    running: option("The most jobs that run at the same time", countType, onlyAsFlag),
-    "running-per-group": option("The same for each group", countType, onlyAsFlag),
+    running: option("Maximum number of jobs running at the same time", countType, onlyAsFlag),
+    "running-per-group": option("Maximum number of running jobs per group", countType, onlyAsFlag),
     "waiting-per-group": option(
-      "The most waiting and delayed jobs of each group; beyond that, adding one fails",
+      "Maximum number of waiting and delayed jobs per group; adding more fails",
       countType,
       onlyAsFlag,
     ),
-    rate: option("The most jobs that start in any window of this length", rateType, onlyAsFlag),
+    rate: option(
+      "Maximum number of jobs that start in any window of this length",
+      rateType,
+      onlyAsFlag,
+    ),
     ...clientArgs,
   },
   examples: {
