@@ -12,22 +12,24 @@ import { watcherLimits } from "../store/operations/watch-messages.ts";
 const mib = 2 ** 20;
 
 /**
- * Memory set aside for the runtime, its compiled code and uncollected garbage. A thread needs less
- * than a process, because the application has already loaded most of the runtime.
+ * Memory set aside for the runtime, its compiled code and uncollected garbage. A node that runs as
+ * a thread needs less than a separate process, because the application has already loaded most of
+ * the runtime.
  *
- * On Bun, a thread actually uses about 12 MiB more than this. The value stays as it is because no
- * release may lower a quota, which could leave existing stores full.
+ * On Bun, a thread actually uses about 12 MiB more than this. The value is not raised to match,
+ * because that would lower the store's quota. No release may lower the quota, since existing stores
+ * could end up full.
  */
 const runtimeBytes = { process: 152 * mib, thread: 57 * mib } as const;
 /**
- * Bytes of memory needed per byte of quota. The overhead covers unused space in slabs, and garbage,
- * which grows with the heap.
+ * Bytes of memory needed for each byte of the store's quota. The overhead covers unused space in
+ * memory slabs, as well as uncollected garbage, which grows with the heap.
  */
 const memoryPerStoreByte = 1.25;
 /**
- * The number of store-sized copies that must fit on the disk: the current snapshot, the next
- * snapshot, the log between the two, and the log that accumulates while the next snapshot is
- * written. Older snapshots are deleted to free up space.
+ * The disk space that a node needs, as a multiple of the store's size. It covers the current
+ * snapshot, the next snapshot, the log between the two, and the log that accumulates while the next
+ * snapshot is written. Older snapshots are deleted to free up space.
  */
 const diskCopies = 4;
 /**
@@ -80,19 +82,21 @@ export function budgetsFor(machine: {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
   const keptLogBytes = Math.min(defaultSnapshotSettings.keptBytesMax, share / 2);
-  // A pending write is held in memory several times over. An embedded node has no headroom for
-  // those copies, so it gets half the budget.
+  // Each pending write exists as several copies in memory. An embedded node has no headroom for
+  // those copies, so its budget for pending writes is halved.
   const pendingShare = machine.isEmbedded === true ? share / 2 : share;
   const pendingBytes = Math.min(requestLimits.writeBytesMax, pendingShare);
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
   const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
   const backlogBytes = (machine.isEmbedded === true ? 2 : 3) * wholeMib(machine.memoryBytes / 32);
-  // These budgets count twice. An old version can occupy up to twice its accounted size, the client
-  // streams buffer another `pendingBytes`, and the keys being watched use another `watchBytes`.
+  // Three budgets are counted twice. An old version in the history can occupy up to twice its
+  // accounted size. The client streams buffer another `pendingBytes`, and the keys being watched
+  // use another `watchBytes`.
   const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
   const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
   const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
-  // Leave space for the reserve that locks and jobs may use above the quota.
+  // Locks and jobs may exceed the store's quota by a reserved amount, so leave space for that
+  // reserve.
   const storeBytes = wholeMib(roomBytes - reserveBytesOf(roomBytes));
   return {
     logBytes,
@@ -102,9 +106,11 @@ export function budgetsFor(machine: {
     watchBytes,
     backlogBytes,
     sliceBytes: Math.min(defaultSnapshotSettings.sliceBytesMax, backlogBytes / 8),
-    // Tiny keys take up eight times as much space in memory as they do in a snapshot.
+    // Divide by 8 because tiny keys take up eight times as much space in memory as they do in a
+    // snapshot.
     secondStateBytes: Math.min(defaultSnapshotSettings.secondStateBytesMax, backlogBytes / 8),
-    // Segments are limited by memory too, because a node reads each one whole at startup.
+    // The segment size also depends on the available memory, because a node reads each journal
+    // segment into memory in full at startup.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     storeBytes: Math.max(quotaBytesMin, storeBytes),
   };
@@ -122,16 +128,17 @@ export type DiskUse = {
 /** Returns the disk space that the node needs in addition to the copies of the store. */
 export function diskReserveBytes(budgets: Budgets): number {
   const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes } = budgets;
-  // The history counts four times, because each of the two snapshots contains both the history and
-  // the versions that the history's changes wrote.
+  // `historyBytes` is counted four times. There are two snapshots on disk, and each contains both
+  // the change history and the key versions written by those changes.
   return logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
 }
 
 export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskUse): Capacity {
   const { historyBytes, storeBytes } = budgets;
   const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
-  // If the current snapshot is from a time when the store was larger, it stays on disk until the
-  // next one is complete, along with a log of the same size.
+  // If the store has shrunk, the current snapshot may be larger than its share of the disk. That
+  // snapshot and a log of the same size stay on disk until the next snapshot is complete, so
+  // subtract the excess.
   const excessBytes = Math.max(0, snapshotBytes - 2 * historyBytes - copyBytes);
   const onDisk = Math.max(0, Math.floor(copyBytes - excessBytes));
   return { memoryBytes: storeBytes, diskBytes: Math.min(storeBytes, onDisk), historyBytes };

@@ -1,7 +1,7 @@
 /**
  * Measures a running node's disk space, and provides the node's budgets and current capacity. The
- * monitor has no timer of its own. It measures at the start of a replica turn when its interval has
- * elapsed.
+ * monitor has no timer of its own. Instead, it checks at the start of each replica turn whether a
+ * measurement is due.
  */
 import { distantPast, type Millis } from "../base/ids.ts";
 import type { Capacity } from "../machine/quota.ts";
@@ -65,8 +65,8 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     if (isMeasuring || now - measuredAt < intervalMs) return;
     measuredAt = now;
     if (isWaking) {
-      // This turn must not act on a stale value, so measure the free space synchronously. The
-      // node's own files cannot have changed while it was asleep.
+      // The node is waking from idle sleep and must not act on a stale value, so measure the free
+      // space synchronously. Its own files cannot have changed while it was asleep.
       const space = { ...disk, freeBytes: measureFreeBytes(dataFolder) };
       disk = { ...space, ...diskUseOf(space) };
       return;

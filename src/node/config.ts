@@ -21,7 +21,7 @@ import { journalLimits, segmentBytesDefault } from "../storage/journal.ts";
 export const logLevels = ["silent", "error", "warn", "info", "debug"] as const;
 export type LogLevel = (typeof logLevels)[number];
 
-/** How a new node joins an existing cluster. */
+/** Options for a new node that joins an existing cluster. */
 export type JoinOptions = {
   /** Addresses of one or more existing members. */
   readonly addresses: readonly Address[];

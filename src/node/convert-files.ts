@@ -54,9 +54,12 @@ export async function convertClusterFiles(
 }
 
 /**
- * Returns true if `cluster up` must run a conversion first. If a majority is already converted and
- * the saved state for converting the rest is gone, returns false, and the cluster starts without
- * the unconverted nodes.
+ * Returns true if `cluster up` must convert journals from an earlier format before it starts the
+ * nodes.
+ *
+ * Converting the remaining journals requires the state that an earlier conversion saved. If that
+ * state is gone and a majority is already converted, this returns false, and the cluster starts
+ * without the unconverted nodes.
  */
 function needsConversion(folder: string, members: readonly NodeId[]): boolean {
   if (findFormat(1, folder, members).length === 0) return false;
@@ -88,7 +91,10 @@ const findFormat = (
 ): readonly NodeId[] =>
   findNodes(folder, (disk) => nodes.filter((node) => detectFormat(filesOf(disk), node) === format));
 
-/** Runs `find` on the folder's files. Returns no nodes if the folder does not exist. */
+/**
+ * Returns the node IDs that `find` selects from the folder's files, or an empty array if the folder
+ * does not exist.
+ */
 const findNodes = (folder: string, find: (disk: Disk) => readonly NodeId[]): readonly NodeId[] =>
   existsSync(folder) ? readFolder(folder, find) : [];
 
@@ -101,8 +107,8 @@ async function convertLocked(
     disk,
     nodes: request.nodes.filter((node) => isFormat1(disk, node)),
   });
-  // Taking the locks creates files, so a starting node first checks that its journal can be
-  // converted.
+  // Acquiring the folder's locks creates lock files. To leave the folder unchanged on failure, a
+  // starting node first checks that its journal can be converted.
   const check = (): void => {
     if (request.scope !== "node") return;
     readFolder(folder, (disk) =>

@@ -40,8 +40,8 @@ export type Purpose =
 export type FolderLocks = {
   readonly journal: (folder: string, node: NodeId) => Promise<FileLock>;
   /**
-   * Locks out the first release without creating a file. An embedded node omits this lock and uses
-   * the seal file instead.
+   * Keeps a node of the project's first release from using the folder, without creating a lock
+   * file. An embedded node omits this lock and uses the seal file instead.
    */
   readonly firstRelease?: (folder: string, nodes: readonly NodeId[]) => FileLock;
   readonly supervisor?: (folder: string) => FileLock;
@@ -105,13 +105,13 @@ export class FolderClaim {
       if (!isSupervisor(purpose)) return;
       this.#supervisorLock ??= must(locks.supervisor, "only the executable supervises")(folder);
     };
-    // If a supervisor has used this folder, take its lock first, so that the error names the
-    // running cluster rather than one of its nodes. Otherwise take it last, so that a failed claim
-    // leaves no new file in an application's folder.
+    // If a supervisor has used this folder before, acquire the supervisor lock first, so that a
+    // lock error names the running cluster rather than one of its nodes. Otherwise acquire that
+    // lock last, so that a failed claim leaves no new file in an application's folder.
     if (listFolder(folder).includes("cluster.lock.sqlite")) lockSupervisor();
     this.#nodes = nodesToLock(folder, request);
-    // Serving and supervising skip this lock, because a node converts the first release's files
-    // before it serves, and NFS may reject the lock.
+    // The "serve" and "supervise" purposes skip the lock that keeps out the first release. A node
+    // converts that release's files before it starts serving, and NFS may reject the lock.
     if (purpose !== "serve" && purpose !== "supervise" && locks.firstRelease !== undefined)
       this.#journalLocks.push(locks.firstRelease(folder, this.#nodes));
     if (purpose !== "serve") await refuseDuringTakeOver(folder, this.#nodes);
@@ -121,7 +121,7 @@ export class FolderClaim {
   }
 
   /**
-   * The folder's path, which the supervisor needs for its own files. Those are not part of any
+   * The folder's path. The supervisor needs it to store its own files, which are not part of any
    * journal.
    */
   get folder(): string {
@@ -135,8 +135,8 @@ export class FolderClaim {
   }
 
   /**
-   * Lends the claim to a node that another node may replace. Disposing of the result closes the
-   * open disks but keeps the locks.
+   * Lends the claim to a node without giving up ownership, so that the node can be replaced while
+   * the folder stays locked. Disposing of the result closes the open disks but keeps the locks.
    */
   lend(): NodeClaim {
     return { openDisk: this.openDisk.bind(this), [Symbol.dispose]: () => this.#closeDisks() };
@@ -206,8 +206,8 @@ export class FolderClaim {
 const isSupervisor = (purpose: Purpose): boolean => purpose === "supervise" || purpose === "delete";
 
 /**
- * Throws if a process is taking over a shared folder. During a takeover, the journal is unlocked
- * but still in use.
+ * Throws if another process is in the middle of taking over a shared data folder. During a
+ * takeover, the journal is unlocked but still in use.
  */
 async function refuseDuringTakeOver(folder: string, nodes: readonly NodeId[]): Promise<void> {
   for (const node of nodes) {

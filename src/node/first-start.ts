@@ -40,8 +40,8 @@ export async function checkFirstStart(
     [...peers].map(async ([peer, address]) => ({ peer, address, isOwn: await isOwn(address) })),
   );
   const others = entries.filter(({ peer }) => peer !== id);
-  // One machine can have the addresses of several members, for example Kubernetes service IPs. That
-  // is fine as long as the node's own address is among them.
+  // The addresses of several members can belong to the same machine, as with Kubernetes service
+  // IPs. That is fine as long as this node's own address is one of them.
   const hasOwnAddress = entries.some(({ peer, isOwn }) => peer === id && isOwn);
   const taken = others.find(
     ({ address, isOwn }) => addressesEqual(address, advertise) || (isOwn && !hasOwnAddress),

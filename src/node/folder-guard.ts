@@ -13,15 +13,20 @@ import type { ReplicaInput } from "../replica/replica.ts";
 import { activeSegmentName } from "../storage/file-names.ts";
 import { folderLostError } from "./folder-lost.ts";
 
-/** Minimum time between checks, each of which costs a system call. */
+/**
+ * Minimum time between checks that the journal file is still in place. Each check costs a system
+ * call.
+ */
 const checkMs = {
   /**
-   * The interval for turns whose only inputs are datagrams, so that no disk operation completes.
+   * The check interval for replica turns whose only inputs are datagrams. No disk operation
+   * completes in such a turn.
    */
   idle: 1000,
   /**
-   * The interval for all other turns, if other voters also store the data. To the cluster, the
-   * delay is the same as losing the files slightly later. A sole voter checks on every such turn.
+   * The check interval for all other turns, when other voters also store the data. The delay is
+   * harmless, because to the cluster it looks as if the files were lost slightly later. A sole
+   * voter checks on every such turn.
    */
   replicated: 20,
 } as const;
@@ -65,8 +70,8 @@ export function watchFolder(folder: string, onChange: () => void): () => void {
 /** Folders that build tools and package managers routinely wipe. */
 const toolFolders = [".next", ".nuxt", ".output", ".svelte-kit", ".vercel", "node_modules"];
 /**
- * Common names for build output. They have other uses too, so they only count when they are next to
- * a package.json.
+ * Common names for build output folders. These names have other uses too, so a folder is treated as
+ * build output only if it is next to a package.json.
  */
 const outputFolders = ["dist", "build", "out"];
 

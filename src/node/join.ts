@@ -92,8 +92,8 @@ async function requestPromotion(
 }
 
 /**
- * Asks the leader to update this node's address if the log records a different one. Otherwise new
- * members and clients could not reach the node.
+ * Asks the leader to update this node's address if the address in the log is outdated. Without the
+ * update, new members and clients could not reach the node.
  */
 async function announceAddress(options: MembershipOptions): Promise<void> {
   const { config, start, replica, log } = options;
@@ -141,8 +141,9 @@ async function retryUntilAnswered(
 }
 
 /**
- * Returns true if the current configuration is committed, lists this node as a voter, and no longer
- * lists the member that it replaces.
+ * Returns true if this node's promotion is complete. The current configuration must be committed
+ * and list the node as a voter. If the node replaces another member, that member must have been
+ * removed.
  */
 export function isPromoted(
   { id, join }: Pick<NodeConfig, "id" | "join">,

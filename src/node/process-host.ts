@@ -1,6 +1,7 @@
 /**
- * The host for a node that runs as its own process. It converts files from older formats, and takes
- * the locks that earlier releases use, to keep them out.
+ * The `NodeHost` for a node that runs as its own process. It converts files from older formats. It
+ * also acquires the locks used by earlier releases, so that those releases cannot open the data
+ * folder.
  */
 import { existsSync } from "node:fs";
 import type { NodeId } from "../base/ids.ts";

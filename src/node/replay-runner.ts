@@ -20,11 +20,12 @@ import { fileSource, RecordReader } from "../storage/record-reader.ts";
 import type { Logger } from "./logger.ts";
 
 const timing = {
-  /** How long to work before yielding to the event loop. */
+  /** How long the replay may run before it yields to the event loop. */
   sliceMs: 20,
   /**
-   * How long to replay before opening a socket. It is not worth it for a shorter replay, because
-   * clients would have to open their channels twice.
+   * How long the replay runs before the node opens a temporary socket to answer clients. For a
+   * shorter replay, the socket does not pay off, because clients would have to open their secure
+   * channels twice.
    */
   quietMs: 500,
 } as const;
@@ -34,9 +35,9 @@ export type StandInOptions = {
   readonly disk: FileDisk;
   readonly machine: Machine;
   /**
-   * The address to listen on. Port 0 means an embedded node that is reachable only by processes
-   * sharing its folder. They learn that it is starting from the folder's Unix socket instead
-   * (embedded/sharing/greeting.ts).
+   * The address to listen on. Port 0 means that this is an embedded node, which is reachable only
+   * by processes that share its data folder. Those processes use the folder's Unix socket to find
+   * out that the node is starting (embedded/sharing/greeting.ts).
    */
   readonly listen: Address;
   readonly isMtuFixed: boolean;
@@ -136,9 +137,9 @@ async function startAnswering(options: StandInOptions): Promise<() => void> {
 }
 
 /**
- * Returns the active segment's header, or null if it cannot be read. Errors are ignored here,
- * because the replay steps either report them or complete the interrupted rotation that left no
- * active segment.
+ * Returns the header of the journal's active segment, or null if it cannot be read. Errors can be
+ * ignored here because the replay handles them. It either reports the error or, if a segment
+ * rotation was interrupted, completes the rotation.
  */
 function readActiveHeader({ disk, transport }: StandInOptions): SegmentHeader | null {
   const name = activeSegmentName(transport.me);

@@ -127,8 +127,8 @@ export type NodeHandle = {
 /** State shared between `serve` and the node's `NodeHandle`. */
 type NodeControl = {
   /**
-   * The object that currently reports the node's state. It starts as a placeholder, becomes the
-   * repair if the journal is damaged, and finally the replica.
+   * The object that currently reports the node's state. It is a placeholder at first, then the
+   * repairing replica if the journal is damaged, and finally the regular replica.
    */
   running: Pick<Replica, "describe" | "isAddressOf">;
   readonly links: LinkFilter;
@@ -251,8 +251,8 @@ async function serve(
   defer(() => socket.close());
   replica.channelUse = socket.limitUse;
   const locationRecorder: LocationRecorder = new LocationRecorder({
-    // The recorder gets its own disk, because its syncs must not block the event loop or be
-    // mistaken for journal syncs.
+    // The location recorder gets its own `Disk` instance, because its syncs must not block the
+    // event loop or be mistaken for journal syncs.
     disk: claim.openDisk(
       (synced) => locationRecorder.onSynced(synced),
       new FsyncPolicy({ isNeverInline: true }),
@@ -497,8 +497,9 @@ async function clusterIdOf(
   { keys, stopRequested }: Pick<OpenOptions, "keys" | "stopRequested">,
 ): Promise<number | "stopped"> {
   const hasJournal = nodesInFolder(listFolder(dataFolder)).includes(id);
-  // A single embedded node does not derive its cluster ID from its address. So if the journal is
-  // sealed, which marks it as embedded, ignore a derived ID.
+  // A standalone embedded node does not derive its cluster ID from its address, so a derived ID
+  // would not match its journal. Ignore the derived ID if the journal is sealed, which marks it as
+  // belonging to an embedded node.
   const isGuessed = peers.size === 1 && clusterId === derivedClusterId(peers);
   if (hasJournal && (clusterId === 0 || (isGuessed && isSealed(dataFolder, id)))) return 0;
   if (clusterId !== 0) return clusterId;
@@ -546,8 +547,8 @@ const replicaSettings = (
   ...addresses,
   cluster: identity.cluster,
   incarnation: identity.incarnation,
-  // After a snapshot, the log keeps the entries since the previous snapshot for the sake of lagging
-  // followers.
+  // After taking a snapshot, the node keeps the log entries since the previous snapshot, so that
+  // lagging followers can still catch up from the log.
   snapshots: {
     everyEntries: config.snapshotEntries,
     keptEntriesMax: config.snapshotEntries,
