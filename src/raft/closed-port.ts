@@ -2,14 +2,15 @@
  * Starts an election early when the leader's port is closed, instead of waiting for the election
  * timeout.
  *
- * If the leader is silent and its port is reported as closed, a follower forgets that leader. It
- * then grants pre-votes and soon requests them itself. The report is only a hint, and anyone can
- * forge it. Followers that have not received the hint still reject the pre-vote, so a new term only
- * starts if a quorum has lost the leader. Safety does not depend on when that happens.
+ * If the leader is silent and its port is reported as closed, a follower forgets that leader. The
+ * follower then grants pre-votes, and soon starts a pre-vote of its own. The report is only a hint,
+ * and anyone can forge it. Followers that have not received the hint still reject the pre-vote, so
+ * a new term only starts if a quorum has lost the leader. Raft's safety does not depend on when an
+ * election starts.
  *
- * All followers receive the hint at about the same time, so a randomized timeout does not separate
- * them. Instead, they start in order of node ID, and if two pre-candidates compete, the weaker one
- * backs off.
+ * All followers receive the hint at about the same time, so their pre-votes could collide even with
+ * a randomized timeout. Instead, they start in order of node ID. If two pre-candidates still
+ * compete, the weaker candidate backs off.
  */
 import { addMs, distantPast, minTime } from "../base/ids.ts";
 import { isLessUpToDate } from "./log.ts";
@@ -22,7 +23,8 @@ const staggerHeartbeats = 1 / 8;
 
 export function onLeaderPortClosed(state: RaftState): void {
   const { role, settings } = state;
-  // The hint requires pre-vote, because otherwise a single forged hint would depose the leader.
+  // Ignore the closed port unless pre-vote is enabled. Without pre-vote, a single forged report
+  // would depose the leader.
   if (role.kind !== "follower" || role.leader === null || !settings.preVote) return;
   const earlier = state.membership.current.voters.filter(
     (id) => id < settings.me && id !== role.leader,
@@ -41,8 +43,9 @@ export const isLeaderPortClosed = ({ closedPort, term, now }: RaftState): boolea
   closedPort !== null && closedPort.term === term && now < closedPort.until;
 
 /**
- * Schedules a retry of an early pre-vote, because the other followers may receive their hints
- * later. Called when a pre-vote starts.
+ * Schedules a retry of a pre-vote that was triggered by the leader's closed port. The other
+ * followers may not have noticed the closed port yet, and would reject the first attempt. Called
+ * when a pre-vote starts.
  */
 export function repeatEarlyPreVote(state: RaftState): void {
   preVoteAfter(state, 1);
@@ -50,8 +53,8 @@ export function repeatEarlyPreVote(state: RaftState): void {
 
 export function afterPreVoteAnswer(state: RaftState, m: PreVoteRequest, answer: VoteAnswer): void {
   if (!isLeaderPortClosed(state)) return;
-  // The sender has also lost the leader and would vote for this server, so start a pre-vote
-  // immediately.
+  // The sender has also lost the leader, and its log is behind ours. It would therefore vote for
+  // this server, so start a pre-vote immediately.
   if (answer === "log-behind") return preVoteAfter(state, 0);
   if (answer !== "granted") return;
   preVoteAfter(state, 1);

@@ -97,15 +97,16 @@ function applyChange(
       return "changed";
     case "remove": {
       const wasMember = voters.delete(change.id) || learners.delete(change.id);
-      // The incarnation is kept so that no other server can reuse this ID.
+      // Forget only the address. The removed member's incarnation is kept so that no other server
+      // can reuse its ID.
       forgetAddress(draft, change.id);
       return wasMember ? "changed" : "unchanged";
     }
     case "move": {
       const { id, address } = change.member;
       if (!isMember(draft, id)) return "unknown-member";
-      // Addresses can be reused. Any other member still listed at this address has moved or been
-      // lost.
+      // Addresses can be reused. If another member is still listed at the new address, that member
+      // must have moved or been lost, so clear its address.
       for (const other of memberInfo.values()) {
         if (other.id !== id && hasAddress(other, address)) forgetAddress(draft, other.id);
       }
@@ -218,8 +219,8 @@ export function withMemberInfo(
 }
 
 /**
- * Replaces machine-local addresses with null (unknown). A server may know itself by an address that
- * only works on its own machine, which would be wrong for the other members.
+ * Replaces machine-local addresses with null (unknown). A server's own address, such as a loopback
+ * address, may work only on its machine, so the other members must not use it.
  */
 const withoutLocalAddresses = (members: readonly MemberInfo[]): MemberInfo[] =>
   members.map((member) =>
@@ -227,8 +228,8 @@ const withoutLocalAddresses = (members: readonly MemberInfo[]): MemberInfo[] =>
   );
 
 /**
- * Returns whether the other members could not use this member's address. This is always true for a
- * wildcard address, and true for a loopback address unless all members are on one machine.
+ * Returns true if this member's address is unusable for the other members. A wildcard address is
+ * always unusable. A loopback address is usable only when all members are on one machine.
  */
 function isLocalAddress({ address }: MemberInfo, members: readonly MemberInfo[]): boolean {
   if (address === null) return false;

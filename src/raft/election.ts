@@ -32,10 +32,9 @@ export function onElectionTimeout(state: RaftState): void {
 }
 
 /**
- * Returns whether this server may start an election. It must either be a voter, or have been
- * removed as a voter by a configuration that is not committed yet. In the second case it may be the
- * only server that has the latest entry, so no other server could win (dissertation 4.2.2). Its own
- * vote then does not count.
+ * Returns whether this server may start an election. A voter always may. So may a former voter
+ * whose removal is not committed yet, because it may be the only server with the latest entry, and
+ * then no other server could win (dissertation 4.2.2). A former voter's own vote does not count.
  */
 function canCampaign(state: RaftState): boolean {
   const { membership, settings, commitIndex } = state;
@@ -162,8 +161,9 @@ export function onVoteRequest(state: RaftState, m: VoteRequest): void {
 
 /** Decides whether to grant a vote (paper Fig. 2, RequestVote RPC, receiver rules 1 and 2). */
 function voteAnswer(state: RaftState, m: VoteRequest): VoteAnswer {
-  // `onMessage` adopts a higher term unless `shouldIgnoreVoteRequest` is true, so a higher term
-  // here means that the leader is alive.
+  // `onMessage` has already adopted any higher term, except when it ignores the request because the
+  // leader is alive (`shouldIgnoreVoteRequest`). So a higher term here means that the leader is
+  // alive.
   if (m.term > state.term) return "leader-alive";
   if (m.term < state.term) return "stale-term";
   if (state.votedFor !== null && state.votedFor !== m.from) return "already-voted";

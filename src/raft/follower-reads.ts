@@ -5,9 +5,9 @@
  * One request covers all reads that arrived before it was sent. A later read needs a new request,
  * because the earlier index could miss a write that completed before the read began (P27).
  *
- * A response that arrives after a retry was sent still completes the reads that its own request
- * covers. Otherwise no read would ever succeed if the leader took longer than the retry interval to
- * respond.
+ * A late response is still used, even if its request has already been retried. It completes the
+ * reads covered by the original request. Otherwise no read would ever succeed if the leader took
+ * longer than the retry interval to respond.
  */
 
 import { addMs, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
@@ -16,8 +16,8 @@ import type { FollowerReads, InflightRequests, RaftState, ReadId } from "./state
 import { replicationLimits, send } from "./state.ts";
 
 /**
- * Upper bound for the random initial request ID. Starting at a random ID keeps a response to a
- * request from before a restart from matching a new request.
+ * Upper bound for the randomly chosen first request ID. With a random start, a late response to a
+ * request sent before a restart cannot be mistaken for the response to a new request.
  */
 const initialRequestIdMax = 2 ** 40;
 

@@ -24,7 +24,7 @@ const grown = ({ heartbeatMs, electionMsMin }: RaftTiming, intervalMs: number): 
   );
 
 /**
- * Restores the normal heartbeat interval if the leader has work to do. Called on each of the
+ * Restores the normal heartbeat interval if the leader is no longer idle. Called on each of the
  * leader's turns, before it sends heartbeats.
  */
 export function noteWork(state: RaftState, role: Leader, mayIdle: boolean): void {
@@ -49,8 +49,9 @@ export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
   }
   role.pace.intervalMs =
     isIdle && haveAllAnswered ? grown(timing, role.pace.intervalMs) : heartbeatMs;
-  // A follower may have gone silent during a long interval, so the extra slack is kept until all
-  // followers respond or an election timeout has passed.
+  // A follower may have gone silent during a long heartbeat interval. The leader therefore keeps
+  // its timeouts extended by `slackMs` until all followers respond or an election timeout has
+  // passed.
   if (haveAllAnswered || state.now >= addMs(role.pace.slowedAt, timing.electionMsMax))
     role.pace.slackMs = role.pace.intervalMs - heartbeatMs;
   if (role.pace.intervalMs > heartbeatMs) role.pace.slowedAt = state.now;
@@ -58,16 +59,17 @@ export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
 }
 
 /**
- * Returns how many milliseconds beyond the normal interval the leader's next heartbeat may arrive.
- * A follower calls this when it receives a heartbeat, before it records the contact.
+ * Returns how many milliseconds later than normal the leader's next heartbeat may arrive. A
+ * follower calls this on every heartbeat, before it updates the time of its last contact with the
+ * leader.
  */
 export function leaderSlackAfter(state: RaftState): number {
   const { timing, idles } = state.settings;
   if (idles !== true || state.role.kind !== "follower") return 0;
   if (state.role.leader === null) return 0;
   const intervalMs = state.now - state.lastLeaderContactAt;
-  // The slack shrinks only gradually, because a delayed heartbeat makes the following interval look
-  // shorter than it is.
+  // The timeout extension shrinks only gradually, because one delayed heartbeat makes the next
+  // interval look shorter than it really is.
   return Math.max(
     grown(timing, intervalMs) - timing.heartbeatMs,
     state.leaderSlackMs / pace.growth,

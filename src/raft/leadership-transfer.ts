@@ -52,9 +52,10 @@ function isSilent({ now, settings }: RaftState, role: Leader, progress: Progress
 }
 
 /**
- * Returns the reason why a transfer to the follower `target` would pause writes only to fail, or
- * null if it is likely to succeed. A follower that has been missing an entry for a whole election
- * timeout is not expected to catch up before the transfer's deadline.
+ * Returns the reason why a leadership transfer to `target` would probably fail, or null if it is
+ * likely to succeed. A failed transfer pauses writes for nothing. If the target has been missing an
+ * entry for a whole election timeout, it is not expected to catch up before the transfer's
+ * deadline.
  */
 export function transferObstacle(state: RaftState, target: NodeId): "silent" | "behind" | null {
   const { role, log, settings } = state;

@@ -33,8 +33,9 @@ export const zeroEntryId: EntryId = { index: noIndex, term: noTerm };
 export type TermRange = { readonly from: LogIndex; readonly to: LogIndex; readonly term: Term };
 
 /**
- * Maximum number of `TermRange`s that a server repairing its journal uses to describe its remaining
- * entries to peers, not counting one more for its last entry.
+ * Maximum number of `TermRange`s in a repair request. A server with a damaged journal uses these
+ * ranges to tell its peers which entries it still has. It may add one extra range for its last
+ * entry.
  */
 export const termRangesMax = 8;
 
@@ -232,8 +233,8 @@ export class Log {
   }
 
   /**
-   * Returns the lowest index that the log can be compacted to while retaining at most
-   * `retain.entries` entries and `retain.bytes` bytes. Only entries up to `last` are counted.
+   * Returns the index up to which the log must be compacted so that at most `retain.entries`
+   * entries and `retain.bytes` bytes remain. Entries after `last` do not count toward these limits.
    */
   compactionPoint(
     last: LogIndex,

@@ -62,8 +62,9 @@ const haveSameVoters = (a: Configuration, b: Configuration): boolean =>
   a.voters.length === b.voters.length && a.voters.every((id, at) => id === b.voters[at]);
 
 /**
- * Returns whether a learner can be promoted without delaying commits. Both its last catch-up round
- * and the current one so far must have taken less than an election timeout (dissertation 4.2.1).
+ * Returns whether a learner can be promoted without delaying commits. The learner's last catch-up
+ * round must have taken less than an election timeout, and its current round must still be within
+ * that limit (dissertation 4.2.1).
  */
 function isCaughtUp(state: RaftState, { matchIndex, catchUp, lastContactAt }: Progress): boolean {
   const { electionMsMin } = state.settings.timing;
@@ -142,8 +143,9 @@ export function continueMembershipChange(state: RaftState, role: Leader): boolea
 }
 
 /**
- * Steps down after this leader has been removed. It first sends TimeoutNow to the most up-to-date
- * voter, so that the cluster does not have to wait for an election timeout (dissertation 4.2.2).
+ * Steps down after this leader has been removed from the voters. The leader first sends TimeoutNow
+ * to the most up-to-date voter, so that the cluster does not have to wait for an election timeout
+ * (dissertation 4.2.2).
  */
 function stepDownRemovedLeader(state: RaftState): void {
   const { me } = state.settings;

@@ -73,9 +73,9 @@ export type AppendAnswer =
    */
   | { readonly kind: "accepted"; readonly index: LogIndex }
   /**
-   * The follower's log does not contain the request's `previous` entry. `hint` is the follower's
-   * last entry that could still match: the last one at or before `previous` whose term is not
-   * higher (end of §5.3).
+   * The follower's log does not contain the request's `previous` entry. `hint` is the last entry at
+   * which the two logs could still match. Neither its index nor its term is higher than that of
+   * `previous` (end of §5.3).
    */
   | { readonly kind: "rejected"; readonly previous: LogIndex; readonly hint: EntryId };
 
@@ -114,12 +114,13 @@ export type HeartbeatResponse = Envelope & {
   /** The heartbeat's round, or 0 if the heartbeat was from an older term. */
   readonly round: number;
   /**
-   * The highest index at which the follower knows that its log matches the leader's. This is the
-   * higher of its commit index and the last index confirmed by an append from this leader since the
-   * follower started.
+   * The highest index at which the follower knows that its log matches the leader's. It is the
+   * follower's commit index or, if higher, the last index that an append from this leader has
+   * confirmed since the follower started.
    *
-   * If it is lower than what the follower had acknowledged when the round began
-   * (`matchIndexAtRound`), the follower has restarted and may have lost entries.
+   * The leader compares it with the index that the follower had acknowledged when the heartbeat
+   * round began (`matchIndexAtRound`). A lower value means that the follower has restarted and may
+   * have lost entries.
    */
   readonly matchIndex: LogIndex;
 };

@@ -15,8 +15,8 @@ import type { Entry } from "./types.ts";
  */
 const packableBodyBytesMax = 4096;
 /**
- * Body arrays are rounded up to a multiple of this size, which makes them more likely to be
- * reusable after their block is dropped.
+ * The size of a block's body array is rounded up to a multiple of this value, so that the array is
+ * more likely to be reusable after the block is dropped.
  */
 const bodyBufferAlignment = 1024;
 
@@ -63,8 +63,9 @@ export class PackedEntries {
   }
 
   /**
-   * Returns the total size of the packed bodies, and the unpacked entries, of the block that ends
-   * at `offset`. Returns null if no block ends there or if part of that block has been dropped.
+   * Looks up the block that ends at `offset`, and returns its unpacked entries and the total size
+   * of its packed bodies. Returns null if no block ends there or if part of the block has been
+   * dropped.
    */
   blockEndingAt(
     offset: number,
@@ -123,8 +124,8 @@ export class PackedEntries {
   }
 
   /**
-   * Returns the block that contains position `at`. Unlike an offset, `at` includes the entries
-   * dropped from the first block.
+   * Returns the block that contains position `at`. This position is counted from the start of the
+   * first block, including any entries that have been dropped from that block.
    */
   #blockOf(at: number): Block {
     return must(

@@ -56,8 +56,8 @@ export type RaftInput =
   /** Time has passed. */
   | { readonly kind: "tick" }
   /**
-   * The leader has been idle since its last input and there are no leases, so all of the elapsed
-   * time counts as cluster time.
+   * The leader has been idle since its last input, and no leases exist. Cluster time therefore
+   * advances by the full elapsed time, without the usual cap.
    */
   | { readonly kind: "idled" }
   /**
@@ -216,8 +216,9 @@ function flush(state: RaftState, { routeTo, mayIdle = false }: Flush): void {
   if (!isStillLeader) return;
   if (routeTo !== undefined)
     for (const [id, progress] of role.followers) progress.route = routeTo(id);
-  // This is checked on every flush rather than at `nextHeartbeatAt`. Each heartbeat round for reads
-  // postpones that time, so it would never be reached under a constant read load.
+  // Check for overdue appends on every flush rather than at `nextHeartbeatAt`. Each heartbeat round
+  // started for a read postpones `nextHeartbeatAt`, so under a constant read load that time would
+  // never be reached.
   resendOverdue(state, role);
   noteWork(state, role, mayIdle);
   if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);

@@ -88,7 +88,7 @@ function tryAppend(state: RaftState, m: AppendRequest): AppendAnswer {
 
 /**
  * Removes entries that conflict with the leader's log. Only a different term at the same index
- * counts as a conflict. An append that merely ends before our last entry does not, because it may
+ * counts as a conflict. An append that ends before our last entry is not a conflict, because it may
  * be an old message that arrived late (P7 in tests/pitfalls.md).
  */
 function truncateConflict(state: RaftState, from: LogIndex, m: AppendRequest): void {
@@ -238,9 +238,10 @@ export function onHeartbeatResponse(state: RaftState, m: HeartbeatResponse): voi
 }
 
 /**
- * Resets a follower's progress after its heartbeat response reported a lower index than it had
- * acknowledged. This means that the follower has restarted and its disk may have lost entries, so
- * the leader probes again after the last acknowledged entry. The commit index does not decrease.
+ * Resets a follower's progress when its heartbeat response reports a lower index than it
+ * acknowledged earlier. The follower must have restarted, and its disk may have lost entries. The
+ * leader therefore probes again, starting after the last acknowledged entry. The commit index does
+ * not decrease.
  */
 function resetProgress(state: RaftState, m: HeartbeatResponse, progress: Progress): void {
   reportEvent(
@@ -297,10 +298,12 @@ export function replicate(state: RaftState, role: Leader): void {
 }
 
 /**
- * Returns whether to delay the next append to a spare follower, meaning one that was not needed for
- * the last commit. Only the fastest followers are needed to commit, so under load the others
- * receive fewer, larger appends, which saves messages and syncs. If a fast follower stalls, a spare
- * one responds first and takes its place.
+ * Returns whether to delay the next append to a spare follower. A follower is spare if its
+ * acknowledgment was not needed for the last commit.
+ *
+ * A commit needs only the fastest followers, so under load the others receive fewer, larger
+ * appends. This saves messages and syncs. If a fast follower stalls, a spare follower responds
+ * first and takes its place.
  */
 function holdBackIfSpare(state: RaftState, role: Leader, progress: Progress): boolean {
   if (!progress.route.keepsOrder || !progress.isSpare || progress.nextIndex > state.log.lastIndex)
@@ -358,8 +361,9 @@ function sendAppend(state: RaftState, to: NodeId, progress: Progress): LogIndex 
   const last = addToIndex(index, entries.length);
   let bytes = 0;
   for (const entry of entries) bytes += estimatedEntryBytes(entry);
-  // Split appends are transmitted one at a time and would time out in a long queue, so each one
-  // counts as at least half of the in-flight window.
+  // The transport has to split this append into datagrams, and it transmits only one such append at
+  // a time. A long queue of them would time out, so each is counted as at least half of the
+  // in-flight byte limit.
   if (isSplit) bytes = Math.max(bytes, inflightBytesMax / 2);
   progress.inflight.push({ lastIndex: last, bytes, sentAt: state.now });
   progress.inflightBytes += bytes;
@@ -394,10 +398,10 @@ export function sendHeartbeats(state: RaftState, role: Leader): void {
  * Treats appends that were not acknowledged in time as lost. The leader goes back to probing and
  * resumes after `matchIndex`. A lost probe is retried at the same index.
  *
- * On a route that preserves order, the timeout does not run while appends are still being
- * delivered. If it then expires, the follower most likely has the entries, and either its disk is
- * slow or its response was lost. The probe therefore starts after those entries, and the follower
- * rejects it if it does not have them.
+ * On a route that preserves order, the timeout starts only once the appends have been delivered.
+ * When the timeout expires, the follower most likely has the entries, and either its disk is slow
+ * or its response was lost. The probe therefore starts after those entries. If they are missing
+ * after all, the follower rejects the probe.
  */
 export function resendOverdue(state: RaftState, role: Leader): void {
   for (const progress of role.followers.values()) {

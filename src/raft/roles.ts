@@ -94,11 +94,12 @@ export function becomeLeader(state: RaftState): void {
 }
 
 /**
- * Returns the cluster time that a new leader starts from. This is the time in the last heartbeat if
- * that heartbeat has the same term as the last log entry, and the time of that entry otherwise.
+ * Returns the cluster time that a new leader starts from. It uses the time from the last heartbeat
+ * if that heartbeat is from the same term as the last log entry. Otherwise it uses the last entry's
+ * timestamp.
  *
  * A heartbeat from another term may come from an older leader whose cluster time was further ahead.
- * Resuming from it would expire the newer leader's leases too early.
+ * Resuming from that time would expire the newer leader's leases too early.
  */
 export function initialClusterTime({ log, lastClusterTime: { term, time } }: RaftState): Millis {
   return term === log.lastTerm && time > log.lastTime ? time : log.lastTime;
@@ -142,7 +143,8 @@ function updateFollowers(state: RaftState, role: Leader): void {
     progress.catchUp = isVoter(current, id) ? null : (progress.catchUp ?? firstRound);
     role.followers.set(id, progress);
   }
-  // With members removed, the heartbeat responses received so far may already form a quorum.
+  // Removing members can shrink the quorum, so the heartbeat responses received so far may now be
+  // enough to confirm the pending reads.
   confirmReadsOnQuorum(state, role);
 }
 

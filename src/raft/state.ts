@@ -41,8 +41,8 @@ export const replicationLimits = {
   /** Maximum number of unacknowledged appends per follower. */
   inflightMessagesMax: 64,
   /**
-   * Minimum interval between appends to a spare follower, meaning one that was not needed for the
-   * last commit. Only applies to routes that preserve order.
+   * Minimum interval between appends to a spare follower. A follower is spare if its acknowledgment
+   * was not needed for the last commit. The interval applies only to routes that preserve order.
    */
   spareIntervalMs: 4,
   /** Number of heartbeat intervals after which the leader resends an unacknowledged append. */
@@ -53,8 +53,9 @@ export const replicationLimits = {
 export type FollowerRoute = {
   readonly appendBytesMax: number;
   /**
-   * Size limit for an append whose first entry already exceeds `appendBytesMax`, so that the
-   * transport has to split it anyway. Ignored unless it is larger than `appendBytesMax`.
+   * Size limit for an append whose first entry alone exceeds `appendBytesMax`. The transport has to
+   * split such an append anyway, so it can carry more entries. This limit is ignored unless it is
+   * larger than `appendBytesMax`.
    */
   readonly splitBytesMax: number;
   /** Maximum total size of unacknowledged appends. */
@@ -64,7 +65,7 @@ export type FollowerRoute = {
    * reordered.
    */
   readonly keepsOrder: boolean;
-  /** The send time of the oldest message that is known to be still undelivered. */
+  /** The time at which the oldest message known to be undelivered was sent. */
   readonly pendingSince: Millis;
 };
 
@@ -119,13 +120,13 @@ export type Progress = {
    */
   resendMs: number;
   /**
-   * The last time that the transport was seen still delivering an append. The `resendMs` timeout
-   * starts from this time.
+   * The most recent time at which the transport was still delivering an append to this follower.
+   * The `resendMs` timeout is measured from this time.
    */
   deliveringAt: Millis;
   /**
-   * Whether this is a spare follower: the entries it last acknowledged were already committed,
-   * because other followers were faster.
+   * True if this follower was not needed for the last commit. Other followers were faster, so the
+   * entries were already committed when it acknowledged them.
    */
   isSpare: boolean;
   lastAppendAt: Millis;
@@ -198,7 +199,9 @@ export type HeartbeatPace = {
   slackMs: number;
   /** Start time of the most recent interval that was longer than normal. */
   slowedAt: Millis;
-  /** When the leader last had work to do. `lastIndex` is its last log index at that time. */
+  /**
+   * The last time at which the leader was not idle. `lastIndex` is its last log index at that time.
+   */
   workedAt: Millis;
   lastIndex: LogIndex;
 };
@@ -275,8 +278,8 @@ export type InflightRequests = {
    */
   waitsSince: Millis;
   /**
-   * The waiting reads, sorted by `requestId`, which identifies the first request that covers the
-   * read.
+   * The reads that are waiting for a read index, sorted by `requestId`. A read's `requestId` is the
+   * ID of the first request sent for it.
    */
   reads: { readonly readId: ReadId; readonly requestId: number }[];
   retryAt: Millis;
@@ -318,12 +321,12 @@ export type RaftState = {
    */
   confirmedIndex: LogIndex;
   /**
-   * The latest cluster time that this server has received from a leader, and that leader's term. If
-   * this server becomes leader and its log ends in that term, it resumes cluster time from this
-   * value. Otherwise it resumes from the time of the last entry.
+   * The latest cluster time that this server has received from a leader, and that leader's term.
+   * When this server becomes leader, it resumes cluster time from this value, provided that its
+   * last log entry is from the same term. Otherwise it resumes from the last entry's timestamp.
    *
-   * Without this field, leases would never expire while leadership changes often and nothing is
-   * written.
+   * Without this field, leases would never expire in a cluster that has frequent leader changes and
+   * no writes.
    */
   lastClusterTime: { readonly term: Term; readonly time: Millis };
   /** Highest log index that has been synced to this server's disk. */

@@ -38,9 +38,10 @@ export type MemberInfo = {
 };
 
 /**
- * A log entry. `time` is in cluster time: the total milliseconds during which the cluster has had a
- * leader. The leader stamps each entry with it, and it never decreases along the log (dissertation
- * 6.3). It is the only clock that the state machine uses.
+ * A log entry. `time` is in cluster time, which is the total number of milliseconds during which
+ * the cluster has had a leader. The leader sets this timestamp on each entry, and it never
+ * decreases along the log (dissertation 6.3). Cluster time is the only clock that the state machine
+ * uses.
  */
 export type Entry =
   | (EntryId & { readonly time: Millis; readonly kind: "noop"; readonly body: null })
