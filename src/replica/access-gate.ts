@@ -45,8 +45,8 @@ type AccessGateOptions = {
   readonly transport: Pick<ReplicaTransport, "respond" | "sendAdminResponse">;
   readonly counters: Counters;
   /**
-   * Returns a time such that the state machine has applied everything committed before it, or null
-   * if no such time is known.
+   * Returns the time as of which the state machine is known to be up to date, or null if no such
+   * time is known. Everything committed before that time has been applied.
    */
   readonly upToDateAt: () => Millis | null;
   /** Requests a read index from the leader, which will advance `upToDateAt`. */
@@ -98,8 +98,9 @@ export class AccessGate {
   }
 
   /**
-   * Authorizes a client message. Returns the part that the replica may handle, or null if there is
-   * no such part, and responds to any rejected requests.
+   * Authorizes a client message, which may contain several requests. Sends an error response for
+   * each rejected request. Returns the part of the message that the replica may handle, or null if
+   * nothing is left.
    */
   admit(from: Address, caller: Caller, message: ClientMessage): ClientMessage | null {
     const { transport } = this.#options;
@@ -113,7 +114,8 @@ export class AccessGate {
         const requests = message.requests.filter(({ body }) => body.kind !== "write");
         return { ...message, requests };
       }
-      // The service checks access itself by calling `checkReads` before it sends any data.
+      // The state machine's service (for example, watches) does its own access check by calling
+      // `checkReads` before it sends any data.
       case "service":
         return message;
       case "admin-request":
@@ -126,8 +128,8 @@ export class AccessGate {
         const denial = { kind: "role", name, action: "make a backup", needs: "reader" } as const;
         return this.#unlessRefused(from, message.request.id, denial, message);
       }
-      // Any valid key may request the status, because clients need it to discover the members and
-      // to explain why a request gets no response.
+      // Any valid access key may request the node's status. Clients need the status to discover the
+      // members and to diagnose requests that get no response.
       case "status-request":
         return this.#unlessRefused(from, message.id, this.#check(caller), message);
       // Key names that the caller may not read are removed from the response later, in `redact`.
@@ -139,9 +141,9 @@ export class AccessGate {
   }
 
   /**
-   * Returns `message` if the verdict permits it, and null otherwise. A denial is sent as an
-   * ordinary response, which works for any kind of query because clients use attempt IDs for all of
-   * them.
+   * Returns `message` if the verdict permits it, and null otherwise. A denial is sent to the client
+   * as an ordinary response. This works for every kind of query, because clients identify all
+   * queries by attempt ID.
    */
   #unlessRefused(from: Address, id: number, verdict: Verdict, message: ClientMessage) {
     if (verdict === "permitted") return message;
@@ -166,8 +168,8 @@ export class AccessGate {
   }
 
   /**
-   * Returns true if acting on behalf of this name imposes no restrictions, so that the request
-   * keeps its sender's own permissions.
+   * Returns true if a request made on behalf of the given name has no extra restrictions. Such a
+   * request keeps the permissions of its sender.
    */
   isAnyone(onBehalfOf: string): boolean {
     const { access } = this.#options.applier.machine;
@@ -183,9 +185,9 @@ export class AccessGate {
   }
 
   /**
-   * Runs a query with the caller's permissions. Returns the reply (which may be a denial), "wait"
-   * if the decision cannot be made yet, or null if the caller is restricted and the state machine
-   * has no access control.
+   * Runs a query with the caller's permissions and returns the reply, which may be a denial.
+   * Returns "wait" if the permissions cannot be checked yet. Returns null for a restricted caller
+   * if the state machine has no access control.
    */
   query(caller: Caller, query: unknown, leaderTime: Millis | null): unknown {
     const { machine } = this.#options.applier;
@@ -255,8 +257,9 @@ export class AccessGate {
 }
 
 /**
- * Returns an "unknown" denial if the caller acts under a name, and null otherwise. Used when the
- * state machine has no access control and therefore knows no names.
+ * Returns an "unknown" denial if the caller uses a named key or acts on behalf of a name, and null
+ * otherwise. Used when the state machine has no access control, in which case every name is
+ * unknown.
  */
 function unknownHere(caller: Caller) {
   const name = caller.role === "named" ? caller.keyInfo.name : caller.onBehalfOf;

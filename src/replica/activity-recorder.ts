@@ -30,12 +30,13 @@ export const progressLimits = {
   burstMax: 200,
   perSecond: 20,
   /**
-   * Progress is always recorded for entries whose index is a multiple of this, regardless of the
-   * rate limit. All servers therefore record the same sample of entries.
+   * A progress event is always recorded when a log index reaches a multiple of this value,
+   * regardless of the rate limit. All servers therefore record the same sample of entries.
    */
   sampledIndexes: 1024,
   /**
-   * Minimum time since the previous progress event before a client's request can trigger a new one.
+   * Minimum time after a progress event before a client's activity request can trigger another
+   * progress event.
    */
   presentMsMin: 50,
 } as const;
@@ -223,9 +224,9 @@ export class ActivityRecorder {
 }
 
 /**
- * Classifies the progress made since the `known` event. "sampled" progress must be recorded,
- * typically because an index crossed a multiple of `sampledIndexes`. "unsampled" progress is
- * subject to the rate limit.
+ * Classifies the log progress since `known`, the last recorded progress event. "sampled" means that
+ * a new event must be recorded, typically because an index crossed a multiple of `sampledIndexes`.
+ * "unsampled" means that an event is recorded only if the rate limit allows it.
  */
 function compareProgress(
   known: ProgressEvent | null,

@@ -47,8 +47,9 @@ export class AdminHandler {
   handle(now: Millis, command: AdminCommand): AdminOutcome {
     if (this.#state.role.kind !== "leader") {
       const leader = knownLeader(this.#state);
-      // A leader cannot verify that it is reachable at its own new address, so it sends the request
-      // to a follower first (see node/join.ts).
+      // A leader cannot verify that its own new address is reachable. It therefore sends its
+      // address change to a follower first, and the follower verifies the address here (see
+      // node/join.ts).
       if (this.#hasUnconfirmedMove(command, (id) => id === leader)) return addressNotConfirmed;
       return { kind: "not-leader", leader, address: this.#transport.addressText(leader) };
     }
@@ -99,9 +100,11 @@ export class AdminHandler {
   }
 
   /**
-   * Returns true if the command moves a member to an address where it has not responded yet. Two
-   * such moves could cost the cluster its quorum. `canCheck` selects the members that this server
-   * can verify, which are those it exchanges heartbeats with.
+   * Returns true if the command changes a member's address and the member has not yet responded at
+   * the new address. Two unverified address changes could cost the cluster its quorum.
+   *
+   * `canCheck` selects the members to verify. This server can verify only the members that it
+   * exchanges heartbeats with.
    */
   #hasUnconfirmedMove(command: AdminCommand, canCheck: (id: NodeId) => boolean): boolean {
     if (command.kind !== "change") return false;

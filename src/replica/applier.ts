@@ -43,8 +43,8 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   #level: FeatureLevel;
   #isLoading = false;
   /**
-   * The entry that the state machine is partway through applying, if it needs more than one slice
-   * of work. Its index is `applied + 1`.
+   * The entry that the state machine has only partly applied, or null. Large entries are applied in
+   * several slices. The entry's index is `applied + 1`.
    */
   #incomplete: { readonly entry: Entry; readonly reply: unknown } | null = null;
 
@@ -90,8 +90,8 @@ export class Applier<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * True if `machine` holds exactly the state at index `applied`. It may be queried, snapshotted or
-   * compared with other servers only while this is true.
+   * True if `machine` holds exactly the state at index `applied`. Only then may the state machine
+   * be queried, snapshotted or compared with those of other servers.
    */
   get isSettled(): boolean {
     return !this.#isLoading && this.#incomplete === null;

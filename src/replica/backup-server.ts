@@ -2,14 +2,14 @@
  * Serves requests from backup clients (protocol/backup-messages.ts), without keeping any per-client
  * state.
  *
- * Backups can download a snapshot file, because it is the only consistent copy of the store that
- * compaction cannot remove, and serving it takes no memory. Every role may download it, even though
- * it reveals more than ordinary reads do: cached replies, and values that were deleted or compacted
- * after the snapshot was taken.
+ * A backup client can download a snapshot file. That file is the only consistent copy of the store
+ * that compaction cannot remove, and serving it takes no memory. Every role may download a
+ * snapshot, even though it reveals more than ordinary reads do: cached replies, and values that
+ * were deleted or compacted after the snapshot was taken.
  *
- * A node cannot distinguish a backup from other reads, or know whether the backup's files were
- * written, so the backup client reports what it has stored. A client with the reader role cannot
- * write to the log, so the latest report is kept only in memory.
+ * A node cannot distinguish a backup from other reads, and does not know whether the backup's files
+ * were written. The backup client therefore reports what it has stored. A client with the reader
+ * role cannot write to the log, so the latest report is kept only in memory.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -110,8 +110,8 @@ export class BackupServer {
   }
 
   /**
-   * Releases superseded snapshots if disk space is running low, since the quota reserves no space
-   * for them. Called once per replica turn.
+   * Stops retaining superseded snapshots for backups when disk space is running low, because no
+   * disk space is reserved for those snapshots. Called once per replica turn.
    */
   protectDisk(): void {
     const { snapshots, hasDiskRoom } = this.#options;

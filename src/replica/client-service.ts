@@ -69,7 +69,7 @@ export class ClientService implements ApplyListener {
   #readCount = 0;
   /**
    * Confirmed reads that are held back until expired state has been removed (see `MachineExpiry`).
-   * `#heldReadsTriedAt` is the applied index at their last retry.
+   * `#heldReadsTriedAt` is the index that had been applied when these reads were last retried.
    */
   #heldReads: PendingRead[] = [];
   #heldReadsTriedAt: LogIndex | null = null;
@@ -109,8 +109,9 @@ export class ClientService implements ApplyListener {
   /** Commands to propose in this turn, in the order in which they will be appended to the log. */
   #commands: Uint8Array[] = [];
   /**
-   * The most recent write in `#commands`, to which the next read may be attached. Null if the state
-   * machine did not decode the write, or a read has already followed it.
+   * The most recent write in `#commands`. The next read can be attached to this write and answered
+   * as soon as the write is applied. Null if the state machine did not decode the write, or if a
+   * read has already followed it.
    */
   #lastWrite: { readonly write: PendingWrite; readonly decoded: unknown } | null = null;
   #readBytes = 0;
@@ -211,9 +212,11 @@ export class ClientService implements ApplyListener {
   }
 
   /**
-   * Tries to attach a read to the write that the same client sent just before it, and returns true
-   * on success. The write's entry is appended after the read arrived, so committing it proves, just
-   * as a heartbeat round would, that no newer leader existed at that time.
+   * Tries to attach a read to the same client's preceding write, so that the read needs no
+   * heartbeat round. Returns true on success.
+   *
+   * This is safe because the write's entry is appended after the read arrived. Committing the entry
+   * therefore proves that no newer leader existed when the read arrived.
    */
   #attachToWrite(read: PendingRead): boolean {
     if (this.#lastWrite === null) return false;
@@ -239,9 +242,9 @@ export class ClientService implements ApplyListener {
   }
 
   /**
-   * Returns true if a read can be served without contacting the leader. Such a read has only the
-   * local clock to tell what has expired, and that clock may be wrong. So if the read would see
-   * state that appears to have expired, it must go through the leader.
+   * Returns true if a read can be served without contacting the leader. A local read would have to
+   * rely on this server's clock to decide what has expired, and that clock may be wrong. A read
+   * that would see apparently expired state must therefore go through the leader.
    */
   #mayReadLocally(caller: Caller, operation: unknown): boolean {
     if (!this.#gate.mayReadLocally(caller)) return false;
@@ -457,16 +460,17 @@ export class ClientService implements ApplyListener {
   }
 
   /**
-   * Answers a confirmed read, or holds it back if it would see expired state. Only state that had
-   * expired when the read was confirmed counts, so a steady stream of expirations cannot starve the
-   * read.
+   * Answers a confirmed read, or holds it back if it would see expired state. The read waits only
+   * for state that had already expired when the read was confirmed, so a steady stream of
+   * expirations cannot starve it.
    */
   #answerOrHold(now: Millis, read: PendingRead): void {
     const { machine, isSettled } = this.#applier;
     const { operation, heldAt = this.#clusterTime } = read;
     const isLate = this.#clusterTime > heldAt + heldReadMsMax;
-    // A new leader can give a follower a read index before it has appended the entry that sets the
-    // time. Until that entry is applied, the follower also consults its own wall clock.
+    // A new leader appends an entry that sets the store's time, but it may give a follower a read
+    // index before doing so. Until that entry is applied, the follower also checks for expired
+    // state using its own wall clock.
     const { role, term } = this.#state;
     const isTimeKnown = role.kind === "leader" || this.#timeSetInTerm === term || isLate;
     const unixMs = isTimeKnown ? undefined : this.#unixMs;
@@ -542,8 +546,8 @@ const requestBytes = 256;
 
 const busy: RequestOutcome = { kind: "busy" };
 /**
- * Outcome for a write whose log index was taken by a different committed entry. That attempt had no
- * effect.
+ * The outcome for a write whose entry was overwritten, so that a different entry was committed at
+ * its log index. The write had no effect.
  */
 const replaced: RequestOutcome = { kind: "replaced" };
 const malformed: RequestOutcome = { kind: "refused", reason: "malformed" };

@@ -29,7 +29,10 @@ export function describeReplica(options: {
   snapshots: SnapshotManager;
   waiting: { writes: number; reads: number; messages: number };
   machine: readonly Sexp[];
-  /** Additional status fields from the state machine's service and from its member facts. */
+  /**
+   * Additional status fields from the state machine's service and from the facts that members
+   * announce (fact-keeper.ts).
+   */
   service: readonly Sexp[];
   counters: Counters;
   isCatchingUp: boolean;

@@ -58,8 +58,8 @@ export class DivergenceCheck {
   ): void {
     if (this.awaitedIndex <= applied) this.awaitedIndex = noIndex;
     if (theirs.index < applied) return this.#counters.add("late-hashes");
-    // Keep waiting for the earlier hash. If each new hash replaced it, a follower that lags far
-    // behind would never get to compare one.
+    // A comparison is already pending, so ignore the newer hash. If every new hash replaced the
+    // pending one, a follower that lags far behind would never complete a comparison.
     if (theirs.index > applied && this.awaitedIndex !== noIndex) return;
     this.awaitedIndex = theirs.index;
     this.#expected = { peer, hash: theirs.hash };

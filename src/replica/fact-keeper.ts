@@ -1,7 +1,6 @@
 /**
- * Gets information that only an individual member knows, such as its capacity, into the replicated
- * log. Such a piece of information is called a *fact*, and the state machine defines which facts
- * exist.
+ * Records per-member information, such as a member's capacity, in the replicated log. Each such
+ * piece of information is called a *fact*, and the state machine defines which facts exist.
  *
  * Each member announces its facts to the other members. The leader compares the announcements with
  * its state machine and proposes a command if they differ.
@@ -16,8 +15,8 @@ import type { Applier } from "./applier.ts";
 import type { TimerProposer } from "./timer-proposer.ts";
 
 /**
- * Announcement intervals. They need no timer of their own, because the replica already runs on
- * every heartbeat, and about once a second unless it is asleep.
+ * Intervals between announcements. No separate timer is needed, because the replica already runs on
+ * every heartbeat. Unless it is asleep, it also runs about once a second.
  */
 const timing = { announceMs: 900, urgentAnnounceMs: 20, urgentForMs: 2000 } as const;
 
@@ -30,8 +29,8 @@ export type Heard<Message> = ReadonlyMap<
 export type Fact<Message extends Announcement = Announcement> = {
   readonly kind: Message["kind"];
   /**
-   * The minimum feature levels at which members announce the fact, and at which the leader proposes
-   * its command.
+   * The minimum feature levels for this fact. Members announce the fact from level `announced`, and
+   * the leader proposes the fact's command from level `proposed`.
    */
   readonly levels: { readonly announced: FeatureLevel; readonly proposed: FeatureLevel };
   /**
@@ -45,11 +44,14 @@ export type Fact<Message extends Announcement = Announcement> = {
    */
   announcement(wantsAnswer: boolean): Message | null;
   /**
-   * Builds the reply to an announcement that requests one. If this is omitted, the reply is a
-   * regular announcement.
+   * Builds the reply to an announcement whose sender asked for a reply. If this method is omitted,
+   * a regular announcement is sent as the reply.
    */
   answer?(question: Message): Message;
-  /** Set if the fact must be in the log before the leader may handle client requests. */
+  /**
+   * Present if this information must be recorded in the log before the leader may handle client
+   * requests.
+   */
   readonly precondition?: Precondition;
   /** Called before each round of announcements. Returns false to skip the round. */
   beginRound(heard: Heard<Message>): boolean;
@@ -63,18 +65,18 @@ export type Fact<Message extends Announcement = Announcement> = {
 };
 
 /**
- * Hooks for a fact that must be in the log before the leader handles client requests. The leader
- * calls them on every turn, so they must be fast.
+ * Hooks for a fact (per-member information) that must be in the log before the leader handles
+ * client requests. The leader calls these hooks on every turn, so they must be fast.
  */
 export type Precondition = {
   /**
-   * Called before a replica turn processes its inputs. If those inputs make this server the leader,
-   * it is called just before client requests are handled.
+   * Called before a replica turn processes its inputs. In the turn in which this server becomes the
+   * leader, it is called just before client requests are handled instead.
    */
   beginTurn(now: Millis): void;
   /**
-   * Returns true if a round of announcements must start now, ahead of schedule. `needsCheck` does
-   * the same for a call to the fact's `command`.
+   * Returns true if a round of announcements must start now, ahead of schedule. Similarly,
+   * `needsCheck` returns true if the fact's `command` method must be called now.
    */
   needsRound(now: Millis): boolean;
   needsCheck(now: Millis): boolean;
@@ -129,8 +131,9 @@ export class FactKeeper {
   }
 
   /**
-   * Tries to satisfy the fact's precondition. Called once per turn before client requests are
-   * handled, and returns false if they must wait.
+   * Tries to get the fact into the log if client requests depend on it (see `Precondition`).
+   * Returns false if the requests must wait. Called once per turn, before client requests are
+   * handled.
    */
   prepareRequests(now: Millis): boolean {
     const { applier, proposer, state } = this.#options;

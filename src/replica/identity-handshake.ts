@@ -81,8 +81,8 @@ export class IdentityHandshake {
   }
 
   /**
-   * Recomputes the list of unconfirmed peers. Called when a peer's first message arrives or the
-   * configuration changes.
+   * Recomputes the list of peers that have not yet confirmed this server's incarnation. Called when
+   * a peer's first message arrives or the configuration changes.
    */
   refresh(now: Millis): void {
     this.#unconfirmedPeers = this.#transport.peers.unconfirmedPeers();
@@ -143,9 +143,9 @@ export class IdentityHandshake {
   }
 
   /**
-   * Returns true if Raft may handle this incoming message. A server does not request votes while it
-   * has unconfirmed peers, so any vote that arrives during that time was meant for an earlier
-   * incarnation.
+   * Returns true if Raft may handle this incoming message. This server does not request votes until
+   * all peers have confirmed its incarnation. Any vote that arrives before then was meant for an
+   * earlier incarnation, and is dropped.
    */
   mayReceive(message: Message): boolean {
     return message.kind !== "vote-response" || this.#unconfirmedPeers.length === 0;
@@ -153,7 +153,7 @@ export class IdentityHandshake {
 
   /**
    * Returns true if this server may send the message. Vote requests, votes and acknowledgements are
-   * suppressed while any peer is unconfirmed.
+   * suppressed until all peers have confirmed this server's incarnation.
    */
   maySend(message: Message): boolean {
     if (this.#unconfirmedPeers.length === 0) return true;

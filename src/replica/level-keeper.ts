@@ -89,8 +89,8 @@ export class LevelKeeper {
       peer.level ??= level;
       return transport.sendLevelMessage(from, { kind: "response", level: supportedLevel, askedAt });
     }
-    // Ignore outdated responses. A response with a timestamp later than our last request was meant
-    // for a previous process of this server.
+    // Ignore outdated responses. Also ignore a response to a request that is newer than the last
+    // one we sent, because that request came from before this server restarted.
     if (askedAt < peer.confirmedAt || askedAt > peer.askedAt) return;
     peer.level = level;
     peer.confirmedAt = askedAt as Millis;
@@ -168,7 +168,8 @@ export class LevelKeeper {
         "It cannot be reached at its address, or it runs an older release";
       reportEvent(state, "peer-rejected", text);
     }
-    // Use this reason because releases that predate feature levels can decode it.
+    // Report "address-not-confirmed" even though the feature level is what is unconfirmed, because
+    // releases that predate feature levels can decode this reason.
     return { kind: "pending", reason: "address-not-confirmed" };
   }
 
@@ -215,8 +216,8 @@ export class LevelKeeper {
   }
 
   /**
-   * Requests the peer's supported level again. Returns the level from its last response if that is
-   * recent, and null otherwise.
+   * Asks the peer again for the highest feature level that it supports. Returns the level from the
+   * peer's last response, or null if there is no recent response.
    */
   #confirmedLevel(now: Millis, id: NodeId): FeatureLevel | null {
     this.#ask(now, id);

@@ -19,7 +19,10 @@ export const throttleLimits = {
   ...slowedWrites,
   /** Estimated memory overhead of each step in a command, on top of its encoded size. */
   stepBytes: 160,
-  /** Burst allowance for small writes, which may get this far ahead of the rate limit. */
+  /**
+   * Burst allowance for small writes. They may run up to this many milliseconds ahead of the rate
+   * limit.
+   */
   smallAheadMs: 200,
   /** Throttling is logged once it has lasted this long, and then at most once every `reportMs`. */
   reportAfterMs: 1000,
@@ -48,9 +51,9 @@ export class LogThrottle {
   readonly #state: RaftState;
   readonly #slowdown: () => (Slowdown & { readonly step: number }) | null;
   /**
-   * State of the current throttling period, or null if writes are not being throttled. For each
-   * kind of write, `paidAt` is the time by which the writes admitted so far will have been paid off
-   * at the rate of the current throttling `step`.
+   * State of the current throttling period, or null if writes are not being throttled. `step` is
+   * the throttling step, which determines the rate limit. For each kind of write, `paidAt` is the
+   * time at which the rate limit catches up with the writes admitted so far.
    */
   #period: { readonly since: Millis; step: number; paidAt: Record<Lane, Millis> } | null = null;
   #reportAt: Millis = distantPast;
@@ -77,8 +80,8 @@ export class LogThrottle {
     const period = this.#period;
     if (step < period.step) period.paidAt = { large: now, small: now, coordination: now };
     period.step = step;
-    // Upkeep writes are exempt only if they are small. Even a transaction that only deletes can
-    // have large values in its conditions.
+    // Upkeep writes, such as deletes, are exempt from throttling only if they are small. Even a
+    // transaction that only deletes keys can have large values in its conditions.
     const isSmall = bytes <= smallBytesMax;
     if (isSmall && kind.isUpkeep === true) return true;
     const smallLane = kind.isCoordination === true ? "coordination" : "small";

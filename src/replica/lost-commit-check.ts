@@ -1,14 +1,15 @@
 /**
- * Detects a leader that is missing entries that another server has committed.
+ * Detects when the leader is missing entries that another server has committed.
  *
  * Raft rules this out (§5.4, Leader Completeness), but it can happen if a disk loses writes that
- * were already synced. Since Raft never compares committed entries, it would append the leader's
- * entries on top of different ones, or replace the log with a snapshot.
+ * were already synced. Raft never compares committed entries, so without this check a follower
+ * would append the leader's entries on top of conflicting ones, or replace its log with the
+ * leader's snapshot.
  *
- * A follower that detects such a conflict may hold the only copy of some acknowledged writes. It
- * stops participating in Raft so that they are not overwritten, and reports the problem until it is
- * shut down. The leader also reports the problem if a heartbeat response reveals it, because the
- * follower may be running a release without this check.
+ * A follower that detects such a conflict may hold the only copy of some acknowledged writes. To
+ * keep those writes from being overwritten, it stops participating in Raft and reports the problem
+ * until it is shut down. The follower may be running a release without this check, so the leader
+ * also reports the problem if a heartbeat response reveals it.
  */
 import { bytesEqual } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -44,8 +45,8 @@ export class LostCommitCheck {
   }
 
   /**
-   * The lost commits to include in this node's status. A leader reports a follower until that
-   * follower is removed or the leader steps down.
+   * The reports of lost commits to include in this node's status. A leader keeps reporting an
+   * affected follower until that follower is removed or the leader steps down.
    */
   get reports(): readonly LostCommits[] {
     if (this.#own !== null) return [this.#own];
@@ -72,10 +73,11 @@ export class LostCommitCheck {
   }
 
   /**
-   * Called before each outgoing message. A snapshot does not reveal the terms of the entries it
-   * replaces, so the follower could miss a conflict. Before sending a snapshot, the leader
-   * therefore identifies the first entry of its term, unless the follower is known to have that
-   * entry.
+   * Called before each outgoing message. A snapshot does not contain the terms of the entries it
+   * replaces, so a follower could install it without noticing a conflict with its own committed
+   * entries. The leader therefore first sends the index and term of the entry that started its
+   * term, which lets the follower check for a conflict. This is skipped if the follower is known to
+   * have that entry.
    */
   beforeSend(message: Message): void {
     const { role, term } = this.#state;
@@ -108,8 +110,8 @@ export class LostCommitCheck {
   }
 
   /**
-   * Returns true if any log that contains the given entry must be missing an entry that this server
-   * has committed. This relies on terms never decreasing along a log.
+   * Returns true if the given entry conflicts with this server's committed entries, meaning that a
+   * log cannot contain both. The check relies on terms never decreasing along a log.
    */
   #conflictsWith({ index, term }: EntryId): boolean {
     const { log, commitIndex } = this.#state;

@@ -68,8 +68,8 @@ export type FactHost<Machine> = {
   readonly members: () => readonly NodeId[];
   readonly voters: () => readonly NodeId[];
   /**
-   * Returns the leader's term and the cluster time given to entries appended in this turn, or null
-   * if this server is not the leader.
+   * Returns the current term and cluster time, or null if this server is not the leader. Entries
+   * appended in this turn get that cluster time as their timestamp.
    */
   readonly leadership: () => { readonly term: Term; readonly clusterTime: Millis } | null;
   readonly configuration: () => Configuration;
@@ -84,8 +84,8 @@ export type ServerCodec = {
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
     /**
-     * Returns the features that the client supports. This is evaluated lazily, because few
-     * responses depend on them.
+     * Returns the features that the client supports. It is a function so that the lookup can be
+     * skipped, since few responses depend on the client's features.
      */
     features: () => PeerFeatures,
     trailer: Uint8Array | null,
@@ -114,8 +114,9 @@ export type MachineService = {
   serve(now: Millis): void;
   nextDeadline(): Millis;
   /**
-   * The staleness that the service can tolerate. The replica refreshes `ServiceHost.ageMs` whenever
-   * it exceeds this value. Null if the service does not currently need a bound.
+   * The maximum staleness of the state machine that the service can tolerate, or null if it
+   * currently has no such limit. Whenever `ServiceHost.ageMs` exceeds this value, the replica
+   * requests a new read index.
    */
   readonly ageMsMax: number | null;
   limitUses(): readonly MeasuredUse[];

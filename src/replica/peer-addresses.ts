@@ -1,14 +1,13 @@
 /**
- * Chooses the addresses to which datagrams for another server are sent.
+ * Chooses the addresses to use when sending datagrams to another server.
  *
- * While a peer is responding, datagrams go to the address that its own datagrams come from. That
- * address can be trusted, because only the peer can produce valid datagrams and they cannot be
+ * While a peer is responding, datagrams go to the address that the peer's own datagrams come from.
+ * That address can be trusted, because only the peer can produce valid datagrams and they cannot be
  * replayed (protocol/secure-channels.ts).
  *
  * The addresses in the log and in the local settings are only hints for finding a peer that has
- * gone silent. A peer can move while other servers are down, so either hint may be the outdated
- * one, and all of them are tried. This is safe because a channel can only be established with the
- * intended server.
+ * gone silent. A peer can move while other servers are down, so either hint may be outdated, and
+ * both are tried. This is safe because a channel can only be established with the intended server.
  */
 import { type Address, addressesEqual, formatAddress, type ResolveHost } from "../base/address.ts";
 import { addMs, distantPast, type Millis, millis, type NodeId } from "../base/ids.ts";
@@ -94,8 +93,9 @@ export class PeerAddresses {
   }
 
   /**
-   * Returns the single address to use for a stream to the peer. This is the first address that is
-   * currently responding, or else the one that responded most recently.
+   * Returns the single address to use for a stream to the peer. It picks the first address at which
+   * the peer is currently responding. If the peer is silent, it picks the address from which the
+   * peer was last heard.
    */
   streamTargetOf(peer: NodeId): Address | null {
     let latest: Source | null = null;
@@ -203,8 +203,9 @@ export class PeerAddresses {
   }
 
   /**
-   * Returns true if the peer is responding at an address that it has announced. Until it does, the
-   * peer's datagrams are also sent to that address, as long as this method keeps being called.
+   * Returns true if the peer is responding at the address that it has announced. While the peer is
+   * not responding there, datagrams for it are also sent to the announced address. The caller must
+   * keep calling this method for that to continue.
    */
   confirm(peer: NodeId, announced: Address): boolean {
     return this.#resolved([announced]).some((address) => {

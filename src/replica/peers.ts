@@ -2,12 +2,12 @@
  * Tracks the addresses and incarnations of the other servers.
  *
  * A server whose data folder was wiped has a new incarnation and has forgotten its votes, so its
- * messages are rejected (P16, P33). The only exception is a request asking which incarnation this
- * server has on record for it (identity-handshake.ts).
+ * messages are rejected (P16, P33). Such a server may only ask which incarnation we have on record
+ * for it (identity-handshake.ts).
  *
- * Incarnations in the current configuration take precedence. For members without one there, this
- * server uses the incarnation that it has seen itself. Choosing the addresses to send to is left to
- * peer-addresses.ts.
+ * Incarnations in the current configuration take precedence. If the configuration has no
+ * incarnation for a member, this server uses the one that it has seen itself. peer-addresses.ts
+ * chooses the addresses to send to.
  *
  * Messages from non-members are also accepted (dissertation 4.1), because a new server has no
  * configuration yet, and a lagging server may not know that its leader is a member. This is safe
@@ -153,9 +153,10 @@ export class Peers {
     if (expected != null && expected !== incarnation) return refused;
     this.addresses.onDatagram(peer, from);
     if (member === undefined || this.#incarnations.has(peer)) return known;
-    // An initial member may be waiting for this server to store its incarnation
-    // (identity-handshake.ts), even if the configuration already contains it. Members that joined
-    // later do not wait, and storing theirs would make the journal's peer list grow forever.
+    // Store an initial member's incarnation even if it is already in the configuration, because
+    // that member may be waiting for our confirmation (identity-handshake.ts). Members that joined
+    // later need no confirmation. Storing their incarnations too would make the journal's peer list
+    // grow forever.
     const isNeeded = member.incarnation === null || this.#configured.has(peer);
     return isNeeded ? this.#recordIncarnation(member, incarnation) : known;
   }

@@ -97,8 +97,9 @@ export class PendingWrites {
   }
 
   /**
-   * Deduplicates a retried write. If the same request is already pending in the current term,
-   * redirects its response to `origin` and returns true, so that the retry is not proposed again.
+   * Deduplicates a retried write. If the same request is already pending in the current term, its
+   * response will be sent to `origin` instead. The method then returns true, and the caller must
+   * not propose the retry.
    */
   attachRetry(origin: RequestOrigin, { session, sequence }: WriteId, term: Term): boolean {
     if (session === null) return false;
@@ -114,9 +115,9 @@ export class PendingWrites {
   }
 
   /**
-   * Adds a pending write. If an older write is still waiting at the same index, its entry was
-   * truncated. That write is dropped without a response, because another server may still commit
-   * its entry. Its client retries after a timeout.
+   * Adds a pending write. An older write may still be waiting at the same index because its entry
+   * was truncated. That older write is dropped without a response, since another server may still
+   * commit it. The client then retries after a timeout.
    */
   addWrite(write: PendingWrite): void {
     const { index } = write;

@@ -41,7 +41,7 @@ export class Persister {
    * durable.
    */
   #pendingSync: PendingSync | null = null;
-  /** When to write the trailer, unless another write comes first. */
+  /** The time at which to append a trailer to the journal, unless another write comes first. */
   #trailerAt: Millis = noDeadline;
   #isStopping = false;
 
@@ -123,9 +123,9 @@ export class Persister {
   }
 
   /**
-   * Records that the node should restart from this snapshot. If the log is kept, this record must
-   * come after the entries that the snapshot covers. If the log is discarded, it must come before
-   * the new entries, or a restart would discard those too.
+   * Adds a journal record that tells the node to restart from this snapshot. If the log is kept,
+   * this record must come after the entries that the snapshot covers. If the log is discarded, the
+   * record must come before any new entries, or a restart would discard the new entries too.
    */
   #recordSnapshot(activation: PendingActivation): void {
     const { snapshot, log } = activation;

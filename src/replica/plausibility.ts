@@ -3,8 +3,9 @@
  * caused by a bit flip. Terms never decrease, so a corrupt term would be permanent, and no election
  * is possible once the maximum term is reached.
  *
- * The limits are relative to the first values that this server knew. They therefore hold even if a
- * faulty server increases its values gradually.
+ * Each limit is measured from a fixed baseline: the first term, index or cluster time that this
+ * server saw. A faulty server therefore cannot get around the limits by increasing its values
+ * gradually.
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Message } from "../raft/message.ts";

@@ -1,7 +1,7 @@
 /**
  * Stands in for the replica while the server loads its snapshot and replays its log. It tells
- * clients why it cannot serve them yet. It ignores peers, so to them the server still appears to be
- * down.
+ * clients why the server cannot serve them yet. It ignores messages from peers, so the other
+ * servers still consider this server to be down.
  */
 import type { Address } from "../base/address.ts";
 import type { Millis } from "../base/ids.ts";
@@ -74,12 +74,12 @@ export class ReplayingReplica {
       const times = { startedAt: this.#startedAt, now };
       transport.sendActivity(to, activityWithoutRaft(message.request, { ...times, status: text }));
     } else if (message.kind === "requests") {
-      // On "not-leader", clients of every release immediately try another node and know that the
-      // request had no effect.
+      // Respond with "not-leader", because clients of every release take this to mean that the
+      // request had no effect, and immediately try another node.
       const outcome = { kind: "not-leader", leader: null, address: null } as const;
       for (const { id } of message.requests) transport.respond(to, { id, outcome });
-      // The response has no field for the reason, so send it in a status message, which clients
-      // accept at any time.
+      // The "not-leader" response cannot say that the server is replaying its log, so send that
+      // explanation in a status message. Clients accept status messages at any time.
       transport.sendStatus({ to, id: membersRequestId, text });
     }
   }

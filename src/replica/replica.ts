@@ -145,7 +145,7 @@ export type ReplicaInput =
   | { readonly kind: "hand-over" }
   /**
    * Raises the feature level to the highest one that this server supports. It has no effect unless
-   * the server is the only member and is ready to do so.
+   * the server is the only member, is the leader, and has applied the entries from earlier terms.
    */
   | { readonly kind: "raise-level" }
   /**
@@ -156,8 +156,8 @@ export type ReplicaInput =
 
 /**
  * The I/O that the caller must perform after a replica turn: first send the datagrams, then run the
- * disk operations in order. None of these datagrams depend on these disk operations. Messages that
- * must wait for an fsync are returned by a later turn.
+ * disk operations in order. The datagrams never depend on the disk operations of the same turn.
+ * Messages that must wait for an fsync are returned by a later turn.
  */
 export type ReplicaEffects = {
   readonly datagrams: readonly DatagramToSend[];
@@ -210,7 +210,7 @@ const periodicSlackMs = 250;
 
 /**
  * Returns true if handling the message requires a fully loaded state machine. Such messages can be
- * dropped until then, because their senders retry or ask another server.
+ * dropped while the state machine is loading, because their senders retry or ask another server.
  */
 const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "service" ||
@@ -257,8 +257,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #step: typeof step;
   readonly counters = new Counters();
   /**
-   * Reports how much of the channel limit is in use. It is assigned after construction, because the
-   * encrypted channels live outside the replica and are created later.
+   * Reports how close the server is to its limit on encrypted channels. This function is assigned
+   * after construction, because the channels live outside the replica and are created later.
    */
   channelUse: (now: Millis) => MeasuredUse | null = () => null;
   readonly #limitMonitor: LimitMonitor;
@@ -302,7 +302,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #isStopping = false;
   /**
    * True while the disk is full. The server then ignores Raft messages, so the other servers treat
-   * it as down and neither retain their logs nor throttle writes for it.
+   * it as down. They do not retain log entries for it or throttle writes on its behalf.
    */
   #isDiskFull = false;
   readonly #events: NodeEvent[] = [];
@@ -533,8 +533,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       hasDiskRoom: () => this.#hasRoomForSnapshot(),
       onInstalled: (upTo) => {
         clientService.pendingWrites.dropWrites(upTo);
-        // The service holds references to the old state, so replace it to let that memory be freed.
-        // Its clients reconnect as they would after a restart.
+        // The service holds references to the old state machine, so replace the service to let that
+        // memory be freed. The service's clients reconnect as they would after a restart.
         if (applier.isLoading) this.#service = this.#createService();
       },
       onUnreadable: (file, failure) => {
@@ -657,8 +657,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * Builds the activity report for the web UI, with the events and log entries since its previous
-   * request.
+   * Builds the activity report for the web UI. The report contains the events and log entries that
+   * are new since the UI's previous request.
    */
   activity({ id, after, entriesAfter }: ActivityRequest, showsUsers = true): NodeActivity {
     const { startedAt, sync, commit } = this.#recorder;
@@ -724,10 +724,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   /**
    * Returns true if applying committed entries can be put off until a later turn.
    *
-   * A commit waits for a follower to fsync, but not for it to apply. A follower therefore writes
-   * and acknowledges first, and defers applying until a turn has no inputs, for at most
-   * `deferredTurnsMax` turns. The leader always applies immediately, because its clients are
-   * waiting for the results.
+   * A commit requires followers to fsync an entry, but not to apply it. A follower therefore writes
+   * and acknowledges entries first. It defers applying them until a turn has no inputs, or for at
+   * most `deferredTurnsMax` turns. The leader always applies entries immediately, because its
+   * clients are waiting for the results.
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
     if (this.state.role.kind === "leader" || this.#deferredTurns >= deferredTurnsMax) return false;
@@ -907,9 +907,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * Handles a repair request from a peer. If the requested entries are no longer in memory and
-   * exist only in the journal, this triggers a new snapshot that covers them, and the peer retries
-   * until it is ready.
+   * Handles a repair request from a peer. If the requested entries exist only in the journal and
+   * are no longer in memory, this server takes a new snapshot that covers them. The peer retries
+   * until the snapshot is ready.
    */
   #onRepairRequest(from: NodeId, request: RepairRequest): void {
     // This server has entries that the rest of the cluster has lost, and they must not spread to
@@ -956,8 +956,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * Runs the "propose" phase of a turn. It comes after all inputs, so that a message from the
-   * leader in the same turn resets the election timer before that timer is checked.
+   * Runs the "propose" phase of a turn, which also checks the timers. This phase runs after all
+   * inputs have been handled, so a message from the leader can still reset the election timer
+   * before the timer is checked.
    */
   #handleRequestsAndTimers(): void {
     const now = this.#now;
@@ -966,8 +967,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#plannedStop.advance(now);
     let isPrepared = true;
     for (const fact of this.#facts) isPrepared = fact.prepareRequests(now) && isPrepared;
-    // Refresh the facts before handling requests, because the free disk space may have changed
-    // while the server was asleep.
+    // The free disk space may have changed while the server was asleep, so update the member facts,
+    // such as capacity, before handling requests.
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
@@ -975,13 +976,14 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#step(this.state, now, { kind: this.#isWithdrawn ? "disk-full" : kind });
     this.snapshots.activateCompleted(now);
     this.backupServer.protectDisk();
-    // The service needs a bound on the state machine's staleness, which requires a recent read
-    // index.
+    // The state machine's service, which serves watches, needs a bound on how stale the state
+    // machine is. That bound comes from a recent read index.
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     this.#catchUp.advance(now);
-    // Facts go before the timer, because they can only be proposed while no timer command is in
-    // flight. A steady stream of lease expirations would otherwise starve them.
+    // Propose member facts (fact-keeper.ts) before timer commands such as lease expirations. A fact
+    // can only be proposed while no timer command is in flight, so a steady stream of expirations
+    // would otherwise starve the facts.
     for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);

@@ -3,10 +3,11 @@
  * when they are due, but only the leader proposes them.
  *
  * A new leader first applies all entries from earlier terms, because one of them may have renewed a
- * lease. The leader also checks its quorum and its disk earlier in the same turn, so a leader that
- * was suspended or has a stalled disk steps down before it can propose anything (P30). If the disk
- * blocked the entire process, old heartbeat responses may still convince a deposed leader that it
- * leads, but its proposals will not be committed.
+ * lease. The leader also checks its quorum and its disk earlier in the same turn. A leader that was
+ * suspended or has a stalled disk therefore steps down before it can propose anything (P30).
+ *
+ * If the disk blocked the entire process, old heartbeat responses may convince a deposed leader
+ * that it is still the leader. Its proposals will not be committed, though.
  */
 
 import type { Millis } from "../base/ids.ts";
@@ -42,8 +43,8 @@ export class TimerProposer {
   }
 
   /**
-   * Records the current cluster time in the log when the leader shuts down. After a restart, the
-   * log is the only source of that time.
+   * Records the current cluster time in the log when the leader shuts down, because after a restart
+   * the cluster time can only be recovered from the log.
    */
   recordTime(now: Millis): void {
     const { timer } = this.#applier.machine;
@@ -63,9 +64,9 @@ export class TimerProposer {
   }
 
   /**
-   * Like `proposeIfReady`, but for a command that subsequent client requests depend on, so it does
-   * not wait for a command in flight. The caller must have checked that the entries from earlier
-   * terms have been applied.
+   * Like `proposeIfReady`, but does not wait for a command that is already in flight. Use it for a
+   * command that subsequent client requests depend on. The caller must have checked that the
+   * entries from earlier terms have been applied.
    */
   proposeBeforeRequests(now: Millis, command: () => Uint8Array | null): boolean {
     if (proposalRefusal(this.#state) !== null) return false;

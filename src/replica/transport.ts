@@ -79,8 +79,8 @@ export type ReplicaTransportSettings = AddressSettings & {
   readonly incarnation: number;
   readonly datagramBytesMax: number;
   /**
-   * Looks up the stream to another process. If omitted, every process is treated as running one of
-   * the first releases, which have no streams.
+   * Looks up the stream to another process. If omitted, the transport assumes that all other
+   * processes run an early release without stream support.
    */
   readonly streamTo?: StreamTo;
   /**
@@ -207,9 +207,9 @@ export class ReplicaTransport {
     /** Called for each event that the operator should see. */
     report: (event: NodeEvent) => void;
     /**
-     * False while the journal is being repaired, in which case clients can only request status and
-     * activity. Chunks of their other requests are not acknowledged, so they move on to another
-     * node.
+     * False while the journal is being repaired. Clients can then request only the status and the
+     * activity report. The server does not acknowledge chunks of any other request, so the client
+     * moves on to another node.
      */
     servesClients: boolean;
   }) {
@@ -294,7 +294,8 @@ export class ReplicaTransport {
   receiveFromPeer(now: Millis, datagram: ReceivedDatagram): readonly PeerMessage[] {
     this.peers.addresses.advanceTo(now);
     const { from, sender, kind, body } = datagram;
-    const peer = sender.node as NodeId; // Only servers can send peer messages, so this is never 0.
+    // A node ID of 0 would mean a client, but only servers can send peer messages.
+    const peer = sender.node as NodeId;
     const check = this.peers.validateSender(peer, sender.incarnation, from);
     if (check.kind === "refused") {
       this.#counters.add("dropped-wrong-incarnation");
@@ -317,8 +318,8 @@ export class ReplicaTransport {
 
   /**
    * Decodes a message from a peer whose incarnation has changed. Such a peer may only ask which
-   * incarnation this server has on record for it. The response tells the peer why it is being
-   * ignored (see identity-handshake.ts).
+   * incarnation we have on record for it. The response shows the peer why its other messages are
+   * being ignored (see identity-handshake.ts).
    */
   #decodeIdentityRequest(
     kind: DatagramKind,
@@ -367,8 +368,8 @@ export class ReplicaTransport {
   receiveFromClient(now: Millis, datagram: ReceivedDatagram): readonly ClientMessage[] {
     this.peers.addresses.advanceTo(now);
     const { from, sender, kind } = datagram;
-    // A repairing server has no state machine and cannot validate named keys, so it ignores them
-    // entirely.
+    // A server that is repairing its journal has no state machine, so it cannot validate named
+    // keys. It ignores all messages from clients that use them.
     if (!this.#servesClients && (sender.role === "named" || !kindsWhileRepairing.includes(kind))) {
       this.#counters.add("ignored-while-repairing");
       return nothing;
@@ -480,7 +481,8 @@ export class ReplicaTransport {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
-      // The reply to each get asks for the features, so look them up at most once per client.
+      // Encoding the reply to each `get` requires the client's supported features, so cache them
+      // instead of looking them up for every reply.
       let known: PeerFeatures | null = null;
       const features = (): PeerFeatures => {
         known ??= this.clients.routeTo(to).features;
@@ -541,9 +543,9 @@ export class ReplicaTransport {
 }
 
 /**
- * Returns a string that identifies a client in chunked transfers. `addressOfClientKey` converts it
- * back, so the transport does not need an address table whose entries could be evicted in the
- * middle of a transfer.
+ * Returns a string that identifies a client in chunked transfers. `addressOfClientKey` converts the
+ * string back into an address. This avoids an address lookup table, whose entries could be evicted
+ * in the middle of a transfer.
  */
 const clientKey = ({ host, port, holder = "" }: Address): string => `${port} ${host} ${holder}`;
 

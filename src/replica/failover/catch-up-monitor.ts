@@ -18,9 +18,10 @@ type CatchUpMonitorOptions = {
 };
 
 /**
- * A follower counts as caught up if it reaches a read index within this many election timeouts of
- * requesting it. If it takes longer, it may still be far behind on newer writes. On a slow link,
- * the request alone can take up to one election timeout.
+ * Time limit, in election timeouts, for a follower to request a read index and apply the log up to
+ * that index. A follower that meets the limit counts as caught up. A slower follower may still be
+ * far behind on newer writes. On a slow link, the request alone can take up to one election
+ * timeout.
  */
 const electionTimeoutsMax = 2;
 
@@ -35,9 +36,9 @@ export class CatchUpMonitor {
   }
 
   /**
-   * True if this follower has a leader but has not yet reached a recent read index. Its own commit
-   * index cannot show whether it has caught up, because heartbeats only advance that as far as its
-   * log matches the leader's.
+   * True if this follower has a leader but has not yet applied the log up to a recent read index.
+   * The follower's own commit index cannot be used for this check, because heartbeats never advance
+   * it beyond the entries that the follower already has.
    */
   get isCatchingUp(): boolean {
     return !this.#hasCaughtUp && knownLeader(this.#options.state) !== null;

@@ -1,5 +1,5 @@
 /**
- * Detects that the leader's process has exited, long before the election timeout would.
+ * Detects that the leader's process has exited, long before the election timeout expires.
  *
  * When a heartbeat is overdue, the follower sends a probe to the leader's port. If no process is
  * listening there, the kernel on that host refuses the probe, and Raft starts an election
@@ -10,10 +10,10 @@
  * immediately. If the leader sends a message after a refusal, refusals are ignored for the rest of
  * its term.
  *
- * Linux rate-limits refusals to another host, allowing a burst of six and then one per second.
- * Requests from clients on the follower's host would use up that burst long before a heartbeat is
- * overdue. However, those requests also make the leader send frequent messages, so the follower
- * probes as soon as that traffic stops.
+ * Linux rate-limits the refusals that it sends to another host, allowing a burst of six and then
+ * one per second. Clients on the follower's host could use up that burst with their own requests
+ * long before a heartbeat is overdue. However, a leader that is serving requests also sends the
+ * follower frequent messages, so the follower probes as soon as those messages stop.
  */
 import { type Address, addressesEqual, isLoopback } from "../../base/address.ts";
 import {
@@ -43,8 +43,8 @@ export const failoverTiming = {
    */
   smoothing: 1 / 8,
   /**
-   * When the leader is busy, the minimum delay between its last message or the last probe, and the
-   * next probe.
+   * Minimum delay before probing a busy leader's port. It is measured from the leader's last
+   * message or from the previous probe, whichever is later.
    */
   probeMsMin: 2,
   /**

@@ -25,8 +25,8 @@ import type { ReplicaTransport } from "../transport.ts";
 import { failoverTiming } from "./leader-monitor.ts";
 
 /**
- * Limits on tracking the clients to notify at shutdown. A client is remembered for one to two
- * periods after its last datagram.
+ * Limits on tracking recent clients, which are notified at shutdown. A client is remembered for
+ * between one and two times `periodMs` after its last datagram.
  */
 const recentClients = { periodMs: 60_000, perPeriodMax: 8192 } as const;
 
@@ -116,12 +116,12 @@ export class PlannedStop {
   }
 
   /**
-   * Notifies clients of the next leader if this server's vote decided the election. Clients can
-   * then reach the new leader while it is committing its first entry, which saves a round trip and
-   * an fsync.
+   * Tells clients which node will be the next leader, if this server's vote decided the election.
+   * Clients can then reach the new leader while it is committing its first entry, which saves a
+   * round trip and an fsync.
    *
-   * Called only when no messages are waiting for an fsync, which guarantees that the vote has been
-   * sent.
+   * This method is called only when no messages are waiting for an fsync, so the vote has already
+   * been sent.
    */
   announceNextLeader(): void {
     const { state } = this.#options;

@@ -1,9 +1,9 @@
 /**
  * Detects that this server has been removed from its cluster.
  *
- * The leader stops sending to a server once it appends the entry that removes it, so the removed
- * server usually never receives that entry. However, it keeps sending link probes to the members
- * (link-monitor.ts), and they reply with a "not-a-member" notice.
+ * The leader stops sending to a server as soon as it appends the entry that removes that server, so
+ * the removed server usually never receives the entry. However, the removed server keeps sending
+ * link probes to the members (link-monitor.ts), and they reply with a "not-a-member" notice.
  */
 import type { LogIndex, NodeId } from "../../base/ids.ts";
 import { memberIds } from "../../raft/membership.ts";
@@ -80,8 +80,8 @@ export class RemovalMonitor {
     const hasNotice = this.#notice !== null && this.#notice.index >= configurationIndex;
     const { voters, outgoing, learners, memberInfo } = current;
     if (voters.includes(me) || outgoing.includes(me) || learners.includes(me)) return hasNotice;
-    // A configuration's `memberInfo` includes former members, but not servers that have yet to
-    // join.
+    // This server is not in the configuration, so it has either been removed or not joined yet.
+    // `memberInfo` distinguishes the two cases, because it still lists former members.
     const isFormer = memberInfo?.some(({ id }) => id === me) === true;
     return isFormer && (hasNotice || configurationIndex <= commitIndex);
   }

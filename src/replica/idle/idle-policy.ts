@@ -4,9 +4,11 @@
  *
  * Cluster time normally advances by at most two heartbeat intervals between turns, so that a
  * process pause or clock jump cannot expire a lease. For that reason, a leader never idles while
- * any lease exists. When there are no leases, the full idle time is added to cluster time, provided
- * that the wall clock agrees. Otherwise, the next request would first need a log entry that sets
- * the time.
+ * any lease exists.
+ *
+ * When there are no leases, the full idle time is added to cluster time, provided that the wall
+ * clock shows the same elapsed time. Without this, cluster time would fall behind, and the next
+ * request would have to wait for a log entry that sets the time.
  */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import { timeLevel } from "../../machine/feature-level.ts";
@@ -15,8 +17,8 @@ import type { RaftState } from "../../raft/state.ts";
 import type { Applier } from "../applier.ts";
 
 /**
- * How long a single-node cluster stays awake after doing any work, so that tasks that run once a
- * second get to see the result.
+ * How long a single-node cluster stays awake after its last activity. This gives the tasks that run
+ * once a second a chance to see the resulting state.
  */
 const awakeMs = 2500;
 
@@ -36,8 +38,8 @@ export class IdlePolicy {
   hasWoken = false;
   readonly #options: IdlePolicyOptions;
   /**
-   * Wall-clock time of the previous turn if this server was idle at the end of it, and null
-   * otherwise.
+   * The wall-clock time of the previous replica turn, or null if this server was not idle at the
+   * end of that turn.
    */
   #idleAtUnixMs: number | null = null;
   #unixMs = 0;
@@ -48,8 +50,8 @@ export class IdlePolicy {
   }
 
   /**
-   * Adds the time spent idle to cluster time, if the wall clock confirms it. Must be called before
-   * any other step in a replica turn.
+   * Adds the time spent idle to cluster time, provided that the wall clock and the monotonic clock
+   * agree on its duration. Must be called before any other step in a replica turn.
    */
   beginTurn(now: Millis, turn: { readonly unixMs: number; readonly hasInput: boolean }): void {
     const { state, step } = this.#options;

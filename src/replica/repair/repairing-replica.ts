@@ -107,8 +107,8 @@ export class RepairingReplica {
   #retryAt: Millis;
   #progressLogAt: Millis;
   /**
-   * Peers that do not have the data requested in this round, with the reason and the number of
-   * times each has said so.
+   * The peers that do not have the data requested in this round. Each is stored with the reason it
+   * gave and the number of times it has reported the data as unavailable.
    */
   #unavailable = new Map<
     NodeId,
@@ -289,8 +289,8 @@ export class RepairingReplica {
     const needed = this.#isBaseLost() ? noIndex : (this.#salvage.log.gap?.from ?? noIndex);
     if (availableSnapshot.last.index < needed) return;
     this.fetch = this.#startFetch(from, availableSnapshot);
-    // Cancel any scheduled failure, because the snapshot may cover the entries that no peer has in
-    // its log.
+    // If the repair was scheduled to fail because no peer has the missing entries in its log,
+    // cancel that failure. The snapshot may cover those entries.
     this.#failAt = noDeadline;
     this.#requestChunk();
   }
@@ -313,8 +313,8 @@ export class RepairingReplica {
         this.#sources.set(from, (this.#sources.get(from) ?? 0) + answer.entries.length);
         return true;
       case "conflict":
-        // Ignore a conflict at an index that is already committed here. One of the two logs must be
-        // wrong, and this server cannot tell which.
+        // Ignore a reported conflict at an index that this server has already committed. Either our
+        // log or the peer's must be wrong, and there is no way to tell which.
         if (
           answer.committedEntry.index <= log.commitIndex ||
           answer.committedEntry.index < gap.from
@@ -423,9 +423,9 @@ export class RepairingReplica {
   }
 
   /**
-   * Schedules the repair to fail if every peer has repeatedly reported that it does not have the
-   * data. A peer that has not responded might still have it, so the repair keeps waiting in that
-   * case.
+   * Schedules the repair to fail once every peer has repeatedly reported that it does not have the
+   * missing data. The repair keeps waiting as long as any peer has not responded, because that peer
+   * might still have the data.
    */
   #failIfUnavailable(): void {
     const { otherMembers } = this.#salvage;

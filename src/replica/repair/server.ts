@@ -70,8 +70,8 @@ type RepairServerOptions = {
   readonly source: () => RepairSource;
   readonly currentSnapshot: () => SnapshotFile | null;
   /**
-   * Size of a snapshot chunk. If this is less than one datagram can carry, the datagram's capacity
-   * is used instead.
+   * Size of a snapshot chunk. Values below the capacity of one datagram are raised to that
+   * capacity.
    */
   readonly chunkBytes: number;
   readonly now: () => Millis;
@@ -170,11 +170,11 @@ export class RepairServer {
 }
 
 /**
- * Builds the answer to a request for missing entries.
+ * Builds the answer to a peer's request for missing entries.
  *
- * If two logs contain the same entry, all earlier entries are identical too (§5.3). So if this log
- * contains one of the request's `knownEntries`, its entries can fill the requester's gap. If this
- * log has a different committed entry at that index, the requester's entry can never be committed.
+ * If two logs contain the same entry, all earlier entries are identical too (§5.3). So this log can
+ * fill the peer's gap if it contains one of the request's `knownEntries`. If this log has committed
+ * a different entry at the index of a known entry, the peer's entry can never be committed.
  */
 export function repairAnswer(
   source: RepairSource,
@@ -188,8 +188,9 @@ export function repairAnswer(
   if (previous.term !== null && previousTerm !== null && previousTerm !== previous.term) {
     return { kind: "diverged" };
   }
-  // Without the entry before the gap, this server cannot verify that the two logs match up to that
-  // point, and sending entries would imply that they do.
+  // This server is missing the entry just before the peer's gap, so it cannot verify that the two
+  // logs match up to that point. It must not send entries, because the peer would take them as
+  // proof of a match.
   if (previousTerm === null && previous.index >= source.base.index) {
     return { kind: "unavailable", reason: "damaged" };
   }
@@ -200,9 +201,8 @@ export function repairAnswer(
 }
 
 /**
- * Compares this log with the entries that the requester still has. The first entry that can be
- * compared decides the result, because two logs that share a later entry also share all earlier
- * ones.
+ * Compares this log with the entries that the requesting peer still has. Comparing the first entry
+ * available in both logs is enough. If the logs differ there, they cannot share any later entry.
  */
 function compareKnownEntries(
   source: RepairSource,

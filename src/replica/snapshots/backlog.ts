@@ -1,15 +1,15 @@
 /**
- * Bounds the memory used by the *backlog*, which consists of the committed log held in memory and
- * the old key versions that a snapshot in progress still needs. The backlog grows while a snapshot
- * is being written, sent or loaded, and while a follower lags.
+ * Bounds the memory used by the *backlog*. The backlog consists of the committed log entries held
+ * in memory, plus the old key versions that a snapshot in progress still needs. It grows while a
+ * snapshot is being written, sent or loaded, and while a follower lags.
  *
  * As the backlog approaches its capacity, the leader throttles writes in two steps
- * (log-throttle.ts). A follower whose own snapshot is filling its backlog asks the leader to do the
- * same.
+ * (log-throttle.ts). A follower also asks the leader to throttle writes if the follower's own
+ * snapshot is filling its backlog.
  *
  * If the backlog fills up anyway, the leader stops retaining entries for a lagging follower. If the
- * cause is the server's own snapshot, then until that snapshot is complete, a leader accepts only
- * lock-related writes and a follower accepts no entries.
+ * server's own snapshot is the cause, the server restricts writes until that snapshot is complete.
+ * A leader then accepts only lock-related writes, and a follower accepts no entries.
  */
 import {
   addMs,
@@ -31,24 +31,25 @@ export const backlogLimits = {
    */
   stepShares: [1 / 2, 3 / 4, 1],
   /**
-   * The backlog's capacity is `backlogBytesMax` plus this fraction of the memory that the state is
-   * not using. It gets only a fraction because the same writes can also grow the state.
+   * The fraction of the state's unused memory that the backlog may use on top of `backlogBytesMax`.
+   * The backlog cannot use all of that memory, because the writes that fill the backlog can also
+   * grow the state.
    */
   freeShare: 1 / 4,
   /**
-   * Fraction of `backlogBytesMax` that is available while a snapshot is loading. Entries waiting
-   * for the load are not packed, so they take up several times their size.
+   * Fraction of `backlogBytesMax` that is available while a snapshot is loading. Entries that
+   * arrive during the load are not packed, so they take up several times their encoded size.
    */
   loadingShare: 1 / 4,
   /**
-   * Measuring the log is expensive, so it is only repeated after this fraction of the capacity has
-   * been written, or every `measureMs` while writes are throttled.
+   * Measuring the log's size is expensive. It is measured again only after this fraction of the
+   * backlog's capacity has been written, or every `measureMs` while writes are throttled.
    */
   unmeasuredShare: 1 / 64,
   measureMs: 50,
   /**
-   * A snapshot or follower that has made no progress for this many election timeouts does not
-   * throttle writes, because it may never finish.
+   * If a snapshot or a lagging follower makes no progress for this many election timeouts, writes
+   * are no longer throttled for it, because it may never finish.
    */
   stalledElectionTimeouts: 3,
 } as const;
@@ -104,8 +105,8 @@ export class Backlog {
   #step = 0;
   #roomBytes = Number.POSITIVE_INFINITY;
   /**
-   * The part of the backlog other than the log: old versions retained for a snapshot that do not
-   * fit in the state's spare memory.
+   * The size of the old key versions that count toward the backlog. These versions are retained for
+   * a snapshot, and count only to the extent that they exceed the state's unused memory.
    */
   #heldBytes = 0;
   #measured = { bytes: 0, base: 0, at: distantPast };
@@ -123,16 +124,18 @@ export class Backlog {
   }
 
   /**
-   * Limit on log entries that are retained only in case they are needed later. It is half of the
-   * first throttling threshold, so that these entries alone never throttle writes.
+   * Size limit for log entries that are retained only in case they are needed later. The limit is
+   * half of the first throttling threshold, so these entries alone never cause writes to be
+   * throttled.
    */
   get keptLogBytesMax(): number {
     return (backlogLimits.stepShares[0] * this.#roomBytes) / 2;
   }
 
   /**
-   * True if the server must reject new entries because its backlog is full. This only applies while
-   * it is working on a snapshot of its own, since that work can finish without any new entries.
+   * True if the server must reject new entries because its backlog is full. This applies only while
+   * the server is writing or loading a snapshot, because either task can finish without new
+   * entries.
    */
   get refusesEntries(): boolean {
     return this.#step === fullStep && this.#work !== null;
@@ -182,8 +185,8 @@ export class Backlog {
   // Methods used on the leader.
 
   /**
-   * Records a follower's progress. `mark` increases as the follower advances. Null means that the
-   * follower has been waiting for this server, so it should not be considered stalled.
+   * Records a follower's progress. `mark` is a counter that increases as the follower advances.
+   * Pass null if the follower is waiting for this server, so that it is not considered stalled.
    */
   observe(id: NodeId, mark: number | null): void {
     const { now } = this.#options.state;
@@ -193,9 +196,9 @@ export class Backlog {
   }
 
   /**
-   * Returns true if the leader should retain the log after `index` for a follower that has
-   * everything up to that index. Under memory pressure, the follower must be making progress, and
-   * the entries from `index` to `last` must fit in the backlog.
+   * Returns true if the leader should retain the entries after `index` for a follower that has the
+   * log up to that index. Under memory pressure, they are retained only if the follower is making
+   * progress and the entries up to `last` fit in the backlog.
    */
   holdsLog(id: NodeId, { index, last }: { index: LogIndex; last: LogIndex }): boolean {
     if (!this.isLarge) return true;
@@ -204,16 +207,16 @@ export class Backlog {
   }
 
   /**
-   * Records which follower is holding back log compaction. Null means that no follower needs more
-   * of the log than would be kept anyway.
+   * Records which follower is holding back log compaction, or null if no entries are being retained
+   * just for a follower.
    */
   setLagging(id: NodeId | null): void {
     this.#lagging = id;
   }
 
   /**
-   * Handles a follower's report that its snapshot is making progress, along with the throttling
-   * step that it needs.
+   * Handles a follower's request to throttle writes at the given `step`. The request also shows
+   * that the follower's snapshot is making progress.
    */
   onRequest(from: NodeId, step: number): void {
     const { now } = this.#options.state;
@@ -254,9 +257,11 @@ export class Backlog {
   // Methods used on a follower.
 
   /**
-   * Returns the throttling request to send to the leader, or null if no request is due. A follower
-   * that is loading a snapshot requests step 0, because the leader holds the pending entries and
-   * only needs to know that the follower is worth waiting for.
+   * Returns the throttling request to send to the leader, or null if no request is due.
+   *
+   * A follower that is loading a snapshot requests step 0 (no throttling), because the pending
+   * entries use the leader's memory rather than the follower's. The request only tells the leader
+   * that the follower is still making progress.
    */
   drainRequest(): { readonly to: NodeId; readonly step: number } | null {
     const { state, applier } = this.#options;

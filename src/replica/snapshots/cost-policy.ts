@@ -10,10 +10,7 @@ import type { MachineCosts } from "../../machine/state-machine.ts";
 import type { SegmentLimit } from "../../storage/journal.ts";
 
 export type CostRule = {
-  /**
-   * A running server takes a snapshot when replaying the log would cost this many times as much as
-   * writing the snapshot.
-   */
+  /** The ratio of log replay cost to snapshot cost at which a running server takes a snapshot. */
   readonly replayFactor: number;
   /**
    * Minimum replay cost that can trigger a snapshot. This keeps a new store's log complete for a
@@ -21,19 +18,22 @@ export type CostRule = {
    */
   readonly replayUsMin: number;
   /**
-   * This and `stopReplayUsMin` take the place of `replayFactor` and `replayUsMin` when a server is
-   * shutting down.
+   * The value of `replayFactor` to use during shutdown. Likewise, `stopReplayUsMin` replaces
+   * `replayUsMin`.
    */
   readonly stopReplayFactor: number;
   readonly stopReplayUsMin: number;
-  /** A server that is shutting down skips its final snapshot if that would cost more than this. */
+  /**
+   * Maximum estimated cost of the final snapshot at shutdown, in microseconds. A more expensive
+   * snapshot is skipped.
+   */
   readonly stopSnapshotUsMax: number;
   /**
-   * How much of the log before its snapshot a single-node cluster keeps for `inspect`.
-   * `soleSegment` is the segment size that it uses.
+   * The number of log bytes that a single-node cluster keeps for `inspect` even though a snapshot
+   * covers them. `soleSegment` is the journal segment size for such a cluster.
    *
    * Startup reads every segment, even those that the snapshot covers. A single node has no
-   * followers that might need those segments, so it keeps very few.
+   * followers that might need old segments, so it keeps very few.
    */
   readonly soleKeptBytes: number;
   readonly soleSegment: SegmentLimit;
@@ -96,10 +96,11 @@ export class CostPolicy {
   }
 
   /**
-   * Returns the fraction of the snapshot in progress that should have been written by now. Until
-   * the snapshot is complete, a restart would have to replay the new entries as well as the old
-   * ones. The goal is therefore to finish by the time the new entries cost as much as the snapshot
-   * itself.
+   * Returns the fraction of the snapshot in progress that should have been written by now.
+   *
+   * Until the snapshot is complete, a restart would have to replay the entries from both before and
+   * after the snapshot began. The goal is to finish before replaying the newer entries would cost
+   * more than writing the snapshot.
    */
   dueShare(costs: MachineCosts): number {
     return (costs.appliedUs - this.#appliedUsAtSnapshot) / this.#snapshotUs;

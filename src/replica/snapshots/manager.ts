@@ -85,8 +85,9 @@ type SnapshotManagerOptions = {
   readonly journal: Journal;
   readonly counters: Counters;
   /**
-   * The snapshot found at startup, if any. It deliberately excludes the state machine, so that the
-   * machine can be freed when a received snapshot replaces it.
+   * The snapshot file found at startup, if any. This option deliberately omits the state machine
+   * that was loaded from the file, so that the state machine can be freed when a received snapshot
+   * replaces it.
    */
   readonly recovered: SnapshotFile | null;
   /** Size of the log entries that follow the recovered snapshot. */
@@ -158,7 +159,7 @@ export class SnapshotManager {
   #removalSync: number | null = null;
   /**
    * The value of `journal.bytesWritten` when the most recent snapshot was started. It is negative
-   * if that snapshot predates this server process.
+   * if that snapshot was taken before this process started.
    */
   #journalBytesAtSnapshot: number;
   /**
@@ -225,8 +226,8 @@ export class SnapshotManager {
   }
 
   /**
-   * True if a shutdown should wait for a snapshot, because one is due or in progress and is cheap
-   * enough to finish.
+   * True if a shutdown should wait for a snapshot. This is the case when a snapshot is due or in
+   * progress, and is cheap enough to finish.
    */
   get hasWorkBeforeStop(): boolean {
     const { applier, hasDiskRoom } = this.#options;
@@ -316,9 +317,9 @@ export class SnapshotManager {
 
   #onChunk(m: SnapshotRequest): readonly Message[] {
     const { snapshot } = m;
-    // Drop the chunk while a snapshot is being activated. The leader will resend it later. If it
-    // belongs to that same snapshot, `onSnapshotRequest` (raft/snapshot.ts) will then reply that
-    // the entries are already committed.
+    // Drop the chunk while a snapshot is being activated. The leader will resend the chunk later.
+    // If it is part of the snapshot being activated, `onSnapshotRequest` (raft/snapshot.ts) will
+    // then reply that the entries are already committed.
     if (this.#activation !== null) return none;
     if (this.#incoming === null || !snapshotIdsEqual(this.#incoming.receiver.id, snapshot)) {
       if (m.offset > 0) return [this.#responseTo(m, 0)];
@@ -345,9 +346,9 @@ export class SnapshotManager {
 
   #startReceiver(id: SnapshotId): IncomingSnapshot {
     const { cluster, counters, settings } = this.#options;
-    // The old state is kept until the file is complete, so it can still serve stale reads and an
-    // abandoned transfer does no harm. A snapshot too large to hold alongside it is only written to
-    // disk now, and is loaded later.
+    // The old state is kept until the snapshot file is complete. This way it can still serve stale
+    // reads, and an abandoned transfer does no harm. If the snapshot is too large to fit in memory
+    // alongside the old state, it is only written to disk for now and is loaded later.
     const restore: Restore<StateMachine | true> =
       id.bytes > settings.secondStateBytesMax ? skipSections : this.#options.restore;
     counters.add("snapshot-receives");
@@ -378,8 +379,8 @@ export class SnapshotManager {
    */
   activateCompleted(now: Millis): void {
     this.#cancelObsoleteReceiver();
-    // Start transfers before trimming the log, because a transfer protects the entries that follow
-    // its snapshot.
+    // Start snapshot transfers before trimming the log, because a running transfer keeps the
+    // entries after its snapshot from being trimmed.
     if (this.#waitingFollowers.size > 0) this.#serveWaitingFollowers();
     this.#limitLog(now);
     this.#finishLoading();
@@ -404,8 +405,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Cancels the incoming snapshot if the commit index has caught up with it, since it is then
-   * redundant.
+   * Cancels the snapshot being received if this server has already committed all the entries that
+   * the snapshot covers.
    */
   #cancelObsoleteReceiver(): void {
     const last = this.#incoming?.receiver.id.last;
@@ -449,8 +450,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Starts transfers to the followers that are waiting for a snapshot, and requests a new snapshot
-   * if they need one. Followers that are down do not trigger a snapshot.
+   * Starts transfers to the followers that are waiting for a snapshot. Requests a new snapshot if
+   * the active one is too old for them, but not on behalf of followers that are down.
    */
   #serveWaitingFollowers(): void {
     const { state } = this.#options;
@@ -529,8 +530,8 @@ export class SnapshotManager {
     if (now < this.#shrinkDetector.dueAt) return;
     this.#shrinkDetector.reset(bytes);
     this.request(this.#options.applier.applied);
-    // Cancel the snapshot in progress. It keeps the deleted data in memory, and would be replaced
-    // as soon as it finished.
+    // The state has shrunk by more than half, so cancel the snapshot in progress. That snapshot
+    // keeps the deleted data in memory, and would be replaced as soon as it finished.
     if (this.#writer?.file.state === "open" && bytes < this.#writtenStateBytes / 2)
       this.#cancelWriter();
   }
@@ -553,9 +554,9 @@ export class SnapshotManager {
   }
 
   /**
-   * Drops the oldest applied entries from memory. They remain in the journal. Entries that follow a
-   * snapshot in progress are kept, and so are entries that a responsive follower still needs, as
-   * long as they fit in the backlog.
+   * Drops the oldest applied entries from memory. They remain in the journal. Two kinds of entries
+   * stay in memory: those after a snapshot in progress, and those that a responsive follower still
+   * needs. Entries are kept for a follower only while they fit in the backlog.
    */
   #limitLog(now: Millis): void {
     const { state, applier, journal, counters } = this.#options;
@@ -580,8 +581,9 @@ export class SnapshotManager {
   }
 
   /**
-   * Returns `compactIndex`, lowered as needed to retain entries for the followers that are worth
-   * waiting for. Any other follower has to start over from a newer snapshot.
+   * Returns `compactIndex`, lowered as needed so that the log retains entries for lagging followers
+   * (see `holdsLog` in backlog.ts). If a follower's entries are not retained, it has to start over
+   * from a newer snapshot.
    */
   #holdForFollowers(compactIndex: LogIndex, last: LogIndex): LogIndex {
     const { role, log } = this.#options.state;
@@ -634,8 +636,8 @@ export class SnapshotManager {
   get #dueSnapshotBytes(): number {
     const { journal, settings, applier } = this.#options;
     const { bytesPerJournalByte, hurryFactor } = snapshotLimits;
-    // Ignore the first part of the journal's growth, so that a small snapshot is not written in
-    // large slices.
+    // Ignore the first `everyBytes / 8` bytes added to the journal since the snapshot began, so
+    // that a small snapshot is not written in large slices.
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
     const { costs } = applier.machine;
     const dueShare = (costs && this.#costPolicy?.dueShare(costs)) ?? 0;
@@ -643,7 +645,8 @@ export class SnapshotManager {
     const isHurried = this.backlog.isLarge || this.#isStopWaiting;
     const sliceBytes = isHurried ? hurryFactor * settings.sliceBytes : 0;
     const writtenBytes = this.#writer?.writtenBytes ?? 0;
-    // Cap the slice size, because its buffer is significant on a node with little memory.
+    // Cap the size of the next snapshot slice, because a large slice buffer would take too much
+    // memory on a small node.
     const dueBytesMax = writtenBytes + (settings.backlogBytesMax ?? Infinity) / 16;
     return Math.max(Math.min(dueBytes, dueBytesMax), writtenBytes + sliceBytes);
   }
@@ -746,8 +749,8 @@ export class SnapshotManager {
   get #keptBeforeSnapshot(): { readonly entries: number; readonly bytes: number } {
     const { keptEntriesMax, keptBytesMax, costRule } = this.#options.settings;
     if (costRule === null) return { entries: keptEntriesMax, bytes: keptBytesMax };
-    // Cost-based snapshots are frequent, so they must not drop any entry that `#limitLog` would
-    // keep for a follower or a repair.
+    // Snapshots triggered by replay cost are frequent. Compacting the log after such a snapshot
+    // must therefore keep every entry that `#limitLog` would keep for a follower or a repair.
     const bytes = this.#isSoleMember ? costRule.soleKeptBytes : this.#keptLogBytes;
     return { entries: Number.POSITIVE_INFINITY, bytes };
   }

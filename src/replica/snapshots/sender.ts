@@ -1,9 +1,10 @@
 /**
  * Manages the snapshot transfers from the leader to its followers.
  *
- * While a transfer is running, its snapshot file is kept, and so are all log entries after that
- * snapshot. Otherwise the follower would need another snapshot right after installing this one. If
- * a follower makes no progress for a while, its transfer restarts with the newest snapshot.
+ * While a transfer is running, the leader keeps the snapshot file and all log entries after that
+ * snapshot. Without those entries, the follower would need another snapshot right after installing
+ * the first. If a follower makes no progress for a while, its transfer restarts with the newest
+ * snapshot.
  */
 import { assert } from "../../base/assert.ts";
 import {
@@ -128,8 +129,9 @@ export class SnapshotSenderPool {
   }
 
   /**
-   * Returns the highest index up to which the log can be compacted without dropping entries that a
-   * running transfer's follower will need. The result is at most `limit`.
+   * Returns the highest index up to which the log can be compacted, capped at `limit`. A follower
+   * that is receiving a snapshot will need all entries after that snapshot, so those entries must
+   * be kept.
    */
   oldestNeededIndex(limit: LogIndex): LogIndex {
     let lowest = limit;
@@ -175,9 +177,9 @@ type Chunk = {
  * be larger than memory.
  *
  * A new chunk is sent only when an earlier one is acknowledged, so a slow follower is never
- * flooded. Several chunks can be in flight if the route preserves their order, and only one
- * otherwise. Lost chunks are resent. If the follower is down, they are resent as soon as it
- * responds to a heartbeat.
+ * flooded. If the route preserves order, several chunks can be in flight at once. Otherwise they
+ * are sent one at a time. Lost chunks are resent. If the follower is down, they are resent as soon
+ * as it responds to a heartbeat.
  */
 export class SnapshotSender {
   readonly source: SnapshotFile;
@@ -241,8 +243,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Handles a follower's acknowledgement. "unexpected-offset" means that the follower has lost
-   * chunks or has received some from another leader.
+   * Handles a follower's acknowledgement of a snapshot chunk. Returns "unexpected-offset" if the
+   * follower has lost chunks or has received chunks from another leader.
    */
   onResponse(
     now: Millis,

@@ -36,9 +36,11 @@ export type SnapshotSettings = {
    */
   readonly costRule: CostRule | null;
   /**
-   * Maximum number of entries to keep in the log even though a snapshot covers them, for followers
-   * that are slightly behind. `keptBytesMax` limits their size, and also limits the applied entries
-   * kept after the snapshot. The defaults cover a few seconds at full load.
+   * Maximum number of entries to keep in the log even though a snapshot covers them. They let
+   * followers that are slightly behind catch up without a snapshot.
+   *
+   * `keptBytesMax` limits the total size of these entries. It also limits the size of the applied
+   * entries kept after the snapshot. The defaults cover a few seconds at full load.
    */
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;
@@ -48,8 +50,8 @@ export type SnapshotSettings = {
    */
   readonly backlogBytesMax?: number;
   /**
-   * Maximum size of the state. The backlog may borrow part of whatever the state is not using.
-   * Defaults to 0.
+   * Maximum size of the state. While the state is smaller than this, the backlog (backlog.ts) may
+   * borrow part of the difference. Defaults to 0.
    */
   readonly stateBytesMax?: number;
   /** Approximate size of a block, the unit in which the state is encoded. */
@@ -107,8 +109,8 @@ export const snapshotLimits = {
    */
   bytesPerJournalByte: 16,
   /**
-   * Factor by which slices grow while writes are throttled for a snapshot, or a shutdown is waiting
-   * for it.
+   * Factor by which the snapshot is written faster, in larger slices, while writes are throttled
+   * because of it or a shutdown is waiting for it.
    */
   hurryFactor: 8,
   /**
@@ -117,14 +119,14 @@ export const snapshotLimits = {
    */
   logShareMax: 1 / 8,
   /**
-   * A snapshot file is synced every time this many bytes have been written. Journal fsyncs on the
-   * same disk may have to wait for it, so each fsync must be short.
+   * A snapshot file is synced every time this many bytes have been written. This keeps each fsync
+   * short, which matters because journal fsyncs on the same disk may have to wait for it.
    */
   syncBytes: 1 << 20,
   /**
-   * Maximum number of unacknowledged chunks when the follower is reached over a stream. It is
-   * enough to keep sending during the round trips that the stream needs to recover from packet
-   * loss.
+   * Maximum number of unacknowledged snapshot chunks when the follower is reached over a stream.
+   * This window is large enough for the leader to keep sending while the stream recovers from
+   * packet loss.
    */
   streamedChunksMax: 16,
   /** Maximum interval between retries of a chunk. */

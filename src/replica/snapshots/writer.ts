@@ -67,8 +67,9 @@ export class SnapshotWriter {
   }
 
   /**
-   * Writes the next slice if it is due, and returns the disk operations. `dueBytes` is how much
-   * should have been written by now, and the slice grows if the writer is behind that target.
+   * Writes the next slice of the snapshot if it is due, and returns the disk operations. `dueBytes`
+   * is the number of bytes that should have been written by now. If the writer has fallen behind,
+   * it writes a larger slice.
    */
   advance(now: Millis, dueBytes = 0): readonly DiskEffect[] {
     if (now >= this.nextDeadline()) {
@@ -99,8 +100,8 @@ export class SnapshotWriter {
     while (this.#bytes < end) {
       const block = this.#sections.next();
       this.#bytes += (block === null ? encoder.end() : encoder.section(block)).length;
-      // An empty block means that the state machine spent about one slice's worth of time without
-      // producing output, so count it as a full slice.
+      // The state machine returns an empty block when it has run for about as long as one slice
+      // takes without producing any output. Count such a block as a full slice.
       if (block?.bytes.length === 0) end -= this.#sliceBytes;
       if (block !== null) continue;
       file.append(encoder.drain());
