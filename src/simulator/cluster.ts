@@ -108,7 +108,8 @@ export class SimCluster {
     encoder.end();
     const bytes = [encoder.drain().slice()];
     installRepairedJournal(this.server(node).disk, {
-      // New servers pick random incarnations up to 2^32, so these values cannot collide with them.
+      // New servers pick random incarnations up to 2^32, so an incarnation above 2^33 cannot
+      // collide with theirs.
       identity: { node, cluster, incarnation: 2 ** 33 + node },
       configuration,
       segment: 0,
@@ -200,9 +201,9 @@ export class SimCluster {
   }
 
   /**
-   * Returns the nodes that a new client is configured with: both the initial and the current
-   * members. With only the initial members, a client that starts after all of them have left would
-   * not find any node.
+   * Returns the nodes that a new client is configured with, which are the initial members and the
+   * current members. The initial members alone are not enough, because all of them may have left
+   * the cluster by the time the client starts.
    */
   #knownMembers(): ReadonlySet<NodeId> {
     const ids = new Set(this.#initialMembers);
@@ -214,8 +215,8 @@ export class SimCluster {
   }
 
   /**
-   * Returns the options for a new client. The client discovers members that are added later on its
-   * own.
+   * Returns the options for a new client. If members are added later, the client discovers them
+   * automatically.
    */
   #newClientOptions(): SimClientOptions {
     const address = { host: this.#host, port: firstClientPort + this.#clientCount };

@@ -41,8 +41,8 @@ export type DiskFault =
    */
   | { readonly kind: "partial-write"; readonly code: DiskErrorCode; readonly bytes: number }
   /**
-   * The sync fails. Later syncs succeed, but do not write the data that this one lost. Applies to
-   * `sync`, `startSync` and `startFolderSync`.
+   * The sync fails, and the data that it should have written is lost. Later syncs succeed, but do
+   * not write that data. Applies to `sync`, `startSync` and `startFolderSync`.
    */
   | { readonly kind: "sync-lost" }
   /** Power is cut just before the operation, which throws a PowerCut. */
@@ -67,8 +67,8 @@ export type DiskFaultPlan = (operation: {
 }) => DiskFault | null;
 
 /**
- * Decides what a read returns. Called for every read with the correct bytes, which it may modify.
- * `count` starts at 1.
+ * Decides what a disk read returns. It is called for every read, receives the correct bytes, and
+ * may modify them. `count` starts at 1.
  */
 export type MisreadPlan = (read: {
   readonly count: number;
@@ -103,8 +103,8 @@ type Directory = ReadonlyMap<string, SimFile>;
 type Rename = (name: string) => string;
 
 /**
- * A create, rename or remove: removes the directory entry `from` and adds the entry `to`, each
- * unless it is null.
+ * A change to the directory, made by a create, rename or remove. It removes the entry `from` and
+ * adds the entry `to`. `from` is null for a create, and `to` is null for a remove.
  */
 type DirectoryChange = {
   readonly from: string | null;
@@ -116,7 +116,10 @@ type PendingSync = {
   /** The file being synced, or null for a folder sync. */
   readonly file: SimFile | null;
   readonly fails: boolean;
-  /** Makes the data that existed when the sync started durable, or loses it if `fails` is true. */
+  /**
+   * Completes the sync. The data written before the sync started becomes durable, or is lost if
+   * `fails` is true.
+   */
   readonly complete: (fails: boolean) => void;
 };
 
@@ -281,8 +284,8 @@ export class SimDisk implements Disk {
   }
 
   /**
-   * Simulates a power cut. Afterwards, the disk contains the synced data and a random part of the
-   * unsynced data, or none of it with "lose-all".
+   * Simulates a power cut. Afterward, the disk contains the synced data and a random part of the
+   * unsynced data. With "lose-all", all unsynced data is lost.
    */
   crash(random: Random | "lose-all"): void {
     const kept = random === "lose-all" ? [] : survivingChanges(this.#unsyncedChanges, random);
@@ -370,9 +373,9 @@ export class SimDisk implements Disk {
   }
 
   /**
-   * Copies the folder the way `tar` would: it lists the files once, then reads each file from the
-   * start up to the size it had when it was opened. Files that have been removed by then are
-   * skipped. Yields after each block, so that the caller can write in between.
+   * Copies the folder the way `tar` would. It lists the files once and then reads them one by one,
+   * ignoring any bytes appended after a file was opened. Files that have been removed in the
+   * meantime are skipped. Yields after each block, so that the caller can write in between.
    */
   *copySlowly(blockBytes: number): Generator<void, SimDisk> {
     const copy = new SimDisk({ folder: this.folder, onSyncStarted: () => {} });
@@ -490,8 +493,8 @@ export class SimFile {
   /** The first offset at which the visible and durable content may differ. */
   #dirtyFrom = 0;
   /**
-   * The offset from which data was lost by a failed sync. Readers still see that data, but later
-   * syncs do not write it.
+   * The offset at which the data lost by a failed sync begins. Readers still see that data, but
+   * later syncs do not write it.
    */
   #lostWriteFrom: number = Number.POSITIVE_INFINITY;
 
@@ -574,7 +577,7 @@ export class SimFile {
 
   /**
    * Rewrites the file from `offset` to the end, so that the next sync makes that part durable. If
-   * `bytes` differs from the current content, it overwrites the correct data.
+   * `bytes` differs from the current content, the file is corrupted by those bytes.
    */
   rewriteTail(offset: number, bytes: Uint8Array): void {
     assert(offset + bytes.length === this.size, "the bytes reach the end of the file");

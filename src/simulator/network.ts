@@ -113,8 +113,9 @@ export class SimNetwork {
    */
   readonly #refusalsFreeAt = new Map<string, number>();
   /**
-   * Counter that assigns each datagram a sequence number. A timestamp could not tell whether a
-   * datagram was sent before or after a `dropInFlight` call in the same instant.
+   * Counter that assigns each datagram a sequence number, so that `dropInFlight` can tell which
+   * datagrams were sent before it was called. Timestamps are not enough, because many events share
+   * the same simulated time.
    */
   #scheduledCount = 0;
   /**

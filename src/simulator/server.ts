@@ -63,7 +63,7 @@ export type SimServerSettings = Pick<
   readonly configuration: Configuration;
   readonly segmentBytesMax: number;
   /**
-   * How many zero bytes the active journal segment is extended by at a time (see
+   * The number of zero bytes to add each time the active journal segment is padded (see
    * `JournalOpenOptions`).
    */
   readonly extensionBytes?: number;
@@ -169,7 +169,7 @@ export class SimServer {
   /** Maximum inbox length. Further datagrams are dropped, as if the socket buffer were full. */
   inboxMax: number = Number.POSITIVE_INFINITY;
   overflowed = 0;
-  /** The store size that this server has capacity for, or null if it is unlimited. */
+  /** The maximum store size that this server can hold, or null if there is no limit. */
   capacity: Capacity | null = null;
   /** The client URLs that the server will advertise after its next start. */
   clientUrls: readonly string[] = [];
@@ -273,8 +273,8 @@ export class SimServer {
     const channels = new SecureChannels({
       me: identity,
       keys: this.#settings.keys,
-      // As in production, no two processes may generate the same keys, even if the cluster is
-      // recreated.
+      // Each process gets its own seed. As in production, no two processes may generate the same
+      // encryption keys, even if the cluster is recreated.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
       // Releases that only support feature level 1 do not have streams.
