@@ -1,13 +1,13 @@
 /**
- * Confirmed reads, which are repeated until two in a row return the same bytes.
+ * Confirmed reads, which are repeated until two reads in a row return the same bytes.
  *
- * Faulty memory, a disk controller or a network file system can return wrong bytes once even though
- * the file is intact. A checksum proves that a valid record was read correctly, but there is no
- * such proof for zeros, an invalid record, or the absence of a batch header. Any code that
- * truncates, rewrites or replaces a file therefore uses confirmed reads.
+ * Faulty memory, a disk controller or a network file system can occasionally return wrong bytes
+ * even though the file is intact. A checksum proves that a valid record was read correctly, but
+ * there is no such proof for zeros, an invalid record, or the absence of a batch header. Any code
+ * that truncates, rewrites or replaces a file therefore uses confirmed reads.
  *
- * Only the process that holds the file's lock can use them, because the file must not change
- * between reads.
+ * Only the process that holds the file's lock can use confirmed reads, because the file must not
+ * change between reads.
  */
 import { bytesEqual } from "../base/bytes.ts";
 import { type Disk, DiskError } from "./disk.ts";

@@ -49,8 +49,9 @@ import { describeJournal, openSegmentFile } from "./segment-files.ts";
 type LocationRecord = { readonly file: FileIdentity; readonly end: JournalEnd };
 
 /**
- * Describes a data format's location files. `word` appears in their names. `unsyncedBytesMax` is
- * how many bytes before the recorded end may never have been synced.
+ * Describes the location files of one data format version. `word` is the word used in their file
+ * names. `unsyncedBytesMax` is the maximum number of bytes before the recorded journal end that may
+ * never have been synced.
  */
 export type LocationFormat = { readonly word: string; readonly unsyncedBytesMax: number };
 
@@ -59,8 +60,9 @@ const currentFormat: LocationFormat = { word: locationWord, unsyncedBytesMax: 0 
 const startOfJournal: JournalEnd = { segment: 0, bytes: 0 };
 
 /**
- * Throws an `OperatorError` if the journal is a copy or has lost its end. If there is no journal
- * yet, writes the first location file. Call this before opening or creating the journal.
+ * Throws an `OperatorError` if the journal is a copy or if data is missing from its end. If there
+ * is no journal yet, writes the first location file. Call this before opening or creating the
+ * journal.
  */
 export function checkNotCopied(disk: Disk, node: NodeId, format = currentFormat): void {
   withOpenErrors(disk, () => {
@@ -103,8 +105,8 @@ export function hasLostEnd(disk: Disk, node: NodeId, format = currentFormat): bo
 }
 
 /**
- * Returns true if only the location file is left of a journal. `checkNotCopied` treats such a
- * folder as new.
+ * Returns true if the journal's files have been deleted but its location file remains.
+ * `checkNotCopied` treats such a folder as new.
  */
 export function isJournalDeleted(disk: Disk, node: NodeId): boolean {
   return withOpenErrors(disk, () => {
@@ -154,9 +156,9 @@ function checkNotRolledBack(disk: Disk, node: NodeId, known: JournalEnd): void {
 }
 
 /**
- * Returns an error if the journal no longer reaches `known`, and null otherwise. Also returns null
- * after an interrupted rotation or if the header is damaged, because opening the journal handles
- * those cases.
+ * Returns an error if the journal ends before `known`, the end recorded in the location file.
+ * Otherwise returns null. An interrupted rotation or a damaged segment header also yields null,
+ * because those cases are handled when the journal is opened.
  */
 function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError | null {
   const name = activeSegmentName(node);
@@ -167,8 +169,8 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
   const active = { segment: header.record.segment, size: file.source.size };
   const describe = (): JournalLocation => describeJournal(disk, node);
   return compareEnd(describe, known, active, () => {
-    // Usually a batch header already proves what the location file does, which saves reading the
-    // whole segment an extra time.
+    // A later batch header usually confirms that the segment is durable up to the recorded end.
+    // Finding such a header avoids an extra scan of the whole segment.
     const headerChecksum = readChecksum(file.source.read(0, frameBytes), 0);
     const lastByte = { offset: Math.max(0, known.bytes - recordAlignment), headerChecksum };
     if (findDurabilityHeader(file.source, lastByte) !== null) return null;
@@ -177,11 +179,13 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
 }
 
 /**
- * Compares the end of the active segment with `known`, the end recorded in the location file.
- * Returns an error if the segment is shorter, or if opening it would truncate it before that point,
- * at a torn write or at its trailing zeros. Other damage is left to the caller.
+ * Checks that the active segment reaches `known`, the end recorded in the location file. Returns an
+ * error if the segment is too short. Also returns an error if a torn write or zero padding begins
+ * before `known`, because opening the journal would truncate the segment there. Other damage is
+ * left to the caller.
  *
- * `scan` reads the segment. It may return null if it has other proof that the end is present.
+ * `scan` reads the segment. It may return null instead if it has other proof that the segment
+ * reaches `known`.
  */
 export function compareEnd(
   describe: () => JournalLocation,

@@ -1,10 +1,11 @@
 /**
- * Creates a new cluster from the journal of a lost one, without changing the old files.
+ * Creates a new cluster from a journal of a cluster that has been lost, without changing the old
+ * files.
  *
- * Recovery picks the journal whose last entry has the highest term, and among those the longest.
- * Every other node would vote for that node (Raft paper §5.4.1), so if a majority of the journals
- * are complete, it contains all acknowledged writes. If a journal is damaged, only the entries
- * before its first gap are used.
+ * Recovery picks the journal whose last entry has the highest term, breaking ties by length. Every
+ * other node would vote for the owner of that journal (Raft paper §5.4.1). So if a majority of the
+ * journals are complete, the chosen journal contains all acknowledged writes. If a journal is
+ * damaged, only the entries before its first gap are used.
  */
 
 import {
@@ -185,8 +186,8 @@ export function planRecoveredJournal<Content>(
   const entries = log.entriesBeforeGap;
   const { index, term } = lastReadable(salvage);
   const time = entries.at(-1)?.time ?? snapshot?.metadata.time ?? millis(0);
-  // The new entry reuses the last entry's term. That is safe because every log in the new cluster
-  // contains it.
+  // The new configuration entry reuses the last entry's term. This is safe because every log in the
+  // new cluster contains the new entry.
   const members: Entry = {
     index: indexAfter(index),
     term,
@@ -203,7 +204,8 @@ export function planRecoveredJournal<Content>(
     openCount: 0,
     peers: new Map(),
     damagedSnapshots: [],
-    // A snapshot received from a leader can have a higher term than the journal recorded.
+    // Use the higher of the two terms, because a snapshot received from a leader can have a later
+    // term than the one recorded in the journal.
     hardState: { term: Math.max(term, state.hardState.term) as Term, votedFor: null },
     commitIndex: log.base.index,
     base: { index: log.base.index, term: log.base.term ?? noTerm },

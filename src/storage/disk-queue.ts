@@ -81,7 +81,8 @@ export class DiskQueue {
 
   /**
    * Removes the partial file that a failed effect may have left, so that the effect can be retried.
-   * A rotation can be retried from the start, because it changes nothing before creating its file.
+   * It is safe to retry a segment rotation from the start, because a rotation changes nothing
+   * before it creates the new file.
    */
   #removeIncompleteFile(effect: DiskEffect): void {
     const { disk } = this.#options;

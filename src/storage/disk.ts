@@ -48,8 +48,9 @@ export interface Disk {
    * there.
    *
    * After a failed sync, the kernel may mark cached pages as clean even though they never reached
-   * the disk, and later syncs skip them. Rewriting forces the next sync to write them. The caller
-   * supplies the bytes because it must verify them first, or a bad read would become permanent.
+   * the disk, and later syncs skip them. Rewriting the pages forces the next sync to write them.
+   * The caller must read and verify the bytes first, because writing back the result of a bad read
+   * would corrupt the file permanently.
    */
   readonly rewriteTail: (name: string, offset: number, bytes: Uint8Array) => void;
   /**
@@ -242,7 +243,8 @@ function extendIfRoom(disk: Disk, { file, end, size }: FileExtension): void {
     disk.extend(file, size);
   } catch (error) {
     if (!(error instanceof DiskError) || error.code !== "disk-full") throw error;
-    // The zeros are optional, so give the last free space back to files that need it.
+    // The disk is full and the zero padding is optional, so remove the padding to leave the
+    // remaining space for other files.
     disk.truncate(file, end);
   }
 }

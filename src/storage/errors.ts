@@ -64,7 +64,7 @@ const replaceSuggestion = ({ node, isAlone }: Omit<JournalLocation, "folder">): 
   command: `cluster replace ${node}`,
 });
 
-/** Suggests the fallback for when a file cannot be restored. */
+/** Returns the fallback suggestion for an operator who cannot restore a missing or damaged file. */
 const withoutFileSuggestion = ({ node, isAlone }: JournalLocation): Suggestion =>
   isAlone === true
     ? restoreBackupSuggestion
@@ -81,8 +81,8 @@ function ownerOfSegment(path: string): Parameters<typeof recoverSuggestion>[1] {
 }
 
 /**
- * Explains how copying a running node's files could have caused this problem. Returns null if it
- * could not have.
+ * Explains how copying a running node's files could have caused this problem. Returns null if
+ * copying cannot be the cause.
  */
 function explainHotCopy(problem: JournalProblem): string | null {
   if (problem.kind === "damaged" && problem.isHole)
@@ -213,7 +213,10 @@ const snapshotProblems: Readonly<Record<SnapshotProblem, string>> = {
   "id-mismatch": "it is not the snapshot that the log refers to",
 };
 
-/** Creates the error for an active segment that is missing in a way that a crash cannot explain. */
+/**
+ * Creates the error for a missing active segment, in cases where a crash cannot explain its
+ * absence.
+ */
 export const activeSegmentMissingError = (
   location: JournalLocation,
   name: string,
@@ -294,8 +297,8 @@ export const copiedJournalError = (
   });
 
 /**
- * Returns the suggestions for a journal that has lost its end. Repair from other nodes is not among
- * them, because the lost part may have contained a vote.
+ * Returns the suggestions for a journal with data missing from its end. They do not include a
+ * repair from other nodes, because the lost data may have contained a vote.
  */
 function lostEndSuggestions(location: JournalLocation): readonly Suggestion[] {
   const restoreFiles = `restore the files of node ${location.node} exactly as they were when it stopped`;
@@ -340,8 +343,8 @@ export const snapshotAfterEndError = (
   });
 
 /**
- * Creates the error for damage at the end of the journal that looks like a torn write, but that the
- * location file proves was durable.
+ * Creates the error for damage at the end of the journal. The damage looks like a torn write, but
+ * the location file proves that the data had been durable.
  */
 export const damagedEndError = (
   { folder, node, isAlone = false }: JournalLocation,

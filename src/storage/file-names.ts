@@ -18,7 +18,9 @@ const numberDigits = 15;
 
 export const activeSegmentName = (node: NodeId): string => `node${node}.log`;
 
-/** Returns the name that a new segment has until its header is durable. */
+/**
+ * Returns the temporary name of a new segment, which is used until the segment's header is durable.
+ */
 export const temporarySegmentName = (node: NodeId): string => `node${node}.log.new`;
 
 export const closedSegmentName = (node: NodeId, number: number): string =>
@@ -67,7 +69,8 @@ export const repairedSegmentName = (node: NodeId, state: "incomplete" | "complet
 export const damagedFileName = (name: string, copy: number): string => `${name}.damaged-${copy}`;
 
 /**
- * Returns the name of the backup of the bytes that were truncated at `offset`. `copy` starts at 1.
+ * Returns the name of the backup file for the bytes truncated from the journal at `offset`. `copy`
+ * starts at 1.
  */
 export const truncatedTailName = (node: NodeId, offset: number, copy: number): string =>
   `node${node}.log.truncated-${offset}${copy === 1 ? "" : `-${copy}`}`;

@@ -72,14 +72,15 @@ export function installRepairedJournal(disk: Disk, repaired: RepairedJournal): r
 }
 
 /**
- * Moves a complete `.repaired` file into place, which also finishes a repair that a crash
- * interrupted. Returns the new names of the damaged files. Does nothing if there is no such file.
+ * Moves a complete `.repaired` file into place, and returns the new names of the damaged files.
+ * This also finishes a repair that was interrupted by a crash. Does nothing if there is no
+ * `.repaired` file.
  */
 export function finishInterruptedInstall(disk: Disk, node: NodeId): readonly string[] {
   const complete = repairedSegmentName(node, "complete");
   if (!disk.list().includes(complete)) return [];
-  // The previous process may have exited before syncing the `.repaired` name. That name must be
-  // durable before any damaged file is renamed.
+  // The previous process may have exited before its rename to `.repaired` was synced. That rename
+  // must be durable before any damaged file is renamed.
   disk.syncFolder();
   const names = disk.list();
   const old = [

@@ -1,7 +1,7 @@
 /**
- * The state that results from applying a journal's records, which is everything that the next
- * segment header must repeat. The writer and the reader share this class, so the reader rejects any
- * record that the writer would not have written, even if its checksum is valid.
+ * The state that results from applying a journal's records, such as the term, vote and last entry.
+ * Each new segment header repeats this state. The writer and the reader share this class, so the
+ * reader rejects any record that the writer would not have written, even if its checksum is valid.
  */
 import { indexAfter, type LogIndex, maxIndex, type NodeId } from "../base/ids.ts";
 import type {
@@ -144,8 +144,8 @@ export class JournalState {
   }
 
   /**
-   * Sets the configuration as of a snapshot's last entry. The segment that recorded it may already
-   * have been removed.
+   * Sets the configuration as of a snapshot's last entry. It has to come from the snapshot, because
+   * the segment that originally recorded the configuration may have been removed.
    */
   setSnapshotConfiguration({
     last,

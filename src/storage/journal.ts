@@ -62,8 +62,8 @@ export const segmentBytesDefault = 64 * 2 ** 20;
  */
 export const extensionBytesDefault = 256 * 2 ** 10;
 /**
- * Larger batches do not trigger padding. At that size, writing every byte twice (first as a zero)
- * costs more than it saves.
+ * Maximum size of a batch that triggers zero padding of the active segment. For larger batches,
+ * writing every byte twice (first as a zero) costs more than the faster syncs save.
  */
 const extendingBatchBytesMax = 16 * 2 ** 10;
 
@@ -89,8 +89,8 @@ export type ActiveSegmentState = {
 };
 
 /**
- * The durable end of a journal, as stored in the location file. It never moves backward, so a
- * journal that ends earlier must have been restored from a backup or lost writes
+ * The durable end of a journal, as stored in the location file. This position never moves backward.
+ * A journal that ends before it must have been restored from a backup or have lost writes
  * (copy-detection.ts).
  */
 export type JournalEnd = Pick<ActiveSegmentState, "segment"> & { readonly bytes: number };
@@ -174,8 +174,9 @@ export class Journal {
     this.#durableOffset = parts.activeSegment.end;
     this.#durableJournalEnd = {
       segment: parts.activeSegment.segment,
-      // Exclude the trailer that was appended on opening. If it gets damaged, a restart truncates
-      // it as a torn write, and that must not look like lost data.
+      // Exclude the trailer that was appended when the journal was opened. If the trailer gets
+      // damaged, a restart truncates it as a torn write, and that truncation must not look like
+      // data loss.
       bytes: parts.activeSegment.end - batchHeaderRecordBytes,
     };
   }
@@ -231,9 +232,9 @@ export class Journal {
   }
 
   /**
-   * Records a node's incarnation, replacing any earlier record for that node. The replica calls
-   * this when it first hears from a peer. It also calls this with its own ID once all peers have
-   * stored its incarnation (replica/identity-handshake.ts).
+   * Records a node's incarnation, replacing any earlier record for that node. The replica records a
+   * peer's incarnation when it first hears from that peer. It records its own incarnation once all
+   * peers have confirmed it (replica/identity-handshake.ts).
    */
   recordPeer(node: NodeId, incarnation: number): void {
     this.#recorded.applyPeer(node, incarnation);
@@ -260,11 +261,13 @@ export class Journal {
   }
 
   /**
-   * Hands over the oldest closed segment for removal and returns its name, if it contains no
-   * entries after `base`. Otherwise returns null.
+   * Returns the name of the oldest closed segment and stops tracking it, so that the caller can
+   * remove the file. Returns null if there is no closed segment or the oldest one contains entries
+   * after `base`.
    *
-   * The caller must remove segments one at a time, so that a crash cannot leave a gap. The snapshot
-   * that covers their entries must be durable first, and so must its record in the journal.
+   * The caller must remove segments one at a time, so that a crash cannot leave a gap. Before a
+   * segment is removed, both the snapshot that covers its entries and the journal's record of that
+   * snapshot must be durable.
    */
   takeObsoleteSegment(base: LogIndex): string | null {
     const [oldest] = this.#closedSegments;
@@ -319,9 +322,10 @@ export class Journal {
   }
 
   /**
-   * Returns the effect that appends a trailer to an idle journal. A trailer is a batch header
-   * without a batch. It proves that all earlier records were durable, so that any corruption in
-   * them is later recognized as damage. It is not synced, because no acknowledgment depends on it.
+   * Returns the effect that appends a trailer to an idle journal. A trailer is a batch header with
+   * no records after it. It proves that all earlier records were durable, so corruption in those
+   * records is later recognized as damage rather than a torn write. The trailer is not synced,
+   * because no acknowledgment depends on it.
    */
   writeTrailer(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#hasTrailer || this.#sync !== null || !this.#batch.isEmpty) return noEffects;
@@ -348,8 +352,8 @@ export class Journal {
   }
 
   /**
-   * Returns the effect that pads the active segment with zeros. It follows a batch that has already
-   * grown the file, so a single sync commits the new size for both.
+   * Returns the effect that pads the active segment with zeros. Padding is added right after a
+   * batch that has already grown the file, so one sync commits both size changes.
    */
   #extend(): DiskEffect {
     const { end } = this.#activeSegment;
@@ -415,8 +419,8 @@ export class Journal {
       headerChecksum: readChecksum(header, 0),
     };
     this.#durableOffset = header.length;
-    // `overwrittenCount` is per segment, so only the current batch's overwrites carry over to the
-    // new one.
+    // `overwrittenCount` restarts with each segment, so only the overwrites in the current batch
+    // carry over to the new segment.
     this.#recorded.overwrittenCount -= this.#written.overwrittenCount;
     this.#written.overwrittenCount = 0;
     return {
@@ -443,11 +447,11 @@ const keptBytesMax = 1 << 23;
 
 /**
  * Collects the records for the next write while the previous write is being synced. Each batch
- * starts with space reserved for its header. Checksums are computed only when the batch is written,
- * because they form a chain that starts at the batch header, which is not known until then.
+ * starts with space reserved for its header. The checksums form a chain that starts at the batch
+ * header, so they can only be computed when the batch is written and its header is known.
  *
- * The class alternates between two buffers, so the bytes it returns stay valid while the next batch
- * is collected, and adding a record allocates no memory.
+ * The class alternates between two buffers. The bytes that it returns therefore stay valid while
+ * the next batch is collected, and adding a record allocates no memory.
  */
 export class WriteBatch {
   #bytes = new Uint8Array(initialBytes);

@@ -18,8 +18,8 @@ import type { Journal, JournalEnd } from "./journal.ts";
 
 export const locationTiming = {
   /**
-   * The journal counts as idle once it has not grown for this long. By then it also has its
-   * trailer.
+   * The journal counts as idle once it has not grown for this long. By then, a trailer has also
+   * been appended to the journal.
    */
   idleMs: 200,
   /**
@@ -95,7 +95,8 @@ export class LocationRecorder {
       switch (state.kind) {
         case "current":
         case "waiting":
-          // This can only be a late completion from an update that `recordNow` has superseded.
+          // No sync is expected in this state, except for a late completion from an update that
+          // `recordNow` has superseded.
           return assert(this.#isStopped, "a sync of the location file is in progress");
         case "syncing-file":
           if (outcome.kind === "failed") throw outcome.error;

@@ -1,14 +1,14 @@
 /**
- * Determines whether a journal that cannot be opened belongs to a single-node cluster. The advice
- * in the error message depends on that.
+ * Determines whether a journal that cannot be opened belongs to a single-node cluster, so that the
+ * error message can give suitable advice.
  */
 
 import { memberIds } from "../raft/membership.ts";
 import { type SegmentFile, scanJournal } from "./scan.ts";
 
 /**
- * Returns true if the node that owns the files is the only member in the latest readable
- * configuration. Returns false if that cannot be determined. The scan continues past damaged
+ * Returns true if the latest readable configuration lists the journal's own node as the only
+ * member. Returns false if the membership cannot be determined. The scan continues past damaged
  * ranges, because other nodes may have joined later.
  */
 export function isOnlyMember(files: readonly SegmentFile[]): boolean {

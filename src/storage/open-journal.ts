@@ -80,8 +80,8 @@ export type JournalOpenOptions<Content = unknown> = {
   /** Loads the state from the active snapshot. */
   readonly restore: Restore<Content>;
   /**
-   * How to apply committed entries while opening. By default, none are applied, and all entries in
-   * the files are returned.
+   * Options for applying committed entries while the journal is being opened. By default, no
+   * entries are applied, and all entries in the files are returned.
    */
   readonly replay?: ReplayOptions<Content>;
 };
@@ -102,13 +102,13 @@ export type RecoveredJournal<Content = unknown> = {
   readonly openCount: number;
   readonly hardState: HardState;
   /**
-   * The active snapshot. Unless entries were replayed, it ends at or after `base`, and it is null
-   * only if `entries` is the complete log.
+   * The active snapshot, or null if there is none. If no entries were replayed, the snapshot ends
+   * at or after `base`, and null means that `entries` is the complete log.
    */
   readonly snapshot: RecoveredSnapshot<Content> | null;
   /**
-   * The state after replaying committed entries on top of the snapshot, as of `base` or a later
-   * entry. Absent if nothing was replayed. It is built from the snapshot's `content`.
+   * The state that results from replaying committed entries on top of the snapshot's `content`. It
+   * includes at least the entries up to `base`. Absent if nothing was replayed.
    */
   readonly replayed?: Readonly<ReplayedState<Content>>;
   /** The entry immediately before `entries[0]`. */
@@ -141,8 +141,8 @@ export const openJournal = <Content>(
 ): OpenedJournal<Content> => runAllSteps(openJournalInSteps(options));
 
 /**
- * Like `openJournal`, but runs in steps. It yields only while reading, so the caller can safely
- * abandon it after any step.
+ * Like `openJournal`, but runs in steps. It yields only while reading and never while modifying
+ * files, so the caller can safely abandon it after any step.
  */
 export function* openJournalInSteps<Content>(
   options: JournalOpenOptions<Content>,
@@ -204,8 +204,9 @@ function* openExisting<Content>(
   let replayed: ReplayedState<Content> | null = null;
   const { replay } = options;
   const snapshotIndex = snapshot?.metadata.last.index ?? noIndex;
-  // The active snapshot is not known until the scan reaches the end. If the scan dropped entries
-  // that come after the snapshot, read them again and apply them this time.
+  // The first scan cannot apply entries, because the active snapshot is not known until the scan
+  // reaches the end. If that scan dropped entries after the snapshot to save memory, scan again and
+  // apply them this time.
   if (
     replay !== undefined &&
     must(scan.log, "a valid journal has a log").base.index > snapshotIndex
@@ -296,8 +297,8 @@ function* scanKeeping(
 type LogStart = Pick<RecoveredJournal, "base" | "entries" | "configuration">;
 
 /**
- * Returns the usable part of the log. It starts at the scanned log's base if the configuration
- * there is known, and otherwise no earlier than the snapshot.
+ * Returns the usable part of the scanned log. If the configuration at the log's base is known, the
+ * result starts there. Otherwise it starts at the end of the snapshot or later.
  */
 function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): LogStart {
   const { log, baseConfiguration: configuration } = scan;
@@ -340,8 +341,9 @@ const missingSnapshot = { kind: "invalid", offset: 0, reason: "missing" } as con
 
 /**
  * Throws if the only member of a cluster has a snapshot beyond the end of its log. Such a node
- * commits an entry only once its own disk has it, and never receives snapshots. So the snapshot
- * proves that the disk has lost writes, and it is the only remaining copy of them.
+ * never receives snapshots, and commits an entry only after syncing it to its own disk. The
+ * snapshot therefore proves that the disk has lost writes, and holds the only remaining copy of
+ * those writes.
  */
 function checkNoSnapshotAfterEnd(disk: Disk, node: NodeId, state: JournalState): void {
   if (memberIds(state.configuration).join() !== `${node}`) return;
@@ -411,7 +413,7 @@ function finishInterruptedRotation(disk: Disk, node: NodeId, found: SegmentFiles
   const { files, temporary } = found;
   if (temporary !== null) {
     // The previous process may have exited before syncing its last rename. Without this sync, a
-    // power failure could lose that rename but keep ours.
+    // power failure could lose that earlier rename while keeping the rename below.
     disk.syncFolder();
     if (files.some((file) => file.name === temporary))
       disk.rename(temporary, activeSegmentName(node));
@@ -489,8 +491,8 @@ function confirmDurable(
   const header = must(scan.headers.at(-1), "the active file has a header");
   const file = activeSegmentName(node);
   if (disk.size(file) > position.offset) disk.truncate(file, position.offset);
-  // Rewrite the bytes that are not proven durable. If the previous process's last sync failed, a
-  // new sync alone could succeed without writing them.
+  // Rewrite the bytes that are not known to be durable. If the previous process's last sync failed,
+  // simply syncing again could report success without writing those bytes.
   const unprovenFrom = Math.min(scan.durableOffset, position.offset);
   disk.rewriteTail(file, unprovenFrom, readConfirmed(disk, file, unprovenFrom));
   disk.sync(file);

@@ -24,8 +24,8 @@ import { type TermRange, termRangesMax } from "../raft/log.ts";
 import type { Entry, EntryId } from "../raft/types.ts";
 
 /**
- * Maximum number of missing entries. Each one uses memory, and a corrupt header could claim any
- * number of them.
+ * Maximum number of missing entries in a partial log. Each missing entry takes up memory, and a
+ * corrupt header could imply an arbitrarily large gap.
  */
 export const gapEntriesMax = 2 ** 24;
 
@@ -48,7 +48,9 @@ type Gap = {
 
 type GapEnd = Pick<Gap, "to" | "nextKnown"> & { ranges: readonly TermRange[] | null };
 
-/** The facts about a damaged range that can be inferred from the records before and after it. */
+/**
+ * Information about a damaged range of the journal, inferred from the records before and after it.
+ */
 export type DamageBounds = {
   readonly termBefore: Term;
   readonly termAfter: Term;
@@ -113,8 +115,9 @@ export class PartialLog {
   }
 
   /**
-   * The index ranges and terms of known entries after the first gap. A peer needs several to
-   * compare against, because its own log may have gaps too.
+   * The index ranges and terms of the known entries after the first gap. A peer compares them with
+   * its own log before it fills the gap. One entry would not be enough, because the peer's log may
+   * have gaps too.
    */
   get knownEntries(): readonly TermRange[] {
     if (this.gap === null) return [];
@@ -184,15 +187,15 @@ export class PartialLog {
 
   /**
    * Resumes the log after a damaged range. `last` is the log's last entry at the end of that range.
-   * Entries from before the range may have been overwritten inside it, so they are kept only if one
-   * of these holds:
+   * Records inside the range may have overwritten earlier entries, so the earlier entries are kept
+   * only if one of these conditions holds:
    *
    * - The count in the next batch header shows that no entry was overwritten.
-   * - They were already committed.
+   * - The entries were already committed.
    * - The log contains `last` (Log Matching).
-   * - The last entry before the range has the term that is still current after it. In that case
-   *   only that term's leader appended entries in the range, and a leader never overwrites its own
-   *   entries (Leader Append-Only).
+   * - The term of the last entry before the range is still the current term after the range. In
+   *   that case only that term's leader appended entries in the range, and a leader never
+   *   overwrites its own entries (Leader Append-Only).
    */
   resumeAfterDamage(last: EntryId, bounds: DamageBounds): void {
     const containsLast = this.termAt(last.index) === last.term;
@@ -257,9 +260,9 @@ export class PartialLog {
   }
 
   /**
-   * Handles the discovery that `committedEntry` is committed while this log has a different entry
-   * at that index. Our entry and all later ones can never be committed. Keeps the committed prefix
-   * of this log, and marks the rest up to `committedEntry` as missing.
+   * Resolves a conflict with a peer that has committed `committedEntry`, where this log has a
+   * different entry at the same index. Our entry and all later ones can never be committed. Keeps
+   * the committed prefix of this log, and marks the rest up to `committedEntry` as missing.
    */
   truncateConflict(committedEntry: EntryId): void {
     assert(committedEntry.index > this.commitIndex, "committed entries are equal in all logs");
@@ -273,8 +276,8 @@ export class PartialLog {
   }
 
   /**
-   * Discards all entries after the base. Call this when they do not follow on from the committed
-   * log, which means that none of them can be committed.
+   * Discards all entries after the log's base. Call this when those entries do not continue the
+   * committed log, so that they can never be committed.
    */
   truncateToBase(): void {
     const { index, term } = this.base;
@@ -282,12 +285,13 @@ export class PartialLog {
   }
 
   /**
-   * Restarts the log after `end`, the last entry of a snapshot. Later entries are kept if they can
-   * follow `end`, meaning that the log has no conflicting entry at that index and terms do not
-   * decrease.
+   * Restarts the log after `end`, the last entry of a snapshot. Later entries are kept only if they
+   * are consistent with `end`. The log must not have a conflicting entry at that index, and the
+   * later entries must not have a lower term.
    *
    * If the entry at `end` is missing, we cannot tell whether the next entry really follows it. The
-   * next entry is then marked as missing too, so that fetching it compares the two logs.
+   * next entry is then marked as missing too. Fetching it from a peer will verify that the two logs
+   * match.
    */
   rebaseOnSnapshot(end: EntryId): void {
     if (end.index >= this.last.index) return this.resetTo(end);

@@ -207,9 +207,9 @@ const isKnownKind = (kind: number): boolean =>
 export const extensionAlignment = 4096;
 
 /**
- * Returns the offset where a file's zero padding begins, but no less than `from`. If the size is
- * not a multiple of `extensionAlignment`, the file was never padded and any trailing zeros are lost
- * data, so this returns the file's size.
+ * Returns the offset where a file's zero padding begins, but no less than `from`. A padded file's
+ * size is always a multiple of `extensionAlignment`. For any other size, trailing zeros are lost
+ * data rather than padding, so the function returns the file's size.
  */
 export function findStartOfZeros(source: ByteSource, from: number): number {
   if (source.size % extensionAlignment !== 0) return source.size;
@@ -223,15 +223,17 @@ export function findStartOfZeros(source: ByteSource, from: number): number {
   return from;
 }
 
-// The functions below tell a torn write from damage. Both show up as an invalid record. Every write
-// starts with a batch header that records how much of the file was durable. If a later batch header
-// covers the invalid byte, that byte was once durable, so this is damage. Otherwise a crash
-// interrupted the write, and none of its records were ever acknowledged.
+// The functions below distinguish a torn write from damage, both of which show up as an invalid
+// record. Every write starts with a batch header that records how much of the file was durable. If
+// a later batch header shows that the invalid byte was once durable, the record is damaged.
+// Otherwise a crash interrupted the write, and none of its records were ever acknowledged.
 
 /**
- * Returns the first later batch header that proves the byte at `bad.offset` was durable, or null if
- * there is none. Stale bytes from an earlier truncation at this offset cannot give a false proof,
- * because they were truncated precisely for containing no such header.
+ * Searches the rest of the file for a batch header which proves that the byte at `bad.offset` was
+ * once durable. Returns the first such header, or null.
+ *
+ * Stale bytes left over from an earlier truncation at this offset cannot cause a false positive.
+ * They would not have been truncated if they had contained such a header.
  */
 export function findDurabilityHeader(
   source: ByteSource,

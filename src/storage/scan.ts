@@ -73,15 +73,20 @@ export type ScanResult = {
    */
   readonly log: PartialLog | null;
   /**
-   * The configuration at the base of the log, or null if it is unknown. It is unknown if an entry
-   * overwrote entries from before the first remaining segment, which moves the base back past that
-   * segment's header. A snapshot then covers the log up to that point.
+   * The configuration at the base of the log, or null if it is unknown.
+   *
+   * The configuration normally comes from the header of the oldest remaining segment. If an entry
+   * overwrites entries from before that segment, the log's base moves back to a point that the
+   * header does not describe. A snapshot then covers the log up to that point.
    */
   readonly baseConfiguration: Configuration | null;
   readonly segment: number;
   readonly openCount: number;
   readonly recordCount: number;
-  /** The offset up to which the last segment's headers prove that it was durable. */
+  /**
+   * The offset up to which the last segment is known to have been durable, according to its
+   * headers.
+   */
   readonly durableOffset: number;
   /** The position just past the last valid record. */
   readonly end: { readonly file: string; readonly position: ReadPosition } | null;
@@ -97,8 +102,8 @@ export type ScanResult = {
 
 export type ScanOptions = {
   /**
-   * Where the files may begin. "first-segment" requires them to begin with segment 1, unless a
-   * snapshot covers the missing segments.
+   * The segment with which the files must begin. "first-segment" requires segment 1, unless a
+   * snapshot covers the missing segments. "any-segment" accepts any starting point.
    */
   readonly from: "first-segment" | "any-segment";
   readonly keep: "entries" | "nothing";
@@ -132,8 +137,8 @@ export function* scanRecords<File extends SegmentFile>(
   const scanner = new JournalScanner(options);
   let problem: JournalProblem | null = null;
   for (const file of files) {
-    // Salvage uses confirmed reads, because it decides what to keep based on bytes that no checksum
-    // verifies.
+    // Salvage uses confirmed reads, because its decisions about what to keep depend on bytes that
+    // cannot be verified by a checksum.
     const source = options.policy === "salvage" ? (file.confirmed ?? file.source) : file.source;
     const found = yield* scanner.readFile(source === file.source ? file : { ...file, source });
     if (found === null) continue;
@@ -175,8 +180,8 @@ type KnownState = Pick<HeaderFields, "hardState" | "commitIndex"> &
 const unknownCount = -1;
 
 /**
- * Roughly the most log data to drop at a time. This bounds the pause between yielded records,
- * because `onDrop` may apply each dropped entry.
+ * Approximate limit on the size of the entries dropped from memory at one time. `onDrop` may apply
+ * each dropped entry, so this limit bounds the pause between yielded records.
  */
 const droppedBytesMax = 256 << 10;
 
@@ -346,7 +351,8 @@ class JournalScanner {
     const problem = { kind: "segment-order", reason } as const;
     if (this.#options.policy !== "salvage" || reason === "other-identity") return problem;
     if (reason === "header-mismatch") {
-      // If no damage precedes the header, a mismatch is a bug and cannot be salvaged.
+      // The segment header does not match the earlier records. Unless earlier damage explains the
+      // mismatch, it indicates a bug, and the journal cannot be salvaged.
       if (this.#damages.length === 0) return problem;
     } else if (this.#previousChecksum !== null) {
       this.#damages.push({ file: file.name, offset: 0, bytes: 0 });
@@ -369,15 +375,15 @@ class JournalScanner {
   #onHeaderLost(): void {
     this.#segment += 1;
     // Batch headers only count overwrites since the start of their segment. Without the segment
-    // header, we cannot rule out that a preceding segment is missing and that entries were
-    // overwritten there.
+    // header, we cannot tell whether a preceding segment is missing. Entries may have been
+    // overwritten in such a segment, so the count is unknown.
     if (this.#state !== null) this.#state.overwrittenCount = unknownCount;
   }
 
   /**
-   * Skips the rest of a damaged closed segment, which is safe because the next segment's header
-   * records the state at its end. The active segment has no successor, so for it this returns
-   * `problem`.
+   * Skips the rest of a damaged closed segment. This is safe because the next segment's header
+   * records the state at the end of the damaged segment. The active segment has no successor and
+   * cannot be skipped, so in that case the method returns `problem`.
    */
   #skipRest(file: SegmentFile, problem: SegmentProblem): SegmentProblem | null {
     if (file.role === "active") return problem;
@@ -448,10 +454,10 @@ function isHeaderConsistent(header: SegmentHeader, state: JournalState): boolean
 /**
  * Returns the batch header at which to resume reading after damage, or null if there is none.
  *
- * If the damage ends inside a trailer's frame, the trailer is still found, but the batch header
- * right after it fails its chained checksum. Reading then resumes at that second header, whose own
- * frame may be damaged too. Otherwise the last batch, which may contain a vote, would be mistaken
- * for a torn write.
+ * The damage may end inside the frame of a trailer (a batch header with no records). The trailer is
+ * then still found, but the batch header right after it fails its chained checksum. In that case,
+ * reading resumes at the second header, and the same check is repeated there. Without this step,
+ * the last batch would be mistaken for a torn write, even though it may contain a vote.
  */
 function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeader | null {
   let header = findNextBatchHeader(file.source, bad);
@@ -493,8 +499,8 @@ function readerAfter(
 
 /**
  * Returns the entries that can still be read between an invalid record and `end`, the offset of the
- * next batch header. Reading continues past a damaged record as long as its length and checksum
- * fields are intact, because they are needed to locate and verify the next record.
+ * next batch header. Reading can continue past a damaged record if its length and checksum fields
+ * are intact. Those two fields are needed to locate and verify the next record.
  */
 function readEntriesInDamagedRange(
   source: ByteSource,

@@ -56,8 +56,8 @@ type DurabilityProof =
 export type SegmentStep =
   | LocatedRecord
   /**
-   * The file ends here, or only zero padding remains. This is the only way for a segment to end
-   * that is not a problem.
+   * The segment ends normally: either the file ends here, or only zero padding remains. Any other
+   * ending is reported as a problem.
    */
   | { readonly kind: "end-of-log" }
   | RecordProblem;
@@ -91,9 +91,9 @@ export class SegmentReader {
     if (role === "active" && offset > 0 && findStartOfZeros(source, offset) === offset)
       return endOfLog;
     const proof = findDurabilityProof({ role, source }, position);
-    // Read the record again now that we have looked for a proof. The first read may have returned
-    // bad data, or a running node may since have overwritten the zeros and written the batch header
-    // that we found as proof.
+    // Read the invalid record again after searching for proof that it was durable. The first read
+    // may have returned bad data. Also, a running node may have written both the record and the
+    // batch header that serves as proof since the first read.
     this.#records = new RecordReader(source, position);
     const again = this.#records.next();
     if (again.kind === "record") return again;
@@ -118,24 +118,31 @@ function findDurabilityProof(
   return batchHeader === null ? null : { kind: "batch-header", batchHeader };
 }
 
-/** Programs that copy files read them in multiples of this size. */
+/**
+ * The block size that file copying programs are assumed to use. Their reads are multiples of this
+ * size.
+ */
 const copyBlockBytes = 512;
 /**
- * The shortest run of zeros that counts as a hole. It is longer than any run of zeros in a record's
- * fixed fields.
+ * The shortest run of zeros that counts as a hole left by copying the file. It is longer than any
+ * run of zeros in a record's fixed fields.
  */
 const holeBytesMin = 64;
 /**
- * How far past the first invalid record to look for a hole. Only small batches trigger zero
- * padding, so a hole starts close to that record.
+ * The number of bytes after the first invalid record to search for a hole (a run of zeros left by
+ * copying the file). Only small batches trigger zero padding, so a hole starts close to that
+ * record.
  */
 const holeSearchBytes = 1 << 20;
 
 /**
- * Returns true if the range contains the kind of hole that copying a running node's journal leaves.
- * The copying program reads the zero padding after the last record, and by its next read the node
- * has written past that point. The hole therefore ends on one of the program's block boundaries. It
- * starts at a record boundary, or inside a record if the node was in the middle of a write.
+ * Returns true if the range contains a hole, which is a run of zeros caused by copying a running
+ * node's journal.
+ *
+ * The copying program first reads the zero padding after the last record. By the time of its next
+ * read, the node has written past that point. The hole therefore ends on one of the program's block
+ * boundaries. It starts at a record boundary, or inside a record if the node was in the middle of a
+ * write.
  */
 function hasHole(
   source: ByteSource,

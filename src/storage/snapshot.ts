@@ -75,8 +75,8 @@ const endPayloadBytes = 6;
 
 /**
  * Encodes the blocks of one snapshot file, in order. The returned bytes are views into a single
- * buffer that is reused after `drain()`. Writing a snapshot therefore creates little garbage, and
- * garbage collection does not pause the server for longer than writing one slice does.
+ * buffer that is reused after `drain()`. Writing a snapshot therefore creates little garbage, which
+ * keeps garbage collection pauses no longer than the time it takes to write one slice.
  */
 export class SnapshotEncoder {
   readonly #last: SnapshotHeader["last"];
@@ -215,8 +215,8 @@ export class SnapshotDecoder {
   push(bytes: Uint8Array): readonly SnapshotPart[] {
     const parts: SnapshotPart[] = [];
     let rest = bytes;
-    // Copy only the block that spans two chunks. If even its frame is incomplete, this takes two
-    // iterations: one to learn the length, and one to complete the block.
+    // Copy only the block that spans two chunks. If the block's frame is itself split, the loop
+    // runs twice: first to read the block's length, and then to complete the block.
     while (this.#remainder.length > 0 && rest.length > 0 && this.problem === null) {
       const remainder = this.#remainder;
       const length =
