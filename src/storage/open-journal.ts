@@ -308,8 +308,9 @@ function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): Log
     return { base: { index: base.index, term: baseTerm }, entries, configuration };
   }
   const { metadata } = must(snapshot, "a snapshot covers an unknown base");
-  // The snapshot's configuration is still correct even if entries after it were dropped. Had one of
-  // them changed the configuration, the scan would have reported it.
+  // The snapshot's configuration is still correct even if the scan dropped later entries from
+  // memory. If any dropped entry had changed the configuration, `scan.baseConfiguration` would not
+  // be null.
   const last =
     base.index > metadata.last.index
       ? { index: base.index, term: must(base.term, "a dropped entry has a term") }
