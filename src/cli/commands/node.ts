@@ -76,7 +76,7 @@ export const tuningArgs = {
     { default: formatDuration(nodeDefaults.electionMsMin) },
   ),
   "segment-size": option(
-    "Size at which the log rolls over to a new file",
+    "Maximum size of a log file. A node with little memory or disk space uses smaller files",
     sizeIn({ min: nodeLimits.segmentBytesMin, max: nodeLimits.segmentBytesMax }),
     { default: formatSize(nodeDefaults.segmentBytesMax) },
   ),

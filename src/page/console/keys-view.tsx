@@ -347,7 +347,7 @@ const shortcuts = [
   ["↓ ↑", "next and previous row; also j and k"],
   ["Enter", "open the key or folder"],
   ["Backspace", "go to the parent folder"],
-  ["1 2 3 4", "switch views"],
+  ["1 2 3 4 5", "switch views"],
 ] as const;
 
 const writingShortcuts = [
