@@ -214,14 +214,14 @@ export class LockLostError extends BoatError {
 }
 
 /**
- * How far `addMany` got before it failed. `sentCount` is the number of jobs in the commit that
- * failed.
+ * The progress that `addMany` made before it failed. `sentCount` is the number of jobs in the
+ * failed commit.
  */
 type AddedSoFar = Pick<AddManyError, "ids" | "doneCount"> & { readonly sentCount: number };
 
 /**
- * Thrown when one of the commits of `addMany` fails. It has the same code as its `cause`, and is
- * also an instance of TimeoutError or AbortError if the cause is.
+ * Thrown when one of the commits of `addMany` fails. It has the same code as its `cause`. If the
+ * cause is a TimeoutError or an AbortError, this error also passes `instanceof` for that class.
  *
  * To resume, await `settle()` and then add `jobs.slice(error.doneCount)`.
  */
@@ -230,12 +230,14 @@ export class AddManyError extends BoatError {
   /** The IDs of all jobs passed to `addMany`, in the same order. */
   declare readonly ids: readonly string[];
   /**
-   * The number of leading jobs that were added, or skipped because the queue already had their IDs.
+   * The number of jobs, counted from the start of the list, that were either added or skipped as
+   * duplicates.
    */
   doneCount: number;
   /**
-   * The number of jobs after the first `doneCount` whose outcome is unknown. Either all of them
-   * were added or none was. `settle` finds out which, updates `doneCount`, and sets this to 0.
+   * The number of jobs whose outcome is unknown. They directly follow the first `doneCount` jobs,
+   * and either all of them were added or none was. `settle` finds out which, updates `doneCount`,
+   * and sets this field to 0.
    */
   unknownCount: number;
 
@@ -285,9 +287,9 @@ for (const [name, errorClass] of Object.entries(classes)) {
 }
 
 /**
- * @internal Creates the error that `Entry.json` throws. Applications expect the SyntaxError of
- * `JSON.parse`, so this is a real SyntaxError that also has the members of a BoatError and passes
- * `instanceof BoatError`.
+ * @internal Creates the error that `Entry.json` throws. It is a real SyntaxError, because
+ * applications expect the same error as from `JSON.parse`. It also has the members of a BoatError
+ * and passes `instanceof BoatError`.
  */
 export const notJsonError = (message: string): SyntaxError =>
   Object.defineProperties(
@@ -302,8 +304,9 @@ export const notJsonError = (message: string): SyntaxError =>
   );
 
 /**
- * @internal Creates the error for a call on a closed client. `closed` is the client's signal. If
- * the embedded node failed, the signal's reason is that failure, which is reported instead.
+ * @internal Creates the error for a call on a closed client. `closed` is the signal that aborts
+ * when the client closes. If the client was closed because its embedded node failed, the error
+ * reports that failure instead.
  */
 export function closedError(closed?: AbortSignal, applied: Applied = "no"): BoatError {
   if (!(closed?.reason instanceof BoatError))
@@ -359,8 +362,8 @@ export function replyError(reply: Reply, operation?: Operation): BoatError {
 }
 
 /**
- * @internal The maximum number of attempts for a call that reads a value and then depends on it
- * staying the same. Without a limit, a faster writer could starve the call.
+ * @internal The maximum number of attempts for a call that starts over whenever a value it has read
+ * is changed concurrently. Without a limit, a faster writer could keep the call retrying forever.
  */
 export const racesMax = 20;
 
@@ -401,7 +404,8 @@ export function requestError(
 ): BoatError {
   const { kind, library: code, applied } = failure;
   const message = `${headings[kind] ?? ""}${withAdvice(failure)}${kind === "unreachable" ? hint : ""}`;
-  // "refused" is not a timeout, but applications may rely on catching it as a TimeoutError.
+  // A refused connection is not a timeout, but existing applications may rely on catching it as a
+  // TimeoutError.
   const ErrorClass = failure.isTimeout || kind === "refused" ? TimeoutError : BoatError;
   return new ErrorClass(message, { code, applied, settle });
 }

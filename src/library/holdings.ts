@@ -37,8 +37,8 @@ export type HoldArguments<T> = readonly (LockOptions | Work<T> | undefined)[];
 const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"];
 
 /**
- * How long `dispose` waits by default for aborted lock callbacks to return. The client's timeout is
- * used instead if it is longer.
+ * The default time that `dispose` waits for aborted lock callbacks to return. If the client's
+ * timeout is longer, that timeout is used instead.
  */
 const windDownMs = 10_000;
 
@@ -96,15 +96,16 @@ export class Holdings {
   }
 
   /**
-   * Aborts the work running under this client's locks, waits for it, and then releases all locks
-   * and leases. Never throws, because anything that cannot be released expires after its TTL.
+   * Aborts the callbacks that are running under this client's locks, waits for them, and then
+   * releases all locks and leases. Never throws, because anything that cannot be released expires
+   * after its TTL.
    */
   async releaseAll(limits?: ReleaseLimits): Promise<void> {
     const { closed, timeoutMs } = this.#calls;
     this.#isDisposing = true;
     for (const lock of this.#locks) lock.abort();
-    // Wait before releasing anything, because aborted callbacks may still depend on leases, or on
-    // locks that were acquired without a callback.
+    // Wait for the aborted callbacks before releasing anything. Until they return, they may still
+    // rely on the client's leases and on locks that were acquired without a callback.
     const running = [...this.#works.values(), ...this.#grants];
     if (running.length > 0)
       await this.#waitFor(
@@ -186,8 +187,8 @@ export class Holdings {
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
     let requestedAt = startedAt;
-    // The TTL is counted from when the request was sent, so a slow grant leaves too little of it.
-    // Keep renewing until a request completes within half the TTL.
+    // The client counts the TTL from when it sent the request, so after a slow reply the lease may
+    // be about to expire. Keep renewing the lease until a request completes within half the TTL.
     while (client.now - requestedAt > ttlMs / 2) {
       const waitedMs = client.now - requestedAt;
       const timeoutMs = startedAt + (options.timeoutMs ?? this.#calls.timeoutMs) - client.now;

@@ -47,8 +47,8 @@ const { isRawJSON } = JSON as { readonly isRawJSON?: (value: unknown) => boolean
 
 /**
  * @internal Serializes a value as JSON, or throws a BoatError if data would be lost or the limit is
- * exceeded. As in `JSON.stringify`, undefined fields are omitted, and so are the methods of an
- * object that also has data.
+ * exceeded. As in `JSON.stringify`, undefined fields are omitted. Methods are omitted too, as long
+ * as the object also has data fields.
  */
 export function toJson(root: unknown, argument: Argument, limit: JsonLimit): string {
   const writer = new JsonWriter(argument, limit, "refuse");
@@ -189,8 +189,8 @@ class JsonWriter {
 }
 
 /**
- * Matches any character that JSON may need to escape. That includes all surrogates, because they
- * may be unpaired.
+ * Matches any character that JSON may need to escape. All surrogates are included, because unpaired
+ * surrogates must be escaped.
  */
 const mayNeedEscape = /[^ !#-[\]-\ud7ff]/;
 

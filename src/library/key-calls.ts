@@ -1,6 +1,6 @@
 /**
- * The subset of `Boat` methods through which recipes access keys. The CLI implements the same
- * interface on top of its own requests.
+ * The subset of `Boat` methods that higher-level features (such as queues and transactions) use to
+ * access keys. The CLI implements the same interface on top of its own requests.
  */
 import type { RemovalRequests } from "../connection/queue-removal.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../store/operations/queue-operations.ts";

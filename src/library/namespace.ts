@@ -133,8 +133,8 @@ function compareBelow(prefix: string, compare: Compare): Compare {
 }
 
 /**
- * Strips the prefix from the keys in a reply. This also truncates the keys in replies to absolute
- * steps, so callers must not use those.
+ * Strips the namespace prefix from the keys in a reply. Steps with absolute keys (see
+ * `markAbsolute`) are not exempt, so the keys in their replies end up mangled and must not be used.
  */
 function removePrefix<Kind extends Reply>(prefix: string, reply: Kind): Kind {
   const strip = (key: string): string => key.slice(prefix.length);

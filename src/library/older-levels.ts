@@ -1,6 +1,6 @@
 /**
- * Fallbacks for `txn` on older clusters: it omits job traces below feature level 4, and uses
- * cluster time instead of real time below level 3.
+ * Fallbacks for `txn` on older clusters. Below feature level 4, job traces are omitted. Below level
+ * 3, steps use cluster time instead of the store's real-time clock.
  */
 import type { Committed } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
@@ -9,9 +9,9 @@ import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError } from "./errors.ts";
 
 /**
- * @internal Sends a transaction that includes job traces. Returns null if the cluster does not
- * support traces, or rejected the transaction for a reason that the traces or their guard may have
- * caused. The caller can then retry without them.
+ * @internal Sends a transaction that includes job traces. Returns null if the caller should retry
+ * without the traces. That is the case if the cluster does not support traces, or if the
+ * transaction was rejected and the traces or their feature level check could be the cause.
  */
 export async function sendTraced(
   calls: Requests,
@@ -30,8 +30,8 @@ export async function sendTraced(
 }
 
 /**
- * Returns whether the step is a real-time `schedule` step that can fall back to its clock key below
- * feature level 3.
+ * Returns whether the step is a `schedule` step that uses the real-time clock, but can fall back to
+ * its clock key below feature level 3.
  */
 const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: "schedule" }> =>
   step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;

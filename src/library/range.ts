@@ -32,7 +32,7 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
 
 /**
  * @internal Like `encodeRange`, but requires at least one bound and rejects bounds that are
- * `undefined`. Either mistake would select more keys than intended.
+ * `undefined`. A missing or undefined bound would select more keys than the caller intended.
  */
 export function encodeExplicitRange(range: Range, call: string, path = ""): KeyRange {
   const hasBound = range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from);

@@ -72,8 +72,8 @@ const listOptions: readonly (keyof ListOptions)[] = [
 ];
 
 /**
- * The maximum number of attempts at a paged read of the current revision, which can be compacted
- * before the last page is read.
+ * The maximum number of attempts for a paged read. The read has to start over if its revision is
+ * compacted before the last page has been read.
  */
 const attemptsMax = 3;
 
@@ -185,8 +185,9 @@ export async function remainingTtl(
         cause: "the key's TTL is changing too fast to be read",
         advice: "try again",
       });
-    // Every put with a TTL attaches a new lease with a higher ID. To keep up with a writer, a retry
-    // reads the key and a whole page of newer leases in parallel.
+    // Every put with a TTL gives the key a new lease with a higher ID, so a busy writer can replace
+    // the lease before we have read it. A retry therefore reads the key in parallel with a whole
+    // page of newer leases, which should include the key's current lease.
     const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
     const [current, { now, items }] = await Promise.all([
       attempt === 1 ? item : readKey(),
@@ -219,8 +220,9 @@ export async function readClock(
   checkOptions(options, callOptions, "readClock");
   const { reply } = await calls.read(operation, options);
   if (reply.kind !== "found" && reply.kind !== "absent") throw replyError(reply);
-  // Listing leases is the only read that reports cluster time. It must follow the read of the clock
-  // key, because a cluster time earlier than the key's is interpreted as a restore.
+  // Get the cluster time by listing leases, since no other read reports it. This must happen after
+  // the clock key has been read. Otherwise the cluster time could be earlier than the time in the
+  // key, which would be mistaken for a restore.
   const leases = { kind: "leases", after: idLimits.uint48Max, limit: 1 } as const;
   const { now } = await reader(calls, options, "leases-listed")(leases);
   return clockReading(reply.kind === "found" ? reply : undefined, now).now;

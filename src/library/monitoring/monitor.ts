@@ -63,17 +63,17 @@ export class Monitor {
       const rule = `"ready" or "alive", not ${describeValue(check)}`;
       throw fieldError({ call: "health", name: "check" }, rule);
     }
-    // When an embedded node fails, it closes its client. A health probe must report that instead of
-    // throwing.
+    // When an embedded node fails, its client is closed. A health probe must then report the node
+    // as unhealthy instead of throwing.
     if (this.#calls.closed.aborted) return reportHealth(this.#closedNodes(), check);
     this.#calls.checkCall(options);
     return reportHealth(await this.#wait(this.#observe(options), options), check);
   }
 
   /**
-   * Fetches the status of the embedded node, or of all nodes if there is no embedded node. Each
-   * application instance reports only its own node, so that it stays ready while a minority of
-   * nodes is down.
+   * Fetches the status of the embedded node, or of all nodes if there is no embedded node. An
+   * application instance reports only its own node, so that the failure of a minority of nodes does
+   * not make the healthy instances look unready.
    */
   async #observe({
     timeoutMs = this.#calls.timeoutMs,

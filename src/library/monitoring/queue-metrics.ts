@@ -1,6 +1,6 @@
 /**
- * Prometheus metrics for job queues. Scrapes share one cached reading, and the cost of a reading
- * does not depend on the number of jobs.
+ * Prometheus metrics for job queues. The queue statistics are read from the store and cached, so
+ * that scrapes share one reading. The cost of a reading does not depend on the number of jobs.
  */
 import type { Clock } from "../../base/clock.ts";
 import { addMs } from "../../base/ids.ts";
@@ -21,11 +21,11 @@ export const queueMetricLimits = {
   schedulesMax: 100,
   /** The maximum number of queues that are read concurrently. */
   partQueuesMax: 20,
-  /** How long a reading is cached before a scrape triggers a new one. */
+  /** How long the queue statistics are cached before a scrape reads them again. */
   freshMs: 2000,
   /**
-   * How long a scrape waits for a new reading by default. After that, it falls back to the previous
-   * reading unless that is older than `staleMs`.
+   * The default time that a scrape waits for fresh queue statistics. If they do not arrive in time,
+   * the scrape uses the cached statistics, provided that those are no older than `staleMs`.
    */
   waitMs: 1000,
   staleMs: 60_000,
@@ -149,9 +149,9 @@ export const queueMetricTable: readonly QueueMetric[] = [
     samples: skippedRuns,
   },
   {
-    // This gauge has been released, and dashboards may depend on its name and type. The counter
-    // above is not named `…_moments_total` because in OpenMetrics it would then share this gauge's
-    // family name.
+    // Earlier releases exported this gauge, so dashboards may depend on its name and type. The
+    // equivalent counter above is deliberately not named `…_moments_total`, because OpenMetrics
+    // would then put both metrics in the same family.
     name: "rusty_boat_queue_skipped_moments",
     help: "The same number as rusty_boat_queue_skipped_runs_total, as a gauge. Prefer the counter.",
     samples: skippedRuns,
@@ -176,8 +176,9 @@ export class QueueMetrics {
   }
 
   /**
-   * Returns the queue metrics in Prometheus text format. Never throws, because that would also fail
-   * the scrape of the node metrics, which matter most when the store is unreadable.
+   * Returns the queue metrics in Prometheus text format. Never throws, because an error would fail
+   * the whole scrape, including the node metrics. Those are needed most when the store is
+   * unreadable.
    */
   async format(waitMs: number = queueMetricLimits.waitMs): Promise<string> {
     const { freshMs, staleMs } = queueMetricLimits;
@@ -214,7 +215,8 @@ export class QueueMetrics {
         readTotals(this.#boat, keys),
         this.#boat.count({ prefix: keys.groupedTrigger }),
       ]);
-      // Schedule records contain job data, so read them only if a schedule can skip a run.
+      // Schedule records can be large because they contain job data. Read them only if the queue
+      // has a schedule that can skip runs.
       const page = { from: "", limit: queueMetricLimits.schedulesMax };
       const schedules = triggerCount === 0 ? [] : await listSchedules(calls, keys, {}, page);
       return { name, schedules, totals, ...summary };

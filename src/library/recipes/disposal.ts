@@ -9,9 +9,9 @@ import { warn } from "./warnings.ts";
 /** Options for `dispose`. */
 export type DisposeOptions = {
   /**
-   * Milliseconds that running jobs are given to finish. The client is closed at most 4 seconds
-   * after that. If omitted, jobs get 10 seconds, and `dispose` waits longer for locks and for the
-   * cluster.
+   * The time in milliseconds that running jobs are given to finish. The client is closed at most 4
+   * seconds after this timeout. If omitted, jobs get 10 seconds, and the 4-second limit on the rest
+   * of the shutdown does not apply.
    */
   readonly timeoutMs?: number;
 };
@@ -48,8 +48,8 @@ export type Workers = {
 };
 
 /**
- * @internal The time allowed for each remaining shutdown step once `timeoutMs` has elapsed. The
- * first such step is waiting for aborted handlers.
+ * @internal The time allowed for each remaining shutdown step after the `timeoutMs` of `dispose`
+ * has elapsed. The first of these steps is to wait for aborted job handlers.
  */
 export const lastStepMs = 1000;
 
@@ -79,8 +79,8 @@ export async function windDown(
 
 /**
  * Returns the timeout from the options of `dispose`. Invalid options only cause a warning, because
- * `dispose` never throws. A signal name is ignored, since `dispose` receives one when it is used as
- * a process signal listener.
+ * `dispose` never throws. A string such as "SIGTERM" is ignored, because `dispose` receives the
+ * signal's name when it is used as a process signal listener.
  */
 function timeoutIn(options: DisposeOptions): number | undefined {
   if (typeof options === "string" && /^SIG/.test(options)) return undefined;

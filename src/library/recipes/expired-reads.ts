@@ -1,9 +1,9 @@
 /**
  * Prevents a transaction from seeing keys whose TTL expired before `transact` was called.
  *
- * The transaction's first read waits until expired keys are deleted, but only those in the range
- * that it reads (store/leases/overdue.ts). Later reads use the same revision as the first, so they
- * could still see expired keys in other ranges.
+ * The store delays a transaction's first read until the expired keys in the requested range have
+ * been deleted (store/leases/overdue.ts). Later reads use the same revision as the first read, so
+ * they could still see expired keys in other ranges.
  */
 import type { CallOptions } from "../calls.ts";
 import type { Entry } from "../entry.ts";
@@ -29,9 +29,10 @@ type Run = { readonly hasEnded: boolean };
  */
 export class ExpiredReads {
   /**
-   * Maps each range that was reread at the current revision to the attempt that reread it. Later
-   * attempts skip the check for that range, because their revision no longer contains the keys that
-   * had expired by then. This stops constantly expiring keys from starving the transaction.
+   * The ranges that have been checked for expired keys, each with the attempt that checked it.
+   * Later attempts skip these ranges, because they read at a newer revision in which the expired
+   * keys are gone. Without this, a range in which keys expire constantly could keep the transaction
+   * retrying forever.
    */
   readonly #checkedIn = new Map<string, Run>();
 
@@ -46,8 +47,8 @@ export class ExpiredReads {
     const name = JSON.stringify(range);
     if ((this.#checkedIn.get(name) ?? run) !== run) return null;
     const listed = await calls.list(range, { ...options(), limit, keysOnly: true });
-    // If this attempt has already ended, the next one may have picked its revision before this
-    // check, so it must check again.
+    // Record the check only if this attempt is still running. Otherwise the next attempt may have
+    // picked its revision before the check, and has to check the range itself.
     if (!run.hasEnded) this.#checkedIn.set(name, run);
     const present = new Map(listed.map((item) => [item.key, item]));
     const expired = expiring.find(({ key, revision, expiresAt }) => {

@@ -1,6 +1,7 @@
 /**
- * The interface between a recipe and its client: the public calls, plus a clock and a random source
- * that tests can simulate. Also contains timer helpers for recipes.
+ * The interface between a client and its recipes (features such as queues, mirrors and
+ * transactions). It consists of the public calls, plus a clock and a random source that tests can
+ * simulate. This file also contains timer helpers for recipes.
  */
 
 import type { Clock } from "../../base/clock.ts";

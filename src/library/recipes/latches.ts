@@ -10,8 +10,9 @@ export type Latch = {
   /** Resolves when all earlier latches on any of these names have been released. */
   readonly ready: Promise<void>;
   /**
-   * Releases the latch. It is safe to call this before `ready` resolves, and more than once. With
-   * `releasesAll`, all latches queued behind this one proceed without waiting for each other.
+   * Releases the latch. It is safe to call this before `ready` resolves, and more than once. If
+   * `releasesAll` is true, all latches queued behind this latch proceed without waiting for each
+   * other.
    */
   end(releasesAll?: boolean): void;
 };
@@ -25,7 +26,10 @@ export class Latches {
     return this.#lasts.has(name);
   }
 
-  /** Queues a latch on all the names atomically, so that latches cannot deadlock. */
+  /**
+   * Creates a latch and adds it to the queue of every given name in one atomic step, so that
+   * latches cannot deadlock.
+   */
   join(names: ReadonlySet<string>): Latch {
     const earlier = new Set([...names].flatMap((name) => this.#lasts.get(name) ?? []));
     let onEnded = (_releasesAll: boolean): void => undefined;

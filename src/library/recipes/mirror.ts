@@ -14,8 +14,8 @@ import { callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
 import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts";
 
 /**
- * Options for `mirror`. `timeoutMs` limits the initial list and the wait for the watch to start.
- * Aborting `signal` cancels the call, or closes the mirror if it is already open.
+ * Options for `mirror`. `timeoutMs` limits the initial read of the keys and the wait for the watch
+ * to start. Aborting `signal` cancels the call, or closes the mirror if it is already open.
  */
 export type MirrorOptions<T = unknown> = CallOptions & {
   /** The prefix of the keys to mirror. Default: all keys. */
@@ -25,8 +25,8 @@ export type MirrorOptions<T = unknown> = CallOptions & {
 };
 
 /**
- * A batch of changes to a mirror. It holds the changes of one revision or, if the mirror had to
- * list its keys again, all differences that it found.
+ * A batch of changes to a mirror. It normally holds the changes of one revision. If the mirror had
+ * to reload its keys, the batch holds all differences between the old and the new copy.
  */
 export type MirrorUpdate = { readonly revision: number; readonly changes: readonly Change[] };
 
@@ -95,16 +95,17 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * True while the mirror is receiving changes from an up-to-date node. Otherwise the copy still
-   * reflects `revision`, and catches up automatically once it reconnects.
+   * True while the mirror is receiving changes from an up-to-date node. While this is false, the
+   * copy still matches the store as of `revision`. The mirror catches up automatically once it
+   * reconnects.
    */
   get isCurrent(): boolean {
     return !this.#closed.signal.aborted && this.#watch?.connected === true;
   }
 
   /**
-   * The error that forced the mirror to list its keys again, or the error from its latest attempt
-   * to do so. Null once the list has succeeded.
+   * The error that forced the mirror to reload its keys, or the error from the latest failed
+   * reload. Reset to null once a reload succeeds.
    */
   get error(): Error | null {
     return this.#error;
@@ -165,9 +166,9 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * Waits until a node serves the watch. If the caller set a `deadline`, it overrides the client
-   * timeout that `watch.ready` uses. Reaching the deadline is not an error: the copy is usable,
-   * just not current yet.
+   * Waits until a node has started serving the watch. A `deadline` overrides the client's timeout,
+   * which `watch.ready` would otherwise use. Reaching the deadline is not an error, because the
+   * copy is usable even though it may not be current yet.
    */
   async #waitUntilServed(watch: Watch, deadline: number | null): Promise<void> {
     const host = this.#host;

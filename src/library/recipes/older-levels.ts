@@ -9,8 +9,8 @@ import type { Host } from "./host.ts";
 import { warn } from "./warnings.ts";
 
 /**
- * @internal Counts one call against a rate limit, using whichever form the cluster supports. `send`
- * sends the "admit" step with the given fields overridden.
+ * @internal Counts one call against a rate limit, using the newest form of the "admit" step that
+ * the cluster supports. The `send` callback sends that step, with the given fields overridden.
  */
 export async function countAtAnyLevel<Result>(
   host: Host,
@@ -22,7 +22,8 @@ export async function countAtAnyLevel<Result>(
 }
 
 /**
- * @internal Separates a rate limit's key from the window length in the keys of its shorter windows.
+ * @internal The separator between a rate limit's key and a window duration. Below feature level 3,
+ * each window other than the longest is stored at `KEY/:window/DURATION`.
  */
 export const shorterWindows = "/:window/";
 const rememberedNamesMax = 10_000;
@@ -33,12 +34,12 @@ const rememberedNamesMax = 10_000;
 const seen = new WeakMap<object, { readonly longest: Map<string, number>; hasWarned: boolean }>();
 
 /**
- * Picks the key for a window below feature level 3, where one key can hold only one window. The
- * longest window uses the plain key, which it shares with earlier releases, and each shorter window
- * gets a key of its own.
+ * Picks the key for a rate limit window below feature level 3, where a key can hold only one
+ * window. The longest window uses the rate limit's plain key, as earlier releases do. Each shorter
+ * window gets a key of its own.
  *
- * A client only knows the windows that it has used itself, so its first call can still truncate the
- * count of a longer window in another process.
+ * A client only knows about the windows that it has used itself. Its first call therefore uses the
+ * plain key, and can discard calls that another process has counted there for a longer window.
  */
 function keyBelowLevel3(host: Host, key: string, windowMs: number): string {
   const known = seen.get(host.closed) ?? { longest: new Map<string, number>(), hasWarned: false };

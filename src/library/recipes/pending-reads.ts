@@ -8,13 +8,15 @@ import { argumentError } from "../arguments.ts";
 import type { BoatError } from "../errors.ts";
 
 /**
- * Each of these limits corresponds to more than 4 GiB of memory. The limit on cancellations is
- * lower because each one needs several reads.
+ * Limits on the pending reads of one transaction attempt. Reaching any of them would take more than
+ * 4 GiB of memory. The limit on job cancellations is lower, because each cancellation needs several
+ * reads.
  */
 const pendingLimits = { reads: 500_000, cancels: 100_000, keyLength: 2 ** 32 } as const;
 /**
- * The number of pending reads that are sent immediately. Further reads are deferred by a microtask,
- * so that they are never sent if the loop that starts them goes on to exceed a limit.
+ * The maximum number of pending reads that are sent immediately. Further reads are deferred by a
+ * microtask. If a synchronous loop starts so many reads that it exceeds a limit, the deferred reads
+ * are never sent.
  */
 const eagerReadsMax = 1000;
 

@@ -80,8 +80,8 @@ export async function addJob(
 }
 
 /**
- * @internal Implements `addMany`. The commits are sent one after another, so after a failure the
- * jobs that were added form a prefix of the list.
+ * @internal Implements `addMany`. The commits are sent one after another, so after a failure, the
+ * added jobs are always the first ones in the list.
  */
 export async function addJobs(
   producer: Producer,
@@ -93,8 +93,8 @@ export async function addJobs(
   const addition = { keys: producer.keys, operation: "send", count: jobs.length } as const;
   return await traceAdd(addition, async (trace) => {
     const results: AddedJob[] = [];
-    // Pin all commits to one store. A restore between two commits can drop the earlier jobs, and
-    // the call must then fail.
+    // Send all commits to the same store. If a restore replaces the store between two commits, the
+    // jobs added so far may be lost, so the call must fail.
     const pinned = { ...producer, host: producer.host.inOneStore({}) };
     for (const commit of commits) {
       try {

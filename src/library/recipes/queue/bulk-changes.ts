@@ -69,7 +69,7 @@ export async function resolveJobs(
 
 /**
  * @internal Returns whether the argument is a selector rather than a job ID. An accidental
- * undefined or null counts as an ID, so that it is reported as an invalid one.
+ * undefined or null is treated as an ID, so that it causes an invalid ID error.
  */
 export const isSelector = (target: string | JobSelector): target is JobSelector =>
   typeof target === "object" && target !== null;
@@ -90,8 +90,9 @@ export async function countSelected(
 type Sweep = { readonly action: "count" | "delete" | "retry"; readonly selection: Selection };
 
 /**
- * Runs a sweep and yields the number of jobs in each page. Below feature level 5, the store cannot
- * sweep, so the client processes failed jobs one by one instead.
+ * Processes the selected jobs page by page, and yields the number of jobs in each page. This
+ * normally uses the store's `sweep` step. That step does not exist below feature level 5, so there
+ * the client processes failed jobs one by one.
  */
 async function* pagesAtAnyLevel(
   root: KeyCalls,
@@ -123,8 +124,9 @@ async function* sweepPages(
     olderThanMs,
   } as const;
   const { states } = selection;
-  // A job can move into a state that was already swept, for example from running to delayed when it
-  // is retried. Few jobs do, so a second pass catches them before they move again.
+  // Go through the states twice, because a job can move into a state that has already been
+  // processed. For example, a running job becomes delayed when it is retried. Only a few jobs move
+  // like this, so the second pass is quick enough to catch them before they move again.
   const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
   let untilRevision: number | undefined;
   for (const state of passes)
@@ -179,7 +181,8 @@ async function sumSteps(
     return count;
   } catch (error) {
     if (!(error instanceof BoatError) || (count === 0 && error.applied !== "unknown")) throw error;
-    // Wrap the error, because on its own it would claim that the whole call had no effect.
+    // Wrap the error, because its `applied` field only describes the last step. Earlier steps may
+    // already have changed jobs.
     const text = `${call}: at least ${count} jobs were processed; call again to process the rest: ${error.message}`;
     throw new (error.constructor as typeof BoatError)(text, {
       code: error.code,

@@ -2,8 +2,8 @@
  * Interprets cron expressions the same way as cron(8) and BullMQ 6. `croner` does the parsing and
  * handles time zones, but its timers are not used.
  *
- * Syntax that `croner` would reject or interpret differently is rewritten before it is stored, so
- * that workers from earlier releases also understand the result.
+ * `croner` rejects some valid syntax or interprets it differently. Such expressions are rewritten
+ * before they are stored, so that workers from earlier releases also understand them.
  */
 import { Cron, CronPattern } from "croner";
 import { quote } from "../../errors.ts";
@@ -22,8 +22,8 @@ const cronFields = [
 ] as const;
 
 /**
- * The `croner` bit mask for a weekday that matches in every week: one bit for each of the five
- * weeks of a month, and one for the last week.
+ * The `croner` bit mask for a weekday that matches in every week. It has one bit for each of the
+ * five weeks of a month, and one bit for "the last week of the month".
  */
 const everyWeek = 0b11_1111;
 
@@ -88,9 +88,9 @@ function withStandardSteps(
 }
 
 /**
- * Returns whether one day field matches every day and thereby overrides the other. If neither field
- * is "*", a day matches when either field does, so "1-31" or "1-7" makes the other field
- * irrelevant. That is rarely intended, and BullMQ 5 interprets it differently.
+ * Returns whether the day-of-month or day-of-week field matches every day, which makes the other
+ * field irrelevant. When neither field is "*", cron runs on any day that matches either field, so
+ * "1-31" or "1-7" means every day. That is rarely intended, and BullMQ 5 interprets it differently.
  */
 function matchesEveryDayByEitherField(cron: string): boolean {
   const { day, dayOfWeek, starDOM, starDOW, useAndLogic } = new CronPattern(cron);
@@ -102,9 +102,9 @@ function matchesEveryDayByEitherField(cron: string): boolean {
  * @internal Returns the next time after `after` that matches the expression, or null if there is
  * none.
  *
- * Across a daylight saving change, an expression that covers all 24 hours acts as an interval and
- * runs in both occurrences of a repeated hour. Any other expression runs only once a day at each of
- * its times.
+ * When daylight saving time ends, one hour occurs twice. An expression that covers all 24 hours is
+ * treated as an interval and runs in both occurrences. Any other expression runs only once a day at
+ * each of its times.
  */
 export function nextMoment(cron: string, timezone: string, after: number): number | null {
   const { second, minute, hour, pattern } = new CronPattern(cron);

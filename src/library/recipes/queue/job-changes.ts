@@ -34,15 +34,15 @@ export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({
   value: signal,
 });
 
-/** A stored job of whose entry only the key and revision are needed. */
+/** A stored job whose `entry` is reduced to its key and revision. */
 type LocatedJob = Omit<StoredJob, "entry"> & {
   readonly entry: Pick<ListedKey, "key" | "revision">;
 };
 
 /**
  * @internal Returns the transaction steps that cancel a job, or null if the job has already
- * finished. Every commit by a worker is conditional on the job's key, so the worker cannot commit
- * anything once that key is deleted.
+ * finished. Deleting the job's key is enough to block its worker, because every commit by the
+ * worker requires that key to exist.
  */
 export const cancelSteps = (
   keys: QueueKeys,
@@ -63,8 +63,9 @@ export async function cancelJob(
   checkOptions(options, callOptions, "cancel");
   return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
     const steps = cancelSteps(keys, job);
-    // Write the `signal` key even if the job is not running. An import skips any queue that has
-    // keys, so this stops it from bringing the canceled job back.
+    // Write the `signal` key even if the job is not running, so that the queue is never left
+    // without keys. An import only fills queues that have no keys, and would bring the canceled job
+    // back.
     return (
       steps && [...steps, signalStep(keys, { cancelled: job.place === "running" ? [id] : [] })]
     );
@@ -72,18 +73,21 @@ export async function cancelJob(
 }
 
 /**
- * How many times `reschedule` sleeps while a job appears to be running. A prefetched job either
- * starts or is requeued within one sleep, and the extra ones allow for request latency.
+ * The number of times `reschedule` sleeps and checks again while a job appears to be running, in
+ * case the job is only prefetched. A prefetched job either starts or is requeued within one sleep.
+ * The additional sleeps allow for request latency.
  */
 const pausesForPrefetched = 3;
 
 type ReschedulingCalls = QueueCalls & { readonly sleep?: (ms: number) => Promise<unknown> };
 
 /**
- * @internal Changes when a waiting or delayed job is due, and returns whether it did.
+ * @internal Changes the due time of a waiting or delayed job. Returns true if the job was
+ * rescheduled.
  *
- * The store cannot distinguish a prefetched job from one whose handler has started. If
- * `calls.sleep` is provided, this waits long enough for a prefetched job to be requeued.
+ * In the store, a job that a worker has only prefetched looks the same as a job whose handler has
+ * started. If `calls.sleep` is provided, this function waits long enough for the worker to requeue
+ * a prefetched job.
  */
 export async function rescheduleJob(
   calls: ReschedulingCalls,
@@ -143,8 +147,9 @@ async function changeJob(
     const isThere = job.place === "running" ? { key, exists: true } : { key, revision };
     const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
     if ((await root.txn(change, options)).succeeded) return true;
-    // Find the renewed key with a single read. `findJob` needs several round trips, during which a
-    // short lease would be renewed again.
+    // A lease renewal may have moved the running job to a new key. Find that key with a single
+    // read. `findJob` would need several round trips, during which a short lease would be renewed
+    // again.
     const entry: ListedKey | null =
       job.place === "running" ? await findRenewed(root, keys, key, options) : null;
     renewed = entry && { ...job, entry };
@@ -176,8 +181,8 @@ export async function setPaused(
   checkArgument(!isMissing, "`group` is undefined; omit it to select the whole queue", call);
   const key = group === undefined ? keys.paused : keys.pausedGroup + formatGroup(group);
   const guard = group === undefined ? needsLevel3(keys) : needsLevel5(keys);
-  // Workers watch the queue's pause key but not those of its groups, so resuming a group has to
-  // wake them explicitly.
+  // Workers watch the queue's pause key, but not the pause keys of its groups. Resuming a group
+  // therefore has to wake the workers explicitly.
   const wake = group === undefined ? [] : [{ put: keys.wake, value: "" }];
   const change = isPaused
     ? { do: [{ put: key, value: "" }, signalStep(keys, { isPaused })] }

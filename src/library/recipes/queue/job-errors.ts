@@ -68,21 +68,21 @@ function textOf(thrown: unknown, field: string): string | undefined {
 }
 
 /**
- * Returns the start of the error's stack trace. Returns undefined if the message is huge, because
- * the stack begins with the message and the truncated part would contain no frames.
+ * Returns the beginning of the error's stack trace, or undefined if the error message is very long.
+ * A stack trace starts with the message, so in that case no frames would be left after truncation.
  */
 function stackOf(thrown: unknown): string | undefined {
   if ((textOf(thrown, "message")?.length ?? 0) > errorsLengthMax) return undefined;
   return textOf(thrown, "stack")?.slice(0, 2 * stackLengthMax);
 }
 
-/** Stands in for the message of a thrown value whose text is empty or cannot be read. */
+/** Returns a placeholder message for a thrown value whose text is empty or cannot be read. */
 const kindOf = (thrown: unknown): string =>
   typeof thrown === "object" ? "an object" : describeValue(thrown);
 
 function messageOf(thrown: unknown): string {
   try {
-    // Avoid `String` for arrays, because it would convert every item however many there are.
+    // Do not call `String` on an array, because it would convert every item, even in a huge array.
     const isList = Array.isArray(thrown) || ArrayBuffer.isView(thrown);
     const text = textOf(thrown, "message") ?? (isList ? previewJson(thrown) : String(thrown));
     const message = text === "[object Object]" ? previewJson(thrown) : text;

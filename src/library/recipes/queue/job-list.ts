@@ -57,8 +57,9 @@ export type JobList<Data = unknown, Result = unknown> = JobInfo<Data, Result>[] 
 };
 
 /**
- * A key range that contributes jobs to a list. A key's position is `section` followed by the part
- * of the key after `prefix`, and sorting by position merges all sources into list order.
+ * A key range that contributes jobs to the result of `Queue.list`. Each key has a sort position,
+ * which is `section` followed by the part of the key after `prefix`. The jobs from all sources are
+ * merged by sorting on that position.
  */
 type Source = Range & {
   readonly prefix: string;
@@ -114,8 +115,9 @@ export async function listJobs(
   checkCount(limit, { call, name: "limit" }, limitMax);
   if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed"))) {
     const listing = listFromIndex(calls, keys, { state, group, limit, after }, limits);
-    // On older clusters, fall back to listing the keys below. They also contain all waiting jobs,
-    // but their order ignores the priorities of grouped jobs.
+    // If the cluster is too old to have the index, fall through to the code below, which reads the
+    // job keys directly. That also finds all waiting jobs, but ignores the priorities of grouped
+    // jobs when ordering them.
     const jobs = await (group === undefined ? ifSupported(listing) : listing);
     if (jobs !== null) return jobs;
   }
@@ -183,7 +185,8 @@ async function listFromIndex(
     if (state === "failed") return describeJob(keys, failedJob(keys, entry), now);
     const record =
       parseJob(entry) ?? malformedJob(parseWaiting(keys, entry.key)?.stamp ?? entry.key, entry);
-    // Keep the requested state, even if a delayed job has become due since the node replied.
+    // Report the state that the caller asked for, even if a delayed job has become due since the
+    // node replied.
     return { ...describeJob(keys, { place: "queued", entry, record }, now), state };
   });
   return next === null ? jobs : withNext(jobs, decodeKey(next));
@@ -214,14 +217,14 @@ async function sourcesOf(
   if (state === "running")
     return [keys.running, keys.groupedRunning].map((prefix) => jobsIn({ prefix }, "running"));
   if (state === "delayed") return delayed.map((range) => jobsIn(range, "queued"));
-  // Ranked jobs that have just become due are listed last, until a worker's next request sorts them
-  // by priority.
+  // A job with a priority that has only just become due is listed last. It moves to its proper
+  // position when a worker next requests jobs.
   if (state === "waiting")
     return [
       ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),
       jobsIn(ready, "queued"),
-      // Groups are listed by name, because the order in which they start depends on which jobs
-      // finish first.
+      // Groups are listed by name. The order in which their jobs will start cannot be predicted,
+      // because it depends on which running jobs finish first.
       jobsIn(groupedReady, "queued", "y"),
       jobsIn(unsorted, "queued", "z"),
       jobsIn(groupedUnsorted, "queued", "z"),
@@ -240,8 +243,8 @@ async function sourcesOf(
 }
 
 /**
- * Returns the sources for listing failed jobs. Workers at feature level 2 do not maintain the time
- * index under `failure/`, so jobs that failed there are listed last.
+ * Returns the key ranges to read when listing failed jobs. Workers at feature level 2 do not
+ * maintain the time index under `failure/`, so jobs that failed on such a worker are listed last.
  */
 async function failedSources({ boat, keys, at }: Reader): Promise<Source[]> {
   const byTime: Source = {
@@ -285,7 +288,8 @@ async function mergedPage(
       if (isReversed) range.to = last;
       else if (last >= from) range.from = `${last}\0`;
     } else if (after !== "" && precedes(section, after)) return [];
-    // Read one extra key, because the key on which the previous page ended may have no IDs left.
+    // If a key can hold several job IDs, read one extra key. The read starts at the key where the
+    // previous page ended, and all of that key's IDs may already have been listed.
     const entries = await boat.list(range, {
       ...at,
       limit: limit + (source.idsOf ? 1 : 0),

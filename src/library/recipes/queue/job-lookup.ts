@@ -1,9 +1,10 @@
 /**
  * Finds a job by its ID in a few reads.
  *
- * The key `id/ID` holds the stamp with which the job was enqueued. While the job runs, its key
- * keeps the arrival part of that stamp. A scan is only needed for jobs that were added or moved by
- * a client at feature level 2.
+ * The key `id/ID` holds the job's stamp, which is the due time and arrival order that the job was
+ * enqueued with. The stamp identifies the job's key while the job waits, and the arrival order
+ * stays in the key while the job runs. A scan is only needed for jobs that were added or moved by a
+ * client at feature level 2.
  */
 import {
   arrivalOfStamp,
@@ -69,8 +70,9 @@ export function findJob(
     const listed = await boat.list({ from: idKey, to: `${idKey}\0` }, options);
     const { revision } = listed;
     const job = await new Search(boat, keys, id, { ...options, at: revision }).find(listed[0]);
-    // A read only waits for expired keys in its own range. If there is no `id/ID` key, the first
-    // read did not wait for this job's TTL, so check that the job still exists.
+    // Before serving a read, the store deletes expired keys only in the range being read. If the
+    // job has no `id/ID` key, the first read did not cover the job, so we may have found it after
+    // its TTL expired. Check that it still exists.
     const mayBeExpired = listed.length === 0 && job?.entry.expiresAt !== undefined;
     if (mayBeExpired && (await boat.get(job.entry.key, { ...options, at: 0 })) === null)
       return { job: null, revision };
@@ -103,8 +105,8 @@ export function completedJob(entry: Entry): StoredJob | null {
 }
 
 /**
- * @internal Returns a placeholder for a completed job of which only the ID was kept, as workers at
- * feature level 2 do.
+ * @internal Returns a placeholder for a completed job whose record was not kept. Workers at feature
+ * level 2 keep only the ID of a completed job.
  */
 export const bareCompletedJob = (id: string, entry: Entry): StoredJob => ({
   place: "completed",
@@ -157,8 +159,9 @@ class Search {
   }
 
   /**
-   * Returns the keys at which the job could be waiting. They include those with time 0, which a
-   * requeued job gets if its running key had no label.
+   * Returns the keys under which the job could be waiting. This includes variants with a due time
+   * of 0. A requeued job gets that due time if its running key had no label (start time and worker
+   * name).
    */
   #queuedKeys(position: JobPosition): string[] {
     const atFront = { ...position, stamp: withTime(position.stamp, 0) };
@@ -176,8 +179,9 @@ class Search {
   }
 
   /**
-   * Searches the running jobs, whose number is bounded by the workers' capacity. The job's key
-   * normally contains `arrival`. It can only differ if the job was not scheduled in real time.
+   * Searches the running jobs. There are never more of them than the workers can hold, so this is
+   * cheap. The job's key normally contains the given `arrival`, but may not if the job was
+   * scheduled by the queue's clock key instead of the real-time clock.
    */
   async #running(arrival: string | undefined): Promise<StoredJob | null> {
     const listed = await this.#boat.list(
@@ -198,8 +202,8 @@ class Search {
   }
 
   /**
-   * Scans the waiting jobs that were scheduled by the queue's clock key instead of real time, as
-   * clients at feature level 2 do.
+   * Scans the waiting jobs that were added by clients at feature level 2. Their due times use the
+   * queue's clock key instead of the store's real-time clock.
    */
   async #searchEarlierScale(): Promise<StoredJob | null> {
     const { waiting: prefix } = this.#keys;

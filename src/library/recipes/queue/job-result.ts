@@ -7,8 +7,8 @@
  *     result/ID    receives a completed job that does not keep its `id/ID` key
  *     failed/ID    receives the failed job
  *
- * A worker from an earlier release, or any worker when the store is full, can finish a job without
- * changing these keys. To cover that, `result` also looks the job up again shortly after the job's
+ * A job can finish without a change to these keys if its worker runs an earlier release or the
+ * store is full. To cover these cases, `result` also looks the job up again shortly after the job's
  * own key is deleted.
  */
 import { storeLimits } from "../../../store/operations/command.ts";
@@ -25,14 +25,15 @@ import { checkJobId, type QueueKeys } from "./jobs.ts";
 
 const call = "result";
 /**
- * The delay between the deletion of a job's key and the next lookup. It doubles each time, because
- * every lease renewal of a running job also deletes its key.
+ * The delay before a job is looked up again after its key was deleted. Every lease renewal moves a
+ * running job to a new key, so the delay doubles each time to avoid frequent lookups of a
+ * long-running job.
  */
 const lookupPause = { firstMs: 500, maxMs: 16_000 };
 
 /**
- * @internal Returns the step that briefly publishes a result under `result/ID`, for completions
- * that do not keep an `id/ID` key. `value` is the completed job's record.
+ * @internal Returns the step that briefly publishes a result under `result/ID`. It is used for jobs
+ * that do not keep an `id/ID` key after they complete. `value` is the completed job's record.
  */
 export const resultStep = (keys: QueueKeys, id: string, value: Uint8Array): AnyTxnStep =>
   markAbsolute({ put: keys.result + id, value, ttlMs: storeLimits.leaseMsMin });
@@ -195,7 +196,8 @@ class JobWait {
       if (hasEnded(job)) return job;
       found = { job, revision };
     }
-    // If the job had an `id/ID` key, leave it to the watch on that key to report how the job ended.
+    // If the job had an `id/ID` key, the watch on that key will report how the job ended, so just
+    // wait.
     if (found.job.record.keepIdMs === undefined) return "gone";
     await sleep(this.#host, Number.POSITIVE_INFINITY, { signal });
     return null;

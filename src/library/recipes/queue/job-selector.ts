@@ -27,8 +27,8 @@ export type JobSelector<State extends JobState = JobState> = {
   readonly state?: State;
   readonly group?: string;
   /**
-   * The minimum age in milliseconds. For failed and completed jobs, age is measured from when they
-   * finished. For other jobs, it is measured from when they were added.
+   * The minimum age of the jobs to select, in milliseconds. The age of a failed or completed job is
+   * measured from when it finished. The age of any other job is measured from when it was added.
    */
   readonly olderThanMs?: number;
   readonly all?: true;

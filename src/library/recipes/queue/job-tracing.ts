@@ -72,8 +72,8 @@ export function traceAdd<T>(
 }
 
 /**
- * @internal Adds a trace context to the job or schedule record that `step` writes. Unless the job
- * is due immediately, its run links to the trace instead of continuing it.
+ * @internal Adds a trace context to the job or schedule record that `step` writes. A job that is
+ * due immediately will continue the trace when it runs. Any other job will only link to the trace.
  */
 export function withTrace(
   keys: QueueKeys,
@@ -91,7 +91,8 @@ export function withTrace(
 
 /**
  * @internal Builds the tracing message for a job run. Only the first run continues the producer's
- * trace. Later runs link to it, even if the earlier runs were on 0.3.0 workers.
+ * trace, and later runs link to it. A later run is recognized by the job's failure and expiry
+ * counts, so this works even if earlier runs were on 0.3.0 workers.
  */
 export const runMessage = (keys: QueueKeys, record: JobRecord): JobMessage => ({
   attributes: {

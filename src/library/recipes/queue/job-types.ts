@@ -15,9 +15,9 @@ export type Job<Data = unknown> = {
   /** The attempt number. It starts at 1 and increases with each failed attempt. */
   readonly attempt: number;
   /**
-   * In a handler, true if the job will fail permanently should this attempt throw. In `onError`,
-   * true if the job has now failed permanently. Workers always set this property, and it is
-   * non-enumerable.
+   * In a handler, true if this is the job's last attempt, so that throwing fails the job
+   * permanently. In `onError`, true if the job has failed permanently. Workers always set this
+   * property, and it is non-enumerable.
    */
   readonly isLastAttempt?: boolean;
   /** The job's group, if it has one. */
@@ -110,8 +110,8 @@ export function describeJob(
 ): JobInfo {
   const { id, data, priority = 0, failures, addedAt, progress, result, schedule, error } = record;
   const due = place === "queued" ? dueOfQueued(keys, entry.key) : 0;
-  // The due time is 0, and thus unknown, if the job was requeued from a running key that had no
-  // label.
+  // A due time of 0 means unknown. It occurs if the job was requeued from a running key that had no
+  // label (start time and worker name).
   const waitMs = now === null || due === 0 ? null : msUntil(due, now);
   const run =
     place === "running"

@@ -69,9 +69,9 @@ export type JobRules = {
    */
   readonly attempts?: number;
   /**
-   * Milliseconds to keep the job and its ID after it completes. Default: 300000 (five minutes).
-   * With the default, a job without an explicit `id` is deleted sooner if thousands of other jobs
-   * complete after it.
+   * Milliseconds to keep the job and its ID after it completes. Default: 300000 (five minutes). If
+   * neither this option nor `id` is set, the job is deleted sooner once thousands of newer jobs
+   * have completed.
    */
   readonly keepIdMs?: number;
   /**
@@ -85,8 +85,9 @@ export type JobRules = {
 export type JobOptions = JobTime &
   JobRules & {
     /**
-     * The job ID, which deduplicates jobs. Adding a job does nothing while the queue has another
-     * job with the same ID, and for `keepIdMs` after that job completes. Default: a random ID.
+     * The job ID, which is used to deduplicate jobs. Adding a job does nothing if the queue already
+     * has a job with the same ID, or if such a job completed less than `keepIdMs` ago. Default: a
+     * random ID.
      */
     readonly id?: string;
   };
@@ -111,8 +112,7 @@ export const jobOptions: readonly (keyof JobOptions)[] = ["id", ...timeOptions, 
 
 /**
  * @internal The JSON value stored in a job's key. The store reads some of these fields too
- * (store/operations/job-record.ts). Workers at feature level 2 preserve fields that they do not
- * know.
+ * (store/operations/job-record.ts). Workers at feature level 2 preserve unknown fields.
  */
 export type JobRecord = {
   readonly id: string;
@@ -123,8 +123,8 @@ export type JobRecord = {
   /** How long to keep the job after it completes. Present only if the job has an `id/ID` key. */
   readonly keepIdMs?: number | undefined;
   /**
-   * True if the job is tracked under `recent/` after it completes. `keepIdMs` is then 0, for the
-   * benefit of workers at feature level 2.
+   * True if the job is tracked under `recent/` after it completes. Workers at feature level 2 do
+   * not know this field and use `keepIdMs` instead, which is set to 0 for such jobs.
    */
   readonly isRecent?: true | undefined;
   readonly addedAt?: number | undefined;
@@ -209,8 +209,8 @@ export function keysOfQueue(name: string): QueueKeys {
 }
 
 /**
- * @internal Throws if `text` is too long to fit in a key. `otherBytes` is the length of the rest of the
- * longest key that contains it.
+ * @internal Throws if `text` is too long to fit in a key. `otherBytes` is the length of the rest of
+ * the longest key that contains it.
  */
 export function checkRoom(argument: Argument, text: string, otherBytes: number): void {
   const bytesMax = keyBytesMax - otherBytes;
@@ -226,8 +226,9 @@ export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id
 }
 
 /**
- * @internal Starts the call's timeout, and returns a function that decides whether to retry after
- * `attempts` lost races.
+ * @internal Starts the call's timeout and returns a function that decides whether to retry after a
+ * conflict. That function takes the number of attempts so far, and returns false once the attempts
+ * or the time have run out.
  */
 export function attemptLimit(
   { unixMs }: QueueCalls,
@@ -237,7 +238,10 @@ export function attemptLimit(
   return (attempts) => attempts < racesMax && unixMs() < deadline;
 }
 
-/** @internal Extracts the options that a call passes on to its requests. */
+/**
+ * @internal Extracts `signal` and `timeoutMs` from a call's options, so that they can be passed on
+ * to its requests.
+ */
 export const limitsIn = ({ signal, timeoutMs }: CallOptions): CallOptions => ({
   ...(signal === undefined ? {} : { signal }),
   ...(timeoutMs === undefined ? {} : { timeoutMs }),
@@ -378,8 +382,8 @@ export function newJob(
 const momentIn = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
 
 /**
- * @internal Makes a step use real time. If the step also has a `clock`, it falls back to cluster
- * time below feature level 3.
+ * @internal The field that makes a step use the store's real-time clock. Below feature level 3, a
+ * step that also has a `clock` falls back to cluster time.
  */
 export const inRealTime = { time: "real" } as const;
 
@@ -399,16 +403,17 @@ export function scheduleStep(
     clock: keys.clock,
     rank,
     group,
-    // A job without an `id/ID` key must not use real time, so that it stays in the key range that
-    // job-lookup.ts scans.
+    // A job without an `id/ID` key can only be found by a scan (see job-lookup.ts). That scan does
+    // not cover due times on the real-time clock, so such a job must not use that clock.
     ...(record.keepIdMs === undefined ? {} : { unique: keys.id + record.id, ...inRealTime }),
     ...fields,
   };
 }
 
 /**
- * @internal Returns the current revision, for use by several reads. It lists the failed jobs, which
- * makes the store delete the expired ones first.
+ * @internal Returns the current revision, so that several reads can use the same one. It gets the
+ * revision by listing the failed jobs, because that makes the store delete expired failed jobs
+ * first.
  */
 export const presentRevision = async (
   root: KeyCalls,
@@ -429,8 +434,8 @@ export const linkedTrace = ({ trace }: JobRecord): JobTrace | undefined =>
  * first.
  */
 export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] {
-  // Delay a schedule's job by at least 1 ms, because only a delayed job stops the schedule's next
-  // run from overtaking it.
+  // If the job's schedule forbids overlapping runs, delay the job by at least 1 ms. A delayed job
+  // keeps blocking the schedule's next run, whereas a waiting job could be overtaken by that run.
   const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
   const fields = {
     value: { ...record, runAt: momentIn(time), trace: linkedTrace(record) },
@@ -489,7 +494,7 @@ export function idsOfNote(keys: QueueKeys, note: Entry): string[] {
 
 /**
  * @internal Counts completed jobs by subtracting the unfinished and failed jobs from the number of
- * `id/ID` keys. The result is too low if some jobs have no such key.
+ * `id/ID` keys. The result is too low if some jobs have no `id/ID` key.
  */
 export async function countCompleted(
   root: KeyCalls,

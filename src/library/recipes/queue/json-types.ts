@@ -36,17 +36,18 @@ export type JobInput<Data> =
   | (Data extends unknown ? NonNullable<Data[keyof Data & typeof source]> : never);
 
 /**
- * The types that a handler may return besides `Result`: any type whose values could be a `Result`
- * after conversion to JSON, such as `string` for a union of string literals. Only a type that can
- * never match is a compile error.
+ * The types that a handler may return besides `Result`. A type is accepted if any of its values
+ * could be a `Result` after conversion to JSON. For example, `string` is accepted if `Result` is a
+ * union of string literals. Only a type that can never match causes a compile error.
  */
 export type OtherResult<Returned, Result> = Returned &
   Allowed<Result>[IsImpossible<Awaited<Returned>, Result> extends true ? Any : "possible"];
 
 /**
- * A lookup table that replaces a conditional type. In generic code, a conditional type would stay
- * unresolved and reject every handler. Used as an index, the same condition resolves to "possible"
- * there, because TypeScript ignores a branch that is `any`.
+ * A lookup table that is used in place of a conditional type. In generic code, a conditional type
+ * would stay unresolved, and every handler would be rejected. When the same condition is used as an
+ * index into this table, generic code resolves it to "possible", because TypeScript ignores a
+ * branch of type `any`.
  */
 type Allowed<Result> = { possible: Any; [impossible: string]: Result };
 type Any = ReturnType<typeof JSON.parse>;
@@ -58,8 +59,8 @@ type IsImpossible<Value, Result> = [Value] extends [never]
     : true;
 
 /**
- * Includes `true` if some member of the union `Value` could be a member of `Result`. `Depth` limits
- * the recursion for recursive types.
+ * Evaluates to a union that includes `true` if some member of `Value` could be a member of
+ * `Result`. `Depth` limits the recursion for recursive types.
  */
 type Overlaps<Value, Result, Depth extends 0[]> = Depth["length"] extends 6
   ? true

@@ -1,9 +1,11 @@
 /**
- * Keeps delayed jobs due at their `runAt` when clocks are set back or corrected (feature level 4).
+ * Makes sure that delayed jobs still run at their `runAt` time after the system clocks are set back
+ * or corrected (feature level 4).
  *
- * A job's key holds its due time in the store's real time, and a clock step shifts real time
- * relative to wall-clock time (store/time/clock.ts). The job record therefore keeps the original
- * `runAt`, and a worker reschedules the job after a shift.
+ * A job's key holds its due time on the store's real-time clock, which never goes backward.
+ * Adjusting the system clocks therefore shifts wall-clock time relative to that clock
+ * (store/time/clock.ts). The job record keeps the original `runAt`, so that a worker can reschedule
+ * the job after such a shift.
  */
 import { parseWaiting, timeOfStamp } from "../../../store/operations/queue-keys.ts";
 import type { TimeReply } from "../../../store/operations/time.ts";
@@ -13,15 +15,16 @@ import { enqueueAgain, parseJob, type QueueKeys, unlessFull } from "./jobs.ts";
 import { readTimeWithShifts } from "./older-levels.ts";
 import { queuedRanges } from "./queue-time.ts";
 
-/** Shifts up to this size are treated as clock drift and ignored. */
+/** Clock shifts up to this many milliseconds are treated as drift and ignored. */
 const shiftMsMax = 1000;
 const pageJobsMax = 200;
 
 const isNear = (a: number, b: number): boolean => Math.abs(a - b) <= shiftMsMax;
 
 /**
- * @internal Reschedules the delayed jobs that have a `runAt`, but only if the store's `shiftedMs`
- * differs from `checkedAt`. Returns the value to pass as `checkedAt` next time.
+ * @internal Reschedules the delayed jobs that have a `runAt` if the clocks have shifted since the
+ * last call. A shift is detected by comparing the store's `shiftedMs` with `checkedAt`. Returns the
+ * value to pass as `checkedAt` next time.
  */
 export async function moveMoments(
   root: KeyCalls,
@@ -44,7 +47,8 @@ export async function moveMoments(
       from = `${page.at(-1)?.key}\0`;
     }
   }
-  // Record that the scan is done, so that workers that start later do not repeat a long one.
+  // If the scan was long, record that it is done, so that workers that start later do not repeat
+  // it.
   if (isLong) await unlessFull(root.txn({ do: [{ put: keys.moments, value: `${shiftedMs}` }] }));
   return shiftedMs;
 }

@@ -11,7 +11,7 @@ import type { QueueTime } from "./queue-time.ts";
 
 /**
  * @internal Reads the current time on each of the queue's clocks. Call this after reading the job
- * keys, so that every job without a delay appears due.
+ * keys. Otherwise, a job that was added in between could look delayed even though it has no delay.
  */
 export async function readQueueTime(
   { root, unixMs }: QueueCalls,

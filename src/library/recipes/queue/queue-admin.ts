@@ -51,14 +51,15 @@ export type QueueSummary = QueueCounts & {
   readonly isPaused: boolean;
   /**
    * Milliseconds since the oldest waiting job became due, or 0 if no job is waiting. This can be an
-   * underestimate: of the jobs with a priority, only the highest and lowest priorities are checked,
-   * and of each group only the next job.
+   * underestimate, because not every job is checked. Among jobs with a priority, only the highest
+   * and lowest priorities are checked. In each group, only the next job is checked.
    */
   readonly oldestWaitingMs: number;
   /** The queue's limits, if it has any. */
   readonly limits?: QueueLimits;
   /**
-   * The reason why no job can start. Present only if jobs are waiting and all of them are blocked.
+   * The reason why no job can start. Present only if there are waiting jobs and all of them are
+   * blocked.
    */
   readonly blockedBy?: BlockedBy;
 };
@@ -174,8 +175,9 @@ export const readTotals = async (root: KeyCalls, keys: QueueKeys): Promise<Queue
   decodeTotals((await root.get(keys.totals))?.bytes);
 
 /**
- * On nodes that do not support feature level 5, `oldestWaitingMs` samples this many groups that
- * have a free slot, and as many that are at their limit.
+ * The number of groups that are sampled to estimate `oldestWaitingMs` on nodes without support for
+ * feature level 5. The limit applies separately to groups with a free slot and to groups at their
+ * running limit.
  */
 const sampledGroupsMax = 8;
 
