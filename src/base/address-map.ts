@@ -7,7 +7,10 @@ import type { NodeId } from "./ids.ts";
 
 export class AddressMap<Value> {
   readonly #byHost = new Map<string, Map<number, Value>>();
-  /** The last lookup. Sockets reuse their address objects, and a client mostly talks to one node. */
+  /**
+   * A cache of the last lookup. It usually hits, because sockets reuse their address objects and a
+   * client mostly talks to one node.
+   */
   #lastAddress: Address | null = null;
   #lastNode = 0;
   #lastValue: Value | undefined;

@@ -79,14 +79,16 @@ export const sliceForReading = (bytes: Uint8Array, from: number, to: number): Ui
   to - from < viewBytesMin ? bytes.slice(from, to) : bytes.subarray(from, to);
 
 /**
- * Makes a result of `sliceForReading` safe to retain, by copying it unless it is already a copy.
+ * Converts a result of `sliceForReading` into a slice that the caller may retain. A view is copied,
+ * and a copy is returned unchanged.
  */
 export const ownSlice = (slice: Uint8Array): Uint8Array =>
   slice.length < viewBytesMin ? slice : slice.slice();
 
 /**
- * Returns a slice that the caller may retain. `bytes` must never be modified afterwards, because
- * the result is a view unless it is short or would keep a large buffer alive.
+ * Returns a slice that the caller may retain. The result can be a view, so `bytes` must never be
+ * modified afterwards. A copy is made only if the slice is short or if a view would keep a large
+ * buffer alive.
  */
 export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from < viewBytesMin || bytes.buffer.byteLength > retainedBytesMax

@@ -4,10 +4,16 @@ import { hideKeys } from "./safe-message.ts";
 const stringLengthMax = 40;
 const fieldsMax = 4;
 
-/** Matches the digits of a key that lacks its prefix or is incomplete, and the password in a URL. */
+/**
+ * Matches secrets that `hideKeys` misses: the hex digits of a truncated or unprefixed secret key,
+ * and the password in a URL.
+ */
 const secretPattern = /[0-9a-f]{32,}|(?<=:\/\/[^\s/:@]*:)[^\s@]+(?=@)/gi;
 
-/** Quotes a string. Secrets are hidden first, because a shortened secret would not be recognized. */
+/**
+ * Quotes a string and truncates it if it is long. Secrets are redacted before truncating, because a
+ * truncated secret would no longer match the patterns.
+ */
 function describeString(text: string): string {
   const safe = hideKeys(text.slice(0, 2000)).replace(secretPattern, "<hidden>");
   if (safe.length <= stringLengthMax && text.length <= 2000) return JSON.stringify(safe);
@@ -15,7 +21,10 @@ function describeString(text: string): string {
   return `${start} (${text.length} characters)`;
 }
 
-/** Names the class of an object, or the fields of a plain one. Their values may be confidential. */
+/**
+ * Describes an object by its class name, or by its field names if it is a plain object. Field
+ * values are omitted because they may be confidential.
+ */
 function describeObject(value: object): string {
   if (Array.isArray(value)) return value.length === 0 ? "an empty array" : "an array";
   const tag = Object.prototype.toString.call(value).slice(8, -1);

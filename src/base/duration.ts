@@ -28,8 +28,8 @@ const units: readonly (readonly [names: RegExp, ns: number])[] = [
 const placesMax = 12;
 const part = /(?=\.?\d)(\d*)(?:\.(\d{1,12}))?\s*([a-zµμ]+)\s*/gy;
 /**
- * Matches a leading "M" unit that could mean months: either on its own, or followed by a unit that
- * could not come after minutes. In `1H30M`, the M clearly means minutes.
+ * Matches a leading "M" unit that could mean months instead of minutes, as in `1M` or `1M 2w`. It
+ * does not match `1H30M`, where the M clearly means minutes.
  */
 const monthUnit = /^[\d.]+\s*M(?:$|\s*[\d.]+\s*(?:[wWdDh]|m(?:in|\b|\d)))/;
 const isoDuration = /^P((?:[\d.]+[WD])*)(?:T((?:[\d.]+[HMS])+))?$/i;
@@ -38,8 +38,9 @@ const isoDuration = /^P((?:[\d.]+[WD])*)(?:T((?:[\d.]+[HMS])+))?$/i;
  * Parses a duration such as `250ms`, `1.5s`, `30 s`, `1h30m`, `7d`, `2 hours` or `PT30S` into
  * milliseconds.
  *
- * Returns null if the text is invalid. This includes fractions of a millisecond, numbers other than
- * 0 without a unit, and `1M` or `1M 2w`, where systemd would read M as months.
+ * Returns null if the text is invalid. Fractions of a millisecond are invalid, and so is a nonzero
+ * number without a unit. `1M` and `1M 2w` are also rejected, because systemd would read the M as
+ * months.
  */
 export function parseDuration(text: string): number | null {
   const trimmed = text.trim();

@@ -45,7 +45,9 @@ export type SuggestedCommand = {
   readonly flags?: readonly string[];
 };
 
-/** Advice that differs between a user of the command line and an application with an embedded node. */
+/**
+ * Two versions of the same advice: one for CLI users, and one for applications that embed a node.
+ */
 export type AdviceByAudience = { readonly commandLine: string; readonly embedded: string };
 
 /** A suggested fix: either a description in words or a command to run. */

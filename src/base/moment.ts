@@ -158,7 +158,9 @@ const offsetsOf = (abbreviation: string): readonly number[] =>
   abbreviationsByOffset.filter(([, names]) => names.includes(abbreviation)).map(([hours]) => hours);
 
 const hourMs = 3_600_000;
-/** Matches a UTC offset, optionally followed by a zone abbreviation, as Go prints it. */
+/**
+ * Matches a UTC offset such as `+01:00`. A zone abbreviation may follow, as in Go's `+0100 CET`.
+ */
 const offsetPattern = /^(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?(?: ([A-Z]{3,5}))?$/;
 const offsetAdvice = "specify the offset, like +01:00";
 

@@ -14,8 +14,8 @@ export type OutgoingDatagram = {
    */
   readonly isForUnauthenticated?: true;
   /**
-   * If set, `bytes` contains several datagrams of this size, the last of which may be shorter. Only
-   * allowed if the network has `acceptsSegments`.
+   * If set, `bytes` contains several datagrams of this size, the last of which may be shorter. This
+   * field may only be used with a network that sets `acceptsSegments`.
    */
   readonly segmentBytes?: number;
   /** Set if the datagram probes the path MTU, in which case IP must not fragment it. */
@@ -60,8 +60,8 @@ export interface Network {
    */
   readonly probePort?: (to: Address) => void;
   /**
-   * Returns whether the link to an embedded node is down because the node is still replaying its
-   * log. Only implemented by such links.
+   * Returns true if an embedded node is unreachable because it is still replaying its log. Only
+   * links to embedded nodes implement this method.
    */
   readonly isNodeReplaying?: () => boolean;
   /** Closes the socket. No datagrams are received afterwards. */

@@ -6,8 +6,9 @@
 import type { LogIndex } from "./ids.ts";
 
 /**
- * Wire numbers of the events that can appear in a node's activity report (protocol/activity.ts).
- * Released clients discard the whole report if it contains any other number.
+ * The numeric codes of the events that can appear in a node's activity report
+ * (protocol/activity.ts). Clients from existing releases discard the whole report if it contains a
+ * code that is not listed here.
  */
 export const nodeEventCodes = {
   "campaign-started": 0,
@@ -66,6 +67,9 @@ export type NodeEvent = {
 export type NodeEventDetails = {
   /** The inclusive range of log entries that the event refers to. */
   readonly entries?: { readonly from: LogIndex; readonly to: LogIndex };
-  /** Milliseconds since the last message from a leader, if the event was caused by that silence. */
+  /**
+   * Milliseconds since the last message from a leader. Set only for events that were caused by a
+   * silent leader.
+   */
   readonly silentMs?: number;
 };

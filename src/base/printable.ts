@@ -18,8 +18,8 @@ const invisible =
  */
 const spellingMark = /[\u180e\u200b-\u200d\u2060\u{1bca0}-\u{1bca3}]|[\u{e0100}-\u{e01ef}]/u;
 /**
- * Matches a code unit of an emoji or of a script that uses `spellingMark` characters. Latin, Greek
- * and Cyrillic do not use them.
+ * Matches one UTF-16 code unit from an emoji or from a script that uses the marks in
+ * `spellingMark`. Latin, Greek and Cyrillic letters do not match.
  */
 const usesSpellingMarks = /[\u0590-\u1dff\u2190-\ufe0f\ufe70-\ufefc\uff00-\uffef]/;
 const directionMark = /[\u061c\u200e\u200f]/;

@@ -1,5 +1,6 @@
 /**
- * Formats the settings and commands that a message refers to, for the audience that reads it.
+ * Rewrites the flags and commands mentioned in a message to suit its audience, such as CLI users or
+ * library users.
  *
  * A message refers to a setting by its flag (`--memory-max SIZE`) and to a command by putting it in
  * backticks. Only these references are rewritten, so the words around them can change freely. If
@@ -7,9 +8,14 @@
  */
 
 export type Audience = {
-  /** Returns the audience's name for a flag. `flag` includes the dashes and the placeholder. */
+  /**
+   * Translates a CLI flag into the name under which this audience knows the setting. For example,
+   * `flag` is `--memory-max SIZE` and `name` is `memory-max`.
+   */
   readonly formatFlag?: (flag: string, name: string) => string;
-  /** Returns the flags that `command` needs to reach the audience's cluster. */
+  /**
+   * Returns the flags to append to a suggested command so that it connects to the user's cluster.
+   */
   readonly clusterFlags?: (command: string) => readonly string[];
 };
 

@@ -53,7 +53,10 @@ export class SequentialMap<Value extends object> {
     return value;
   }
 
-  /** Returns the lowest result of `measure` for any value, or Infinity. Unlike an iteration, this does not sort. */
+  /**
+   * Calls `measure` on every value and returns the lowest result, or Infinity if the map is empty.
+   * This is cheaper than using the iterator, which sorts the entries.
+   */
   minOf(measure: (value: Value) => number): number {
     let min = Number.POSITIVE_INFINITY;
     for (const value of this.#values) if (value !== null) min = Math.min(min, measure(value));

@@ -288,20 +288,25 @@ type Cursor = { readonly text: string; at: number };
 
 const currentCharacter = (cursor: Cursor): string => cursor.text.charAt(cursor.at);
 
-/** Moves the cursor past the characters that a sticky pattern matches. The pattern must accept an empty text. */
+/**
+ * Moves the cursor past the characters that a sticky pattern matches. The pattern must also match
+ * the empty string.
+ */
 function skip(cursor: Cursor, pattern: RegExp): void {
   pattern.lastIndex = cursor.at;
   pattern.test(cursor.text);
   cursor.at = pattern.lastIndex;
 }
 
-// Every client parses a status once a second, mostly with unoptimized code. There a pattern is much faster than a loop.
+// The parser scans with regular expressions because they are much faster than loops in code that
+// the JIT has not optimized. That is the usual case: every client parses a node status, but only
+// once a second.
 const whitespacePattern = /[ \n\t\r]*/y;
 const restOfLinePattern = /[^\n]*/y;
 const tokenPattern = /[^ \n\t\r()";]*/y;
 const unescapedPattern = /[^"\\]*/y;
 
-/** Skips comments too. Returns the next character, or "" at the end of the text. */
+/** Skips whitespace and comments. Returns the next character, or "" at the end of the text. */
 function skipWhitespace(cursor: Cursor): string {
   for (;;) {
     skip(cursor, whitespacePattern);
@@ -346,7 +351,10 @@ function parseList(cursor: Cursor, depth: number): Sexp {
   }
 }
 
-/** Returns whether the dot at the cursor is a token by itself. Tokens such as `.5` and `...` are symbols. */
+/**
+ * Returns whether the dot at the cursor is a token by itself. Tokens such as `.5` and `...` are
+ * symbols.
+ */
 function isLoneDot(cursor: Cursor): boolean {
   const next = cursor.text.charAt(cursor.at + 1);
   return next === "" || isDelimiter(next);
@@ -380,7 +388,8 @@ function expectedClosing(cursor: Cursor, open: number): string {
 function parseString(cursor: Cursor): string {
   const { text } = cursor;
   let out = "";
-  // The cursor is on the opening quote, or on the last character of an escape.
+  // At the start of each iteration, the cursor is on the opening quote or on the last character of
+  // an escape sequence.
   for (;;) {
     const from = ++cursor.at;
     skip(cursor, unescapedPattern);

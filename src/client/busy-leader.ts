@@ -9,7 +9,10 @@ import { slowedWrites } from "../machine/slowdown.ts";
 import { commandBytes, type PendingRequest } from "./pending-requests.ts";
 import { clientTiming } from "./timing.ts";
 
-/** Limit on the paced bytes in flight. Even a node with the minimum memory can accept this much. */
+/**
+ * Maximum total size of the large writes in flight while the leader is busy. Even a node with the
+ * minimum memory can accept this much.
+ */
 const inflightBytesMax = 2 << 20;
 
 export class BusyLeader {

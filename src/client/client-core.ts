@@ -118,8 +118,8 @@ type ClientOutput = {
 
 type SendBatch = {
   /**
-   * The requests for each node. Usually there is one node, for which a `Map` would cost more than a
-   * search.
+   * The requests, grouped by node. There is usually only one group, so searching an array is faster
+   * than using a `Map`.
    */
   readonly groups: { readonly node: Node; readonly requests: OutgoingRequest[] }[];
   /** Random factor for the response timeouts, so that clients do not retry together. */
@@ -140,8 +140,8 @@ export class ClientCore {
    */
   readonly watches: Watches;
   /**
-   * Tracks periods in which this process was blocked. The caller must report every turn of the
-   * client to it.
+   * Tracks the periods in which this process was blocked. The caller must call `stalls.onTurn` each
+   * time it runs the client.
    */
   readonly stalls = new Stalls();
   readonly #nodes: Nodes;
@@ -157,8 +157,8 @@ export class ClientCore {
   /** The session that new writes use. Null until one is registered. */
   #session: ClientSession | null = null;
   /**
-   * A second session for lock operations and lease renewals. It is used when the window of
-   * `#session` is full of writes that a busy leader is delaying.
+   * A second session, reserved for lock operations and lease renewals. They use it when a busy
+   * leader is delaying so many writes that the window of `#session` is full.
    */
   #spareSession: ClientSession | null = null;
   readonly #busyLeader = new BusyLeader();
@@ -170,21 +170,21 @@ export class ClientCore {
     register: null,
     probe: null,
   };
-  /** The node that currently receives the reads that do not need the leader. */
+  /** The node currently used for reads that do not require the leader. */
   #readNode: Node;
   /** The earliest time at which the backoff of a queued request ends. */
   #resumeAt: Millis = noDeadline;
   /**
-   * Requests that are held back until a node's status reveals its feature level. Their last attempt
-   * asked for that status instead of sending the request.
+   * Requests that are held back until the client knows which feature level their node supports. For
+   * each of them, the client has sent a status request in place of the actual request.
    */
   readonly #waitingForLevel = new Set<PendingRequest>();
   /**
-   * Queries for a short status. All of them have the same id on the wire, so a response is matched
-   * by its sender.
+   * The pending queries for a node's short status. They all use the same ID on the wire, so
+   * responses are matched to them by sender.
    */
   readonly #shortStatusQueries = new Set<PendingRequest>();
-  /** When the leader last replied with the confirmation of a quorum. */
+  /** The last time the leader sent a reply that required a quorum. */
   #confirmedAt: Millis = distantPast;
   readonly #stores = new StoreTracker(() => this.#nodes.all.length);
   readonly #storeChanges: StoreChanges;
@@ -251,7 +251,7 @@ export class ClientCore {
 
   /**
    * Sends a request to one specific node, and retries until the deadline passes or the node rejects
-   * it.
+   * the request.
    */
   submitToNode({ address, deadline, query }: NodeRequest, now: Millis): RequestHandle {
     this.#advanceTo(now);
@@ -280,9 +280,9 @@ export class ClientCore {
    * Handles a report from the kernel that no process is listening at `address` (ICMP port
    * unreachable).
    *
-   * `address` is null if the socket does not report it. In that case, any node with a recent
-   * unanswered request could be the cause. If there is only one such node, it is treated as down.
-   * If there are several, their requests are retried soon.
+   * `address` is null if the socket does not say which address the error came from. In that case,
+   * any node with a recent unanswered request could be the cause. If there is only one such node,
+   * it is treated as down. If there are several, their requests are retried soon.
    */
   onConnectionRefused(address: Address | null, now: Millis): void {
     this.#advanceTo(now);
@@ -307,8 +307,8 @@ export class ClientCore {
   }
 
   /**
-   * Resends the pending requests to a node that has restarted and so could not decrypt our most
-   * recent datagrams.
+   * Resends the pending requests to a node that has restarted. The restart destroyed its end of the
+   * encrypted channel, so it could not decrypt our most recent datagrams.
    */
   onChannelLost(address: Address): void {
     const node = this.#transport.nodeAt(address);
@@ -325,15 +325,15 @@ export class ClientCore {
   }
 
   /**
-   * Requeues the requests that were sent to `node`, which is not going to answer them. Their
-   * attempts stay open, because they may have taken effect.
+   * Requeues the requests that were sent to `node`, because it is not going to answer them. The
+   * attempts already sent remain in `openAttempts`, since they may have taken effect.
    */
   #resendTo(node: Node): void {
     for (const pending of this.#requests.active) {
       const { state, lastAttempt, openAttempts } = pending;
       if (state !== "waiting" || lastAttempt?.node !== node) continue;
-      // A node query cannot be sent to any other node, and this node would refuse the connection
-      // again immediately.
+      // Do not requeue a query addressed to this specific node while the node appears to be down.
+      // No other node can answer the query, and an immediate retry would only be refused again.
       if (pending.spec.kind === "node-query" && isSuspect(node, this.#now)) continue;
       if (openAttempts.includes(lastAttempt)) this.#requests.enqueue(pending);
     }
@@ -512,7 +512,10 @@ export class ClientCore {
     return !this.#transport.isLarge(bytes) || this.#admitLargeCommand(pending, batch);
   }
 
-  /** Returns true if a command that does not fit one datagram can be sent now, and counts it in the batch. */
+  /**
+   * Decides whether a large command, which needs more than one datagram, can be sent now. If so,
+   * adds its size to the batch's total and returns true.
+   */
   #admitLargeCommand(pending: PendingRequest, batch: SendBatch): boolean {
     const bytes = commandBytes(pending);
     if (bytes > entryLimits.firstLevelBytesMax && !this.#canLeaderDecode(pending)) return false;
@@ -615,8 +618,8 @@ export class ClientCore {
   }
 
   /**
-   * The queries that a short status of `sender` answers. A node can be known under several
-   * addresses.
+   * Returns the pending short status queries that are addressed to `sender`. Nodes are compared by
+   * ID, because a node can be known under several addresses.
    */
   #shortStatusQueriesTo(sender: Node): readonly PendingRequest[] {
     return [...this.#shortStatusQueries].filter(
@@ -650,8 +653,8 @@ export class ClientCore {
   }
 
   /**
-   * Rejects the requests that were waiting for a node's status when that status cannot be parsed.
-   * Sending them would mean guessing the node's feature level.
+   * Handles a node status that cannot be parsed, by rejecting the requests that were waiting for
+   * it. Sending those requests would mean guessing the node's feature level.
    */
   #onUnreadableStatus(node: Node): void {
     for (const pending of this.#waitingForLevel) {
@@ -711,10 +714,10 @@ export class ClientCore {
 
   #onFailedAttempt(node: Node, attempt: Attempt, outcome: Exclude<RequestOutcome, Replied>): void {
     const { pending, epoch } = attempt;
-    // All these outcomes mean that the copy of the request that the node answered had no
-    // effect. If the network may have delivered a second copy, that copy could still be applied,
-    // unless the reason for the rejection is permanent. A feature level that is too low is not
-    // permanent, because it can be raised between the two copies.
+    // Each of these outcomes means that the node did not apply the request. However, the network
+    // may have duplicated the datagram, and the duplicate could still be applied. Only a permanent
+    // rejection rules that out. "Feature level too low" is not permanent, because the level can be
+    // raised before the duplicate arrives.
     const isAlwaysRefused =
       outcome.kind === "refused" && rejectionOf(pending.spec, outcome.reason).kind === "refused";
     if (!isAlwaysRefused && attempt.mayArriveTwice) pending.mayHaveApplied = true;
@@ -807,13 +810,13 @@ export class ClientCore {
   }
 
   /**
-   * Handles an attempt that was denied permission. The attempt itself had no effect, but the store
-   * did not check for a cached reply, so an earlier attempt may still have been applied.
+   * Handles a permission denial. The denied attempt had no effect. However, an earlier attempt may
+   * have been applied, because the store denied this one without checking for a cached reply.
    */
   #onDenied(pending: PendingRequest, denial: Denial, isLastAttempt: boolean): void {
     const isForOtherKey = denial.kind === "session" && pending.session !== null;
-    // The session belongs to a different credential, which means that the key file has changed
-    // since it was registered. Stop using that session.
+    // The session was registered with a different credential, so the key file must have changed in
+    // the meantime. Stop using that session.
     if (isForOtherKey && this.#session === pending.session) this.#session = null;
     if (isForOtherKey && this.#spareSession === pending.session) this.#spareSession = null;
     const mayBeApplied = isWrite(pending.spec) && hasUnknownOutcome(pending);
@@ -854,8 +857,9 @@ export class ClientCore {
    * Determines the outcome of a write that one node rejected, when another node (such as a leader
    * running a newer release) may have accepted an earlier attempt.
    *
-   * It sends a no-op with the same request ID. If the write was applied, the store returns its
-   * cached reply. Otherwise the no-op uses up the ID, so the write can never be applied.
+   * The client sends a no-op with the same request ID. If the write was applied, the store returns
+   * the write's cached reply. Otherwise the no-op uses up the ID, so the write can never be
+   * applied.
    */
   #cancelRefused(pending: PendingRequest, refusal: Rejection): void {
     if (pending.spec.kind === "command" && pending.spec.operation.kind !== "noop") {
@@ -869,7 +873,8 @@ export class ClientCore {
   #onReply(attempt: Attempt, outcome: Replied): void {
     const { pending, node, epoch } = attempt;
     const { spec } = pending;
-    // Any node can serve a stale read, so the response to one does not confirm the leader.
+    // Any node can serve a stale read, so the response to a stale read does not prove that its
+    // sender is the leader.
     if (outcome.kind === "replied" && (spec.kind !== "read" || spec.consistency !== "stale")) {
       this.#leaderFinder.onConfirmed(epoch);
       this.#confirmedAt = this.#now;
@@ -923,8 +928,8 @@ export class ClientCore {
       // Keep retrying until the session's owner has acknowledged enough replies.
       if (pending.state === "waiting") this.#retryLater(pending);
     } else if (reply.kind === "denied") {
-      // The store caches a denial for a missing right like any other reply, so that kind of denial
-      // is final.
+      // A denial caused by insufficient rights is final, because the store caches it in the session
+      // like any other reply.
       const { kind } = reply.denial;
       if (kind !== "unknown" && kind !== "session") this.#reject(pending, reply);
       else this.#onDenied(pending, reply.denial, pending.lastAttempt === attempt);
@@ -948,8 +953,8 @@ export class ClientCore {
   }
 
   /**
-   * Starts the request over with a new request ID. This is only safe if no earlier attempt has
-   * taken effect or still can.
+   * Starts the request over with a new request ID. The caller must be sure that no earlier attempt
+   * has been applied or could still be applied.
    */
   #restart(pending: PendingRequest): void {
     acknowledgeSequence(pending);
@@ -1049,8 +1054,8 @@ export class ClientCore {
     acknowledgeSequence(pending);
     const { session, requestId, spec, pin } = pending;
     if (pin !== undefined) pin.store ??= pending.store ?? undefined;
-    // This `retryOf` request has resolved a write in our own session whose outcome was unknown, so
-    // that write can stop blocking the session window.
+    // This request was a retry (`retryOf`) of a write from our own session. That write's outcome is
+    // now known, so it no longer has to block the session window.
     if (session === null && requestId !== null && this.#session?.id === requestId.session) {
       this.#session.resolveUnknown(requestId.sequence);
     }
@@ -1073,9 +1078,9 @@ export class ClientCore {
   }
 
   /**
-   * Completes a write with an unknown outcome. If the cause is the deadline, the sequence number is
-   * left unacknowledged, so that the store keeps the cached reply and the caller can retry the
-   * write with the same request ID.
+   * Completes a write with an unknown outcome. If the write timed out, its sequence number is left
+   * unacknowledged. The store then keeps the cached reply, so the caller can retry with the same
+   * request ID.
    */
   #completeUnknown(pending: PendingRequest, reason: UnknownReason, denial?: Denial): void {
     const { session, requestId } = pending;
@@ -1112,7 +1117,8 @@ export class ClientCore {
 
   /**
    * Handles an internal request that has reached its deadline. If another request is still queued,
-   * the deadline is extended to match that request's. Otherwise the internal request is dropped.
+   * the internal request inherits its deadline and keeps running. Otherwise the internal request is
+   * dropped.
    */
   #extendInternal(pending: PendingRequest, kind: "register" | "probe"): void {
     const waiting = this.#requests.queue.find(

@@ -7,15 +7,14 @@ import type { KeyInterval } from "../store/operations/rights.ts";
 import { prefixOfInterval } from "../store/operations/rights.ts";
 
 /**
- * A denial as this client sees it. `isOfChild` is set if the client is using a child key of the key
- * named in the denial (see own-key.ts).
+ * A permission denial, with an added flag. Nodes identify a child key by its parent's name, so the
+ * client sets `isOfChild` if it is actually using a child of the named key (see own-key.ts).
  */
 export type OwnDenial = Denial & { readonly isOfChild?: true };
 
 /**
- * Returns a message that names the denied key and the right it lacks. The message says when the key
- * is a child key, because its parent may well have that right, or may still be valid after the
- * child has expired.
+ * Returns a message that names the denied key and the right it lacks. For a child key, the message
+ * makes clear that the child was denied, because its parent may have more rights or expire later.
  */
 export function explainDenial(denial: OwnDenial): string {
   const named = denial.name === "" ? "this client's key" : `the key ${JSON.stringify(denial.name)}`;
@@ -36,8 +35,8 @@ export function explainDenial(denial: OwnDenial): string {
     case "restore-ended":
       return "another command finished or abandoned the restore in the meantime";
     case "role":
-      // Nodes of earlier releases report a required role for this action, although any write right
-      // is enough.
+      // Write access to any key is enough to create a lease. Nodes of earlier releases misleadingly
+      // report a missing role instead.
       if (denial.action === "create a lease")
         return `${key} is not allowed to create a lease: that requires write access to some keys`;
       return `${key} is not allowed to ${denial.action}: that requires the role "${denial.needs}"`;
@@ -54,8 +53,8 @@ const quote = (key: string): string =>
 
 export function formatInterval(interval: KeyInterval): string {
   const { from, to } = interval;
-  // The interval is a single key. The bounds are equal if the key was so long that both were
-  // truncated to the same string.
+  // The interval contains a single key. Equal bounds also mean a single key, one so long that both
+  // bounds were truncated to the same string.
   if (to === `${from}\0` || (to === from && from !== "")) return quote(from);
   const prefix = prefixOfInterval(interval);
   if (prefix !== null) return prefix === "" ? "all keys" : `the keys under ${quote(prefix)}`;

@@ -42,7 +42,7 @@ type ErrorRow = {
   readonly library: string;
   readonly commandLine: string;
   readonly exitCode: ExitCode;
-  /** A suggestion for the user, worded so that it suits every front end. */
+  /** A suggested fix, worded so that it suits the library, the CLI and the gateways alike. */
   readonly advice?: string;
 };
 
@@ -268,15 +268,15 @@ const explainBlocked = (ms: number): string =>
 const hasAnswered = ({ reachability }: NodeReport): boolean => reachability.kind === "answered";
 
 /**
- * Returns whether the client has seen any node fail. If it has not, the timeout was too short to
- * detect a failure.
+ * Returns whether the client has seen any node fail. If a request timed out and no node failed, its
+ * timeout was simply too short.
  */
 export const hasFailedNode = (nodes: readonly NodeReport[]): boolean =>
   nodes.some(({ reachability: { kind } }) => kind !== "answered" && kind !== "not-asked");
 
 /**
- * Explains why no node responded to a request. Responses that arrived before the request was made
- * are left out.
+ * Explains why no node responded to a request. Nodes that only responded to earlier requests are
+ * not reported as responding.
  */
 function explainSilence(nodes: readonly NodeReport[]): string {
   if (!hasFailedNode(nodes)) {
@@ -356,8 +356,8 @@ function actualSize(problem: InvalidOperationReason, operation: Operation): numb
 }
 
 /**
- * A reply that may carry a data folder. The client of an embedded node adds its folder to error
- * replies, so that the commands suggested in the advice can refer to it.
+ * A reply that may include the path of a data folder. The client of an embedded node adds this path
+ * to error replies, so that suggested CLI commands can name the folder.
  */
 export type LocatedReply = Reply & { readonly folder?: string };
 

@@ -21,9 +21,7 @@ import { clientTiming } from "./timing.ts";
 export type KnownStore = {
   id: StoreId;
   isReplaced: boolean;
-  /**
-   * Whether the store was already the result of a restore or recovery when the client first saw it.
-   */
+  /** True if the store had already been restored or recovered when the client first saw it. */
   readonly isRestored: boolean;
 };
 
@@ -34,7 +32,8 @@ const knownStoreOf = ({ id, unnamedUntil }: StoreTag): KnownStore => ({
 });
 
 /**
- * Ties a set of requests and watches to the store that sent the first reply. Create one as `{}`.
+ * Ties a set of requests and watches to one store, namely the store that replies first. To create a
+ * pin, use an empty object.
  */
 export type StorePin = { store?: KnownStore | undefined };
 
@@ -44,8 +43,9 @@ export type NodeStore = {
   /** Identifies the node's store. Null until the node reports it. */
   tag: StoreTag | null;
   /**
-   * True if it is unclear whether this node has the same store as before: the store has no ID, the
-   * node has a new data folder, and no node with an unchanged folder has responded since.
+   * True if the client cannot tell whether this node still has the same store. This happens when
+   * the store has no ID and the node appears with a new data folder. The doubt is resolved when a
+   * node with an unchanged folder responds.
    */
   isInDoubt: boolean;
 };
@@ -90,9 +90,9 @@ export class StoreTracker {
   }
 
   /**
-   * Whether the client must hear from a second node before it can tell a new installation from a
-   * replaced member. A new installation hands out the same session IDs, so a write could otherwise
-   * receive another client's reply.
+   * True if the client has to hear from a second node before it can distinguish a new installation
+   * from a replaced member. The distinction matters because a new installation reuses session IDs,
+   * so a write could receive another client's reply.
    */
   get needsSecondNode(): boolean {
     return this.current?.id === noStore && this.#byNode.size === 1;
@@ -114,18 +114,15 @@ export class StoreTracker {
     if (revision > this.#revision) this.#revision = revision;
   }
 
-  /**
-   * Whether the current store could issue a fencing token lower than one issued by an earlier
-   * store.
-   */
+  /** True if the current store could issue a lower fencing token than an earlier store did. */
   get isBehindEarlierStores(): boolean {
     return this.#revision < this.#revisionMin;
   }
 
   /**
-   * Returns whether the node should be treated as having a different store. Until then, it may just
-   * be a replaced member. Call this only for a node that has a quorum and for which `isCurrent` is
-   * false.
+   * Returns true if the node should be treated as having a different store, and false while it
+   * could still be just a replaced member. Call this only for a node that has a quorum and fails
+   * `isCurrent`.
    */
   isOtherStore({ tag, isInDoubt }: NodeStore, now: Millis): boolean {
     if (!isInDoubt || this.#doubtSince === null) return true;
@@ -140,9 +137,10 @@ export class StoreTracker {
    */
   replace(by: NodeStore | null): void {
     if (this.current !== null) this.current.isReplaced = true;
-    // Other clients may have seen higher revisions than we have, and only a revision jump is
-    // certain to exceed those. A store without an ID is exempt, because it may simply have had all
-    // its members replaced.
+    // Other clients may have seen higher revisions in the old store than we did. The new store is
+    // only certain to exceed them once its revision has jumped ahead, as it does in a restore. No
+    // jump is required if the old store had no ID, because the "new" store may be the same store
+    // with all its members replaced.
     const needsJump = this.#revision > 1 && this.current?.id !== noStore;
     const jumped = needsJump ? jumpedRevisionMin : 0;
     this.#revisionMin = Math.max(this.#revisionMin, this.#revision, jumped);
@@ -159,8 +157,8 @@ export class StoreTracker {
 }
 
 /**
- * Returns whether the operation contains a revision or a lease ID, which would mean something else
- * in a different store.
+ * Returns whether the operation contains a revision or a lease ID. Such values are only meaningful
+ * in the store that issued them.
  */
 export function refersToStore(operation: Operation): boolean {
   if (operation.kind === "txn")

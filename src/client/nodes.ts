@@ -26,8 +26,8 @@ export type Node = {
   lastResponseAt: Millis;
   reportedRole: ReportedRole | null;
   /**
-   * When the first request after the node's last response was sent. Null if nothing has been sent
-   * since that response.
+   * The send time of the first request since the node last responded. Null if nothing has been sent
+   * since then.
    */
   waitingSince: Millis | null;
   lastRequestAt: Millis;
@@ -42,8 +42,8 @@ export type Node = {
    * The ID of the newest attempt whose response arrived over the stream. `lastLargeAttempt` is the
    * same for large responses only.
    *
-   * Small responses can overtake large ones, but otherwise the stream keeps its order, so responses
-   * to older attempts cannot still be queued in it.
+   * These IDs show which responses could still be queued in the stream. The stream delivers
+   * responses in order, except that small responses can overtake large ones.
    */
   lastStreamedAttempt: number;
   lastLargeAttempt: number;
@@ -61,15 +61,18 @@ export type Node = {
   supportedLevel: number | null;
   statusAt: Millis;
   /**
-   * When the node last sent a status that this client could not parse. Such a status updates no
-   * other field.
+   * The last time the node sent a status that this client could not parse. An unparsable status
+   * leaves all other fields unchanged.
    */
   unreadableStatusAt: Millis;
   /** Whether the node's last status reported an unfinished restore. */
   isRestoring: boolean;
   /** Why the node is slowing down writes, according to its last status. Null if it is not. */
   slowdown: Slowdown | null;
-  /** The ID of the cluster that responds at this address if it is not ours, otherwise null. */
+  /**
+   * If a node from a different cluster responds at this address, the ID of that cluster. Otherwise
+   * null.
+   */
   otherCluster: number | null;
   /** Whether the handshake failed because the node has a different cluster secret. */
   hasOtherSecret: boolean;
@@ -132,9 +135,9 @@ export class Nodes {
     this.membersKnownAt = now;
     const ids = new Set(members.map(({ id }) => id));
     for (const node of this.all) {
-      // Mark the addresses as former, and let `addMember` below clear the mark on those in the
-      // list. A member that has just responded is not marked, because the client may reach it at an
-      // unlisted address, such as a forwarded port.
+      // Mark each known address as `isFormer`. `addMember` below then clears the mark for the
+      // addresses in the member list. A member that has just responded is never marked, because the
+      // client may be reaching it at an unlisted address, such as a forwarded port.
       node.isFormer = node.id === null || !ids.has(node.id) || node.lastResponseAt < now;
     }
     for (const { id, address } of members) this.addMember({ id, address });
@@ -142,7 +145,7 @@ export class Nodes {
 
   /**
    * Adds a member learned from another node, and returns it. If `nodesMax` nodes are already known,
-   * it replaces a former member, or returns null if there is none.
+   * the new member replaces a former member. Returns null if there is no former member to replace.
    */
   addMember({ id, address }: NodeAddress): Node | null {
     const known = this.findByAddress(address);
@@ -293,8 +296,8 @@ export class Nodes {
 }
 
 /**
- * Returns whether an ICMP "port unreachable" error that carries no address could refer to this
- * node. It could if a request was just sent to the node and has not been answered.
+ * Returns whether this node could have caused an ICMP "port unreachable" error that carries no
+ * address. That is the case if a request was just sent to the node and is still unanswered.
  */
 export const mayHaveRefusedConnection = (node: Node, now: Millis): boolean =>
   node.waitingSince !== null &&
@@ -413,9 +416,9 @@ export class LeaderFinder {
   }
 
   /**
-   * Makes the next node in the round robin the target. The round robin resumes where it left off
-   * rather than at the current target, so every node is still tried even if they all redirect to
-   * the same one.
+   * Makes the next node in round-robin order the target. The round robin continues from its own
+   * last choice, ignoring redirects. Every node is therefore tried eventually, even if all
+   * redirects point to the same node.
    */
   #tryNext(now: Millis): void {
     const next = this.#nodes.nextAvailable(this.#roundRobinNode, now);

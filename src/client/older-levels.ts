@@ -22,9 +22,9 @@ type Verdict = "send" | "ask-status" | Rejection;
 export const unreadableStatus: Rejection = { kind: "refused", refusal: "unreadable-status" };
 
 /**
- * Decides whether a request can be sent to `node`. Returns "send-without-user" if the request is
- * made on behalf of an etcd user, but the node's release has no such users and could not decode the
- * name.
+ * Decides whether a request can be sent to `node`. "send-without-user" applies to a request made on
+ * behalf of an etcd user. It means that the user's name must be omitted, because the node's release
+ * predates etcd users and could not decode it.
  */
 export function checkRequest(
   node: Node,

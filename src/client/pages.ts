@@ -1,6 +1,6 @@
 /**
- * Pagination of list requests. The client's state machines use this directly. Async code uses the
- * loop in connection/pages.ts.
+ * Pagination of list requests. The client's state machines use this module directly. Async code
+ * uses the loop in connection/pages.ts.
  */
 import type { ListOperation, Reply } from "../store/operations/command.ts";
 

@@ -3,7 +3,8 @@
  * bodies.
  *
  * Each attempt has its own ID on the wire, so a response can be matched to the attempt that caused
- * it. A write is reported as rejected only if none of its attempts has taken effect or still can.
+ * it. A write is reported as rejected only when it is certain that none of its attempts will ever
+ * be applied.
  */
 
 import { assert, must, unreachable } from "../base/assert.ts";
@@ -72,8 +73,8 @@ export type Attempt = {
 export type PendingRequest = {
   readonly handle: RequestHandle;
   /**
-   * Describes the request. A rejected write that may have been applied by an earlier attempt is
-   * replaced with a no-op, see ClientCore.#cancelRefused().
+   * The request to perform. This can change to a no-op if a node rejects a write whose earlier
+   * attempt may have been applied. See ClientCore.#cancelRefused().
    */
   spec: RequestSpec;
   readonly onBehalfOf: string | undefined;
@@ -221,8 +222,8 @@ export class PendingRequests {
   }
 
   /**
-   * Usually false even at `nextTimeoutAt`, because the request that has set that time is complete
-   * by then.
+   * Returns whether any request has reached its deadline or retry time. The result is usually false
+   * even at `nextTimeoutAt`, because the request that was due then has normally completed already.
    */
   hasTimeouts(now: Millis): boolean {
     return this.active.minOf(timeoutOf) <= now;

@@ -88,9 +88,9 @@ export type Request = {
    */
   readonly onBehalfOf?: string | undefined;
   /**
-   * Ties the request to a particular store. Without a pin, a request that contains a revision or a
-   * lease ID is tied to the client's current store at submission, and any other request goes to
-   * whichever store is running.
+   * Ties the request to a particular store, which matters if the store is replaced. If this is
+   * unset, a request that contains a revision or a lease ID is tied to the client's current store
+   * at submission. All other requests go to whichever store is running.
    */
   readonly pin?: StorePin | undefined;
   /**
@@ -106,8 +106,8 @@ export type Rejection =
   | { readonly kind: "invalid"; readonly problem: InvalidOperationReason }
   /**
    * A node cannot decode the request, or the client's role does not permit it. "unreadable-status"
-   * means that the request depends on the node's release, which is unknown because the node's
-   * status could not be parsed.
+   * means that the client could not parse the node's status, and so cannot tell whether the node's
+   * release supports the request.
    */
   | {
       readonly kind: "refused";
@@ -118,8 +118,9 @@ export type Rejection =
   /** The operation needs feature level `level`, and the cluster is at a lower level. */
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
   /**
-   * The request is tied to a store that has been replaced. With `wouldTokenFall`, it is a
-   * `takesToken` write to a new store that has not been restored yet.
+   * The request is tied to a store that has been replaced. If `wouldTokenFall` is set, the request
+   * is a `takesToken` write, and the new store could issue a lower fencing token because it has not
+   * been restored yet.
    */
   | { readonly kind: "store-replaced"; readonly wouldTokenFall?: true }
   /** No node has responded since the request was submitted. */
@@ -137,8 +138,8 @@ export type Rejection =
       readonly stage: RequestStage;
       readonly leader: NodeId | null;
       /**
-       * How long the client's own process was blocked. Set only if that was most of the request's
-       * lifetime, in which case the timeout says nothing about the cluster.
+       * How long the client's own process was blocked. Set only if the process was blocked for most
+       * of the request's lifetime, in which case the timeout says nothing about the cluster.
        */
       readonly blockedMs?: number;
     };
@@ -157,7 +158,10 @@ export type RequestStage =
 export type UnknownReason =
   /** The request was sent, but the deadline passed without a conclusive response. */
   | "deadline"
-  /** The session has expired, and an earlier attempt may have been applied before it did. */
+  /**
+   * The session has expired. An earlier attempt may have been applied while the session was still
+   * valid.
+   */
   | "session-expired"
   /** The store that the request was sent to has been replaced. */
   | "store-replaced"
@@ -195,7 +199,8 @@ export type RequestResult =
        */
       readonly denial?: Denial;
       /**
-       * How long the client's own process was blocked, if that was most of the request's lifetime.
+       * How long the client's own process was blocked. Set only if the process was blocked for most
+       * of the request's lifetime.
        */
       readonly blockedMs?: number;
       readonly requestId: RequestId | null;
@@ -215,8 +220,8 @@ export type NodeRequest = {
 
 export type NodeQuery =
   /**
-   * `isShort`: only the members and the other fields that every client reads
-   * (protocol/short-status.ts).
+   * Fetches the node's status. With `isShort`, the response contains only the member list and the
+   * few other fields that every client needs (protocol/short-status.ts).
    */
   | { readonly kind: "status"; readonly isShort?: true }
   /**
@@ -259,7 +264,7 @@ export type Reachability =
   | { readonly kind: "refused" }
   | { readonly kind: "silent"; readonly forMs: number }
   /**
-   * An embedded node without a port cannot answer yet, but its data folder shows that it is
+   * The node is embedded, has no port, and cannot answer yet. Its data folder shows that it is
    * replaying its log.
    */
   | { readonly kind: "replaying" }
@@ -273,7 +278,8 @@ export type NodeReport = {
   readonly address: Address;
   readonly reachability: Reachability;
   /**
-   * This client's named key. Set if the node rejected it because the node has a different secret.
+   * This client's named key. Set if the node rejected the key because the node has a different
+   * cluster secret.
    */
   readonly rejectedKey?: { readonly name: string; readonly isChild: boolean };
   /** Set if the node is busy because a restore has not finished. */
@@ -363,8 +369,8 @@ export function formatReachability(reachability: Reachability): string {
 }
 
 /**
- * The phrase that describes a node that rejects the client's key. The web UI searches error
- * messages for it to explain a failed sign-in.
+ * The phrase used in error messages for a node that rejects the client's key. The web UI looks for
+ * this phrase in order to explain a failed sign-in.
  */
 export const otherSecretText = "has another secret";
 
@@ -391,8 +397,9 @@ export const formatRoundedDuration = (ms: number): string =>
   ms < 1_000 ? `${Math.round(ms)} ms` : `${Math.round(ms / 1_000)} s`;
 
 /**
- * Returns the permission denial in a result, or null if there is none. This includes unknown
- * results, where an earlier attempt may have been applied. Retrying does not help after a denial.
+ * Returns the permission denial in a result, or null if there is none. A result with an unknown
+ * outcome can also contain a denial, if an earlier attempt may have been applied. Retrying does not
+ * help after a denial.
  */
 export function denialIn(result: RequestResult): Denial | null {
   if (result.kind === "unknown") return result.denial ?? null;

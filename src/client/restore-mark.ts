@@ -23,8 +23,8 @@ export type Relation = (typeof relations)[number];
 
 export type RestoreMark = {
   /**
-   * The backup's location. `store` and `revision` identify the saved store and the revision being
-   * restored.
+   * The location of the backup. `store` is the ID of the store that was backed up, and `revision`
+   * is the revision being restored.
    */
   readonly target: string;
   readonly store: StoreId;
@@ -39,8 +39,8 @@ export type RestoreMark = {
 };
 
 /**
- * Shortens a string from the front until its JSON encoding fits in a restore mark. The whole mark
- * is limited to 1,024 bytes, and JSON can need up to 6 bytes per character.
+ * Removes characters from the start of a string until its JSON encoding fits in a restore mark. The
+ * whole mark is limited to 1,024 bytes, and JSON can need up to 6 bytes per character.
  */
 export function shortenForMark(text: string): string {
   let characters = [...text.toWellFormed()].slice(-textBytesMax);
@@ -54,8 +54,8 @@ const textBytesMax = 400;
 export const formatRestoreMark = (mark: RestoreMark): string => JSON.stringify(mark);
 
 /**
- * Parses a restore mark. Returns null if it has a different format, which means that another
- * program set it.
+ * Parses a restore mark. Returns null if the text is not in the expected format, which means that
+ * another program set the mark.
  */
 export function parseRestoreMark(text: string): RestoreMark | null {
   const mark = (parseJson(text) ?? {}) as Partial<Record<keyof RestoreMark, unknown>>;

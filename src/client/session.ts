@@ -43,8 +43,8 @@ export class ClientSession {
     const pending = this.#next - this.acknowledged - this.#completed.size - this.#unknown.size;
     if (pending === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
     if (this.#next < this.acknowledged + this.#window) return "open";
-    // A full window normally drains as replies arrive. A timed-out write at its start would block
-    // it until the caller retries that write, which may never happen.
+    // A full window normally drains as replies arrive. But if its oldest write has timed out, the
+    // window stays blocked until the caller retries that write, which may never happen.
     return this.#unknown.has(this.acknowledged) ? "exhausted" : "full";
   }
 

@@ -21,8 +21,8 @@ export class Stalls {
   }
 
   /**
-   * Returns how long the client has been blocked since `start`, or 0 unless it was blocked for most
-   * of that time.
+   * Returns how long the client has been blocked since `start`, provided that it was blocked for
+   * most of that period. Otherwise returns 0.
    */
   blockedMsSince(start: Millis, now: Millis): number {
     let ms = 0;

@@ -1,7 +1,7 @@
 /**
- * Notifies a lock holder when another writer deletes or replaces its queue entry, which hands the
- * lock to the next waiter immediately. Lease renewals would only reveal this later, or never if the
- * new version of the key has the same lease.
+ * Notifies a lock holder when another writer deletes or replaces the holder's queue entry. Such a
+ * change immediately passes the lock to the next waiter. Without a watch, the holder would only
+ * find out at its next lease renewal, or never if the replacement uses the same lease.
  */
 import { addMs, nextRevision, type Revision } from "../../base/ids.ts";
 import { listAllKeys } from "../../store/operations/command.ts";
@@ -12,15 +12,15 @@ export type HeldEntry = {
   readonly key: string;
   readonly token: number;
   /**
-   * A revision at which the entry was known to be intact, that is, the key's revision still equaled
-   * the token.
+   * A store revision at which the queue entry was known to be unchanged, meaning that its key's
+   * revision still equaled the fencing token.
    */
   readonly seenAt: Revision;
 };
 
 /**
- * Watches a lock holder's queue entry, and calls `onGone` at most once if it is deleted or
- * replaced. Returns a function that stops watching, after which `onGone` is never called.
+ * Watches a lock holder's queue entry, and calls `onGone` at most once if the entry is deleted or
+ * replaced. Returns a function that stops the watch, after which `onGone` is never called.
  */
 export function watchEntry(
   { clock, submit, watch }: ClusterAccess,

@@ -7,8 +7,8 @@ import { type LeaseId, type Operation, storeLimits } from "../../store/operation
 import { denialIn, type Request, type RequestResult } from "../request.ts";
 
 /**
- * The result of a renewal: the lease's TTL in milliseconds, "unknown-lease" if it has expired or
- * was revoked, or the failed request.
+ * The result of a renewal: the lease's TTL in milliseconds on success, "unknown-lease" if the lease
+ * has expired or was revoked, or the result of the request if it failed.
  */
 export type RenewalResult = number | "unknown-lease" | { readonly failure: RequestResult };
 
@@ -57,16 +57,16 @@ export class LeaseRenewals {
     const operation: Operation = isShared
       ? { kind: "leases-keep-alive", leases }
       : { kind: "lease-keep-alive", lease: leases[0]! };
-    // Use the latest deadline, so that one lease that is too short for a slow cluster does not make
-    // the other renewals fail.
+    // Use the latest deadline in the batch. Otherwise, on a slow cluster, one lease with a very
+    // short TTL would make all the renewals time out.
     const deadline = millis(Math.max(...batch.map((renewal) => renewal.deadline)));
     this.#inFlight += 1;
     this.#host.submit(
       { operation, consistency: "linearizable", retryOf: null, deadline },
       (result) => {
         this.#inFlight -= 1;
-        // The whole request is denied if it contains even one lease that the caller may not renew.
-        // Split the batch to isolate that lease.
+        // A single lease that the caller may not renew causes the whole request to be denied. Split
+        // the batch to isolate that lease.
         if (isShared && denialIn(result)?.kind === "lease") this.#sendHalves(batch);
         else if (isShared && result.kind === "rejected" && !this.#host.canShareRenewals())
           this.#send(batch);

@@ -21,8 +21,8 @@ import type { RenewalResult } from "./lease-renewals.ts";
  */
 export const leaseFractions = {
   /**
-   * From this point on, the lease is renewed early if another lease is due, so that they share a
-   * request.
+   * From this point on, the lease may be renewed early in order to share a request with another
+   * lease that is due.
    */
   renewEarly: 1 / 6,
   /** The point at which the lease is due for renewal. */
@@ -43,8 +43,8 @@ assert(leaseFractions.valid < leaseFractions.stop, "there is time to stop the wo
 assert(leaseFractions.stop < 1, "the work under a lease stops before the lease can expire");
 
 /**
- * Returns whether a renewal failed for good, because permission was denied. A "session" denial is
- * not final: it only means that the key file has changed, and the next request will use a new
+ * Returns whether a renewal failed permanently because permission was denied. A "session" denial is
+ * not permanent. It only means that the key file has changed, and the next request will use a new
  * session.
  */
 const isFinal = (failure: RequestResult): boolean =>
@@ -67,8 +67,9 @@ export class LeaseRenewer {
   }
 
   /**
-   * The time until which the lease is guaranteed to exist, so that no other client can hold what it
-   * protects. After that the lease may or may not exist, but a renewal can still succeed.
+   * The time until which the lease is guaranteed to exist, so that no other client can acquire a
+   * lock that depends on it. After this time the lease may have expired, although a renewal can
+   * still succeed.
    */
   get validUntil(): Millis {
     return this.#atFraction(leaseFractions.valid);
@@ -80,8 +81,8 @@ export class LeaseRenewer {
   }
 
   /**
-   * Whether the lease is lost for good, for example because the cluster reported that it does not
-   * exist or that our credential may not renew it.
+   * True if the lease is permanently lost, for example because it no longer exists or our
+   * credential is not allowed to renew it.
    */
   get isLost(): boolean {
     return this.#isLost;

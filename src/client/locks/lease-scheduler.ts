@@ -1,6 +1,7 @@
 /**
- * Renews all of a client's leases. When one lease is due, every lease that is more than halfway to
- * being due is renewed with it, so leases with the same TTL end up on the same schedule.
+ * Renews all of a client's leases. When one lease is due, any others that are more than halfway
+ * through their renewal interval are renewed along with it. Leases with the same TTL therefore end
+ * up on the same schedule.
  */
 
 import type { Clock } from "../../base/clock.ts";

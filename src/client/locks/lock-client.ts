@@ -90,8 +90,8 @@ export class LockClient {
   #stopFollowing: (() => void) | null = null;
   #stopWatchingEntry: (() => void) | null = null;
   /**
-   * True unless an earlier release request, whose outcome is unknown, may already have revoked the
-   * lease.
+   * True until a release request ends with an unknown outcome. From then on, we may already have
+   * revoked the lease ourselves.
    */
   #isFirstRevocation = true;
   #wasGone = false;
@@ -132,7 +132,8 @@ export class LockClient {
   }
 
   /**
-   * Whether releasing the lock revealed that another client had already removed the queue entry.
+   * True if the queue entry turned out to have been removed by another client before we released
+   * the lock.
    */
   get wasGone(): boolean {
     return this.#wasGone;
@@ -197,8 +198,8 @@ export class LockClient {
     if (result.kind !== "committed" && denialIn(result) === null && !isReplaced) return;
     const hasEnded =
       isReplaced || (result.kind === "committed" && result.reply.kind === "lease-unknown");
-    // After `validUntil`, a missing lease proves nothing, because it may have expired after the
-    // release began.
+    // A missing lease only proves that the lock was lost if we are still before `validUntil`. After
+    // that time, the lease may simply have expired while the release was in progress.
     this.#wasGone = hasEnded && this.#isFirstRevocation && now < this.validUntil;
     this.#state = { kind: "ended", reason: this.#releaseReason, result: null };
   }
@@ -222,8 +223,9 @@ export class LockClient {
 
   #nextOperation(now: Millis): Operation | null {
     if (now < this.wakeAt) return null;
-    // The enqueue request is retried even while releasing. If its outcome is still unknown, the
-    // retry reveals whether there is a queue entry to delete.
+    // If the entry has a lease, revoke it. Otherwise send the enqueue request, even while
+    // releasing: an earlier attempt may have created an entry that must be deleted, and only a
+    // retry reveals that.
     if (this.#renewer !== null) return { kind: "lease-revoke", lease: this.#renewer.lease };
     this.#enqueuedAt ??= now;
     const { value, ttlMs } = this.#options;
@@ -235,7 +237,8 @@ export class LockClient {
     if (result.kind === "unknown" && result.reason === "deadline") return;
     if (result.kind === "rejected") return this.#onRejected(result);
     if (result.kind !== "committed" || result.reply.kind !== "written") {
-      // If a queue entry was created after all, it will expire, because its lease is never renewed.
+      // Give up on this entry. If the request did create it, the entry will expire, because its
+      // lease is never renewed.
       const reply = result.kind === "committed" ? result.reply.kind : null;
       const isFull = reply === "lease-limit" || reply === "store-full";
       this.#state = { kind: "ended", reason: isFull ? "refused" : "lost", result };

@@ -25,8 +25,8 @@ export type HeldLock = { readonly token: number; readonly key: string };
 export type LossReason = "not-renewed" | "lease-ended";
 
 /**
- * How an attempt to hold a lock ended. Where present, `result` is the result of the last request if
- * it failed, and null otherwise.
+ * The outcome of an attempt to hold a lock. The `result` field of some variants holds the result of
+ * the last request if that request failed, and is null otherwise.
  */
 export type LockOutcome =
   /** The lock was held until `release` was called. */
@@ -103,8 +103,8 @@ export class LockHolder {
   /** Whether a response has shown another client ahead of this one in the queue. */
   #hasSeenPredecessor = false;
   /**
-   * Whether the client rejoined the queue after losing its entry while waiting. The new entry keeps
-   * waiting through an outage or a restore.
+   * True if the client lost its queue entry while waiting and had to rejoin the queue. From then on
+   * it keeps retrying through an outage or a restore, instead of failing.
    */
   #isRequeued = false;
   /** The result of the last request if it failed, otherwise null. */
@@ -183,8 +183,8 @@ export class LockHolder {
   }
 
   /**
-   * Creates a `LockClient` with a new queue entry. If that entry is lost before the lock is
-   * acquired, this is called again to replace it.
+   * Creates a `LockClient` with a new queue entry. This method is called again if the entry is lost
+   * before the lock is acquired.
    */
   #createLockClient(): LockClient {
     const { prefix, value, limit, ttlMs, waitMs, random } = this.#options;
@@ -232,8 +232,8 @@ export class LockHolder {
       }
       case "releasing": {
         const hasEnded = this.#lockClient.state.kind === "ended";
-        // If the lock was only held briefly, the release is the first point at which its loss can
-        // be noticed.
+        // A briefly held lock can be lost without the holder noticing until it releases the lock,
+        // so check for that here.
         if (this.#phase.outcome.kind === "released" && this.#lockClient.wasGone)
           return this.#finish({ kind: "lost", reason: "lease-ended", result: null });
         if (hasEnded || now >= this.#phase.deadline) this.#finish(this.#phase.outcome);
@@ -254,8 +254,9 @@ export class LockHolder {
   }
 
   /**
-   * Returns whether the response deadline applies. Once it is in the queue, a client that is
-   * willing to wait for the lock also waits for an unavailable cluster.
+   * Returns whether the attempt should fail if the cluster does not respond in time. This is not
+   * the case for a client that has joined the queue and is willing to wait for the lock, since it
+   * can wait out an outage too.
    */
   #needsResponse(): boolean {
     const { kind } = this.#lockClient.state;
@@ -276,7 +277,8 @@ export class LockHolder {
     if (this.#needsResponse() && now >= responseDeadline) {
       return this.#finish({ kind: "unanswered", result: this.#lastFailure });
     }
-    // If it was told not to wait, the lock client leaves the queue automatically.
+    // When `waitMs` is 0 and the lock is taken, the `LockClient` starts leaving the queue on its
+    // own.
     if (state.kind === "releasing")
       return this.#leaveQueue({ kind: "busy", predecessor: null }, now);
     if (now >= this.#waitUntil) {

@@ -73,7 +73,7 @@ export const waiterKey = (prefix: string, nonce: number): string =>
 
 /**
  * Returns whether `key` is an entry in the queue at `prefix`. Checking the prefix is not enough,
- * because one lock's prefix can contain another's, as with `lock/a/` and `lock/a/b/`.
+ * because lock names can be nested: the entries under `lock/a/b/` also start with `lock/a/`.
  */
 export const isWaiterKey = (prefix: string, key: string): boolean =>
   key.startsWith(prefix) && noncePattern.test(key.slice(prefix.length));
@@ -93,8 +93,8 @@ const inQueueOrder = <Waiter extends { readonly revision: number }>(
 ): readonly Waiter[] => [...waiters].sort((a, b) => a.revision - b.revision);
 
 /**
- * Returns the operation that lists the first page of a queue, including the values, which identify
- * the owners.
+ * Returns the operation that lists the first page of a queue. Values are included because they
+ * identify the owner of each entry.
  */
 export const listQueueOperation = (prefix: string): ListOperation => ({
   ...listAllKeys,
@@ -139,9 +139,9 @@ export class LockQueue {
   }
 
   /**
-   * Applies watch events, which must cover whole revisions, and returns the resulting leader
-   * changes. An entry that is only first partway through a revision is never reported as the
-   * leader.
+   * Applies watch events and returns the resulting leader changes. The events must cover whole
+   * revisions. The leader is determined only at the end of each revision, so intermediate states
+   * are never reported.
    */
   apply(events: readonly KeyVersion[]): readonly LeaderChange[] {
     const changes: LeaderChange[] = [];

@@ -1,14 +1,14 @@
 /**
  * Tells a client's waiters their positions in a lock's queue. Waiters for the same lock share one
- * listing of the queue and the watches that track it.
+ * local copy of the queue and the watches that track it.
  *
  * If a waiter is near the front, a watch on the whole queue keeps the local copy up to date, so a
- * handover needs no extra request. Otherwise only the `limit` entries just ahead of the client's
- * first waiter are watched, since it cannot hold the lock while they all exist. A handover
- * therefore wakes only the next client rather than every waiting client.
+ * handover needs no extra request. Otherwise the client watches only the `limit` entries just ahead
+ * of its first waiter, because that waiter cannot acquire the lock until one of them is gone. A
+ * handover therefore wakes only the next client rather than every waiting client.
  *
  * Positions are always computed from a copy of the queue at a single revision. A failed watch can
- * delay a waiter, but can never make it a holder too early.
+ * delay a waiter, but can never give it the lock too early.
  */
 import type { Clock } from "../../base/clock.ts";
 import { addMs, type Millis, nextRevision, noDeadline, type Revision } from "../../base/ids.ts";
@@ -76,9 +76,9 @@ export class QueueFollowers {
   }
 
   /**
-   * Starts listing a queue early. Call it right after submitting a new entry, so that the leader
-   * answers both requests together, which saves a round trip. If the entry is missing from the
-   * list, the queue is read again.
+   * Starts reading a queue before the waiter has been added. Call this right after submitting a new
+   * entry, so that the leader answers both requests together and a round trip is saved. If the
+   * result does not contain the new entry, the queue is read again.
    */
   readAhead(prefix: string, limit: number): void {
     if (!this.#followers.has(`${limit} ${prefix}`)) this.#followerOf(prefix, limit).list();
@@ -150,8 +150,8 @@ class QueueFollower {
     this.#waiting.add(waiter);
     if (this.#isListing) return;
     const queue = this.#followed;
-    // If the queue is being watched, the watch should report the new entry, and the list is only a
-    // fallback in case it is slow.
+    // If the queue is being watched, the watch should report the new entry. Schedule a delayed list
+    // request anyway, in case the watch is slow. Without a watch, list the queue immediately.
     this.#listWithin(queue === null ? 0 : lockTiming.retryMs);
     if (queue === null || waiter.token > queue.revision) return;
     this.#access.clock.defer(() => {
@@ -188,8 +188,8 @@ class QueueFollower {
     const list = (): void => {
       if (!isCancelled) this.list();
     };
-    // Avoid a timer when there is no delay. It can take a millisecond to fire, which is longer than
-    // the request takes.
+    // Do not use a timer when there is no delay. A timer can take a millisecond to fire, which is
+    // longer than the request itself takes.
     const cancel = ms === 0 ? clock.defer(list) : clock.scheduleAt(time, list);
     this.#cancelTimer = () => {
       isCancelled = true;
@@ -221,8 +221,8 @@ class QueueFollower {
     if (this.#waiting.size === 0) return;
     if (ahead === null) return this.#listWithin(0);
     const limit = this.#limit;
-    // Watching the whole queue saves one list request for each of this client's waiters, so with
-    // more waiters it pays off from further back.
+    // Watching the whole queue saves one list request for each of this client's waiters. So the
+    // more waiters the client has, the further from the front it starts watching the whole queue.
     const isNear = ahead.length < limit + this.#waiting.size;
     if (isNear || limit > watchedKeysMax) return this.#follow(queue, ahead.length);
     if (this.#hasUnplacedWaiter()) return this.#listWithin(0);
@@ -285,8 +285,8 @@ class QueueFollower {
   }
 
   /**
-   * Reports new positions to the waiters. Returns the entries ahead of this client's first entry
-   * that is still waiting, or null if `queue` contains no such entry.
+   * Reports new positions to the waiters. Returns the entries that are ahead of this client's first
+   * waiting entry, or null if the client has no waiting entry in `queue`.
    */
   #report(queue: LockQueue): readonly KeyVersion[] | null {
     const entries = queue.entries();
