@@ -46,7 +46,8 @@ const exit = await runCommandLine(rootCommand, {
   environment: process.env,
   aliases: aliasTable,
   isStdinTerminal: isatty(0),
-  // With `--help | less`, stdout is a pipe, but stderr still has the terminal's width.
+  // With `--help | less`, stdout is a pipe and has no width. Use the width of stderr, which is
+  // still the terminal.
   columns: () => (isatty(1) ? process.stdout : process.stderr).columns,
   stdout: { sink: Bun.stdout.writer(), isTerminal: isatty(1) },
   stderr: { sink: Bun.stderr.writer(), isTerminal: isatty(stderr) },

@@ -51,15 +51,15 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
 }
 
 /**
- * How long to wait for an election. This is enough as long as a majority of the nodes can
- * communicate.
+ * The maximum time to wait for a leader to be elected. An election always finishes within this time
+ * if a majority of the nodes can communicate.
  */
 const electionMsMax = 60_000;
 const pollMs = 10;
 /**
- * How long to let the cluster react after the wall clock changes, counting only time with a leader.
- * `min` is enough for a few sequential requests. `max` bounds the wait for clients that never
- * become idle.
+ * The time that the cluster is given to react after the wall clock changes. Time without a leader
+ * does not count. `min` is enough for a few sequential requests, and `max` bounds the wait for
+ * clients that never become idle.
  */
 const reactionMs = { min: 100, max: 5000 };
 const openChannels: ClientMachine["openChannels"] = (options) => new SecureChannels(options);
@@ -121,8 +121,8 @@ export class TestCluster {
       machine,
     };
     const boat = await Boat.open(target, options.timeoutMs);
-    // A paused client cannot release anything and its timers do not fire, so disposing it closes it
-    // first.
+    // Close a paused client before disposing it. Its requests and timers are frozen, so it could
+    // neither release its locks nor time out.
     const dispose = boat.dispose.bind(boat);
     boat.dispose = ((...options: []) => {
       if (machine.isPaused) boat.close();
@@ -155,9 +155,9 @@ export class TestCluster {
   }
 
   /**
-   * Jumps the wall clock forward instantly, even by weeks. The skipped time counts toward TTLs, job
-   * delays and rate limit windows. It does not count toward locks, leases or running jobs, so their
-   * holders keep them.
+   * Moves the wall clock forward instantly, even by weeks. The skipped time counts toward key TTLs,
+   * job delays and rate limit windows. Locks, leases and running jobs are not affected and do not
+   * expire.
    *
    * Resolves once the cluster and its clients have reacted. That takes 100 ms of simulated time, or
    * longer if an election is in progress or clients are still busy.
@@ -167,8 +167,8 @@ export class TestCluster {
   }
 
   /**
-   * Like `skip`, but sets the wall clock to the given time. If that time is in the past, the clocks
-   * are set back, but TTLs and other durations keep counting down.
+   * Like `skip`, but sets the wall clock to the given time. Setting the clock back does not extend
+   * TTLs or other durations, which keep counting down as before.
    */
   async setTimeOfDay(moment: Date | number): Promise<void> {
     const unixMs = moment instanceof Date ? moment.getTime() : moment;
@@ -221,8 +221,8 @@ export class TestCluster {
     let isBusy = false;
     for (const machine of this.#machines.values()) {
       if (machine.isPaused || machine.unreachable.has(address)) continue;
-      // If none of a watch's keys have changed, it would not learn that until its next keep-alive,
-      // so request a progress update now.
+      // A watch can appear to lag just because none of its keys have changed. It would only learn
+      // the latest revision with its next keep-alive, so request a progress update now.
       if (lagging.has(machine)) machine.client?.askForProgress();
       isBusy ||= lagging.has(machine) || machine.client?.hasPendingRequests === true;
     }
@@ -371,8 +371,8 @@ class SimulatedTime implements Clock {
   #isRunning = false;
   #hasClientTurn = false;
   /**
-   * The highest revision that any node has reached. It is remembered here because a restarted node
-   * needs simulated time to recover its revision from disk.
+   * The highest revision that any node has reached. It is cached here, because a node that has just
+   * restarted reports a lower revision until it has recovered its state from disk.
    */
   #lastChange = noRevision;
 
@@ -493,8 +493,8 @@ class SimulatedMachine implements ClientMachine {
   };
 
   /**
-   * Remembers the first client opened, which is the Boat's own. `status` briefly opens additional
-   * clients.
+   * Remembers the first client that is opened on this machine, which belongs to the `Boat`. Later
+   * clients are ignored, because they are temporary ones opened by `status`.
    */
   readonly onOpened = (client: Client): void => {
     this.client ??= client;

@@ -45,7 +45,10 @@ export type ClusterStatus = {
    */
   readonly quorum: "yes" | "no" | "unknown";
   readonly nodes: readonly NodeStatus[];
-  /** The status of the backup. Present only for a client from `open` with the `backup` option. */
+  /**
+   * The status of the backup. Present only if the client was created by `open` with the `backup`
+   * option.
+   */
   readonly backup?: BackupStatus;
 };
 

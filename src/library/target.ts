@@ -40,8 +40,8 @@ export type ConnectOptions = {
    *    ./data.
    * 3. 127.0.0.1:7101.
    *
-   * If RUSTY_BOAT_DATA names a folder without a secret and no cluster appears there within 5
-   * seconds, `connect` fails.
+   * If RUSTY_BOAT_DATA names a folder that contains no secret, `connect` waits up to 5 seconds for
+   * a cluster to be created there, and then fails.
    */
   readonly nodes?: string | readonly string[];
   /**
@@ -64,8 +64,8 @@ type FoundTarget = {
 };
 
 /**
- * @internal Resolves the options of `connect` to a target. The returned `hint` is appended to the
- * error message if no node responds.
+ * @internal Resolves the options of `connect` to the node addresses and credentials to use. The
+ * returned `hint` is appended to the error message if no node responds.
  */
 export async function findTarget(options: ConnectOptions): Promise<FoundTarget> {
   checkOptions(options);
@@ -82,8 +82,9 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
       { ...found, keys: keys ?? wellKnownKeys },
       options.timeoutMs,
     );
-    // Only a cluster ID that the user chose is binding. If the ID came from the data folder, the
-    // client may follow a new cluster that is created in that folder.
+    // If the user specified a cluster ID, the client never switches to another cluster. If the ID
+    // was only read from the data folder, the client may switch to a new cluster that is later
+    // created in that folder.
     const isBound = clusterIdOf(options) !== undefined;
     const mayFollow = (cluster: number): boolean =>
       !isBound && (found.clusterId === 0 || cluster === localClusterId(dataFolder));
@@ -153,7 +154,8 @@ function search(options: ConnectOptions, dataFolder: string): FoundCluster {
 
 /**
  * Returns the cluster ID from RUSTY_BOAT_CLUSTER_ID. The environment variable is ignored if the
- * application passes `nodes`, because those may belong to a different cluster.
+ * application passes `nodes`, because those nodes may not belong to the cluster that the variable
+ * names.
  */
 function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
   const text = (nodes ?? null) === null ? variable("RUSTY_BOAT_CLUSTER_ID") : undefined;

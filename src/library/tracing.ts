@@ -56,8 +56,8 @@ export type JobMessage = TracingMessage<{
   readonly "rusty_boat.job.attempt"?: number;
 }> & {
   /**
-   * The job's trace context. A subscriber to `rusty-boat:add` sets it in its `start` handler, and
-   * it is passed to `rusty-boat:run` each time the job runs.
+   * The job's trace context. A subscriber to `rusty-boat:add` sets this field in its `start`
+   * handler. The context is then included in the `rusty-boat:run` message each time the job runs.
    */
   trace?: JobTrace | undefined;
 };

@@ -58,8 +58,8 @@ import { checkOwnExpiry, encodeExpiry } from "./writes.ts";
 
 /**
  * A transaction condition that checks a key's value, revision or existence. For a range, `exists`
- * checks whether it contains any key, and conditions on the value or revision must hold for every
- * key in it.
+ * checks whether the range contains any key. A condition on the value or revision must hold for
+ * every key in the range.
  */
 export type TxnCondition = ({ readonly key: string } | Range) &
   (
@@ -106,14 +106,15 @@ export type Rate = { readonly limit: number; readonly windowMs: number; readonly
  * The low-level transaction steps on which queues and rate limits are built. They require feature
  * level 2.
  *
- * With a `clock` key, delays are measured in cluster time, and that key preserves the time across a
- * restore. Without one, delays are measured in real time, including downtime, which requires
- * feature level 3.
+ * If a step names a `clock` key, its delays are measured in cluster time, which pauses while the
+ * cluster has no leader. The clock key preserves that time across a restore. Without a `clock` key,
+ * delays also keep running while the cluster is down, which requires feature level 3.
  */
 export type TxnTimedStep =
   /**
-   * Creates a key under the prefix `schedule` that becomes due after `delayMs` or at `runAt`. If
-   * `unique` is given, the step also creates that key, and does nothing if it already exists.
+   * Creates a key under the prefix given in `schedule`. The key becomes due after `delayMs` or at
+   * `runAt`. `unique` names an additional key for deduplication: the step does nothing if that key
+   * exists, and creates it otherwise.
    */
   | {
       readonly schedule: string;
@@ -132,8 +133,8 @@ export type TxnTimedStep =
       readonly group?: string | undefined;
     }
   /**
-   * Deletes the first `limit` (default: 1) due keys under the prefix `take`, and schedules their
-   * values under the prefix `into`.
+   * Moves due keys from the prefix given in `take` to the prefix given in `into`, where their
+   * values are scheduled again. It moves the first `limit` keys (default: 1).
    */
   | {
       readonly take: string;
@@ -262,20 +263,23 @@ function encodeTransaction(
 const tracedValue = Symbol("traced value");
 
 /**
- * An alternative value that includes a trace context. `guard` is a no-op step that makes the
+ * A variant of a step's value that includes a trace context. `guard` is a no-op step that makes the
  * transaction fail below feature level 4.
  */
 type TracedValue = { readonly value: Uint8Array; readonly guard: AnyTxnStep };
 type TracedStep = AnyTxnStep & { readonly [tracedValue]?: TracedValue };
 
 /**
- * @internal Attaches a traced value to a step. If the cluster supports traces, the step writes that
- * value instead of its own.
+ * @internal Attaches a variant of the step's value that includes a trace context. If the cluster
+ * supports traces, the step writes this variant instead of its original value.
  */
 export const withTracedValue = (step: AnyTxnStep, traced: TracedValue): AnyTxnStep =>
   ({ ...step, [tracedValue]: traced }) as TracedStep;
 
-/** Returns a copy of the transaction that writes the traced values, or null if no step has one. */
+/**
+ * Returns a copy of the transaction in which the steps write their values with trace contexts.
+ * Returns null if no step has a trace context.
+ */
 function withTracedValues(transaction: Transaction<TracedStep>): Transaction<AnyTxnStep> | null {
   const guard = transaction.do.find((step) => step[tracedValue])?.[tracedValue]?.guard;
   if (guard === undefined) return null;
@@ -369,7 +373,7 @@ function toCompare(condition: TxnCondition, path: string): Compare {
   const field = fieldOf(path, test);
   if ("exists" in condition) {
     const exists = { kind: "exists", keys } as const;
-    // Unlike an option, `exists` has no default, so undefined is rejected.
+    // Reject undefined, because `exists` is required here and has no default value.
     return checkFlag(condition.exists ?? null, field) === true
       ? exists
       : { kind: "not", operand: exists };

@@ -51,9 +51,9 @@ export type WatchOptions = {
   /** Watches only this key. */
   readonly key?: string;
   /**
-   * Where to resume: the `cursor` of the last change that you processed, or a revision whose
-   * changes you have all seen. By default, the watch reports the changes made after `ready`
-   * resolves.
+   * The position to resume from. Pass either the `cursor` of the last change that you processed, or
+   * the last revision that you processed completely. By default, the watch reports the changes made
+   * after `ready` resolves.
    */
   readonly after?: number | string;
   /** If true, each change includes the entry that it replaced, as `previous`. */
@@ -109,8 +109,8 @@ type Start = WatchStart & { readonly pin: StorePin | undefined };
 export class Watches {
   readonly #calls: Calls;
   /**
-   * The read of the current revision, for as long as it has not been sent. Watches that are created
-   * together share it.
+   * A request for the current revision that has been created but not sent yet. Watches that are
+   * created together share this request.
    */
   #unsentRead: Promise<Start> | null = null;
 
@@ -255,7 +255,7 @@ class WatchReader {
     return this.#stream?.isConnected ?? false;
   }
 
-  /** Resolves once a node serves the watch, or if the watch ends before that. */
+  /** Resolves once a node is serving the watch. Also resolves if the watch ends first. */
   ready(): Promise<void> {
     // A failure is not cached, so that the caller can wait again after a timeout.
     this.#ready ??= this.#waitUntilAccepted().catch((error: unknown) => {

@@ -64,13 +64,13 @@ export type DeleteOptions = CallOptions & {
 /** Options for `increment`. */
 export type IncrementOptions = CallOptions & {
   /**
-   * Milliseconds after which the key expires, if this increment creates it. Later increments do not
-   * extend the TTL. Requires feature level 2.
+   * The key's TTL in milliseconds. It applies only if this increment creates the key, so later
+   * increments do not extend it. Requires feature level 2.
    */
   readonly ttlMs?: number;
   /**
-   * When the key expires if this increment creates it, as a Date or in Unix milliseconds. Requires
-   * feature level 3.
+   * The key's expiry time, as a Date or in Unix milliseconds. It applies only if this increment
+   * creates the key. Requires feature level 3.
    */
   readonly expiresAt?: Date | number;
 };
@@ -257,7 +257,8 @@ async function deleteLargeRange(
     return deleted;
   } catch (error) {
     if (deleted === 0 || !(error instanceof BoatError)) throw error;
-    // Wrap the error, because on its own it would claim that the whole call had no effect.
+    // Wrap the error, because its `applied` field only describes the last request. Earlier requests
+    // have already deleted keys.
     const ErrorClass = error.constructor as typeof BoatError;
     const settle = async () => ({ ...(await error.settle()), applied: true });
     const text = `delete: ${deleted} keys were deleted; call again to delete the rest: ${error.message}`;

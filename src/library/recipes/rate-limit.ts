@@ -62,8 +62,8 @@ export async function rateLimit(
   if (isLook) return await send({ mode: "look" });
   const { windowMs } = options;
   const { resetMs = windowMs, ...admission } = await countAtAnyLevel(host, { key, windowMs }, send);
-  // `resetMs` is non-enumerable because applications compare the result with an object that has
-  // only the other three fields.
+  // `resetMs` is non-enumerable, so that the result is still deeply equal to
+  // `{ allowed, remaining, retryAfterMs }`, which applications compare it with.
   return Object.defineProperty(admission as RateLimitResult, "resetMs", { value: resetMs });
 }
 

@@ -17,8 +17,8 @@ type ReadRange = {
 };
 
 /**
- * @internal The maximum number of conditions that every feature level accepts. It is one below the
- * store's limit because the enclosing "and" also counts.
+ * @internal The maximum number of conditions that a transaction can have at any feature level. It
+ * is one below the store's limit, because the "and" that combines the conditions also counts.
  */
 export const conditionsMax = firstLevelLimits.compareNodesMax - 1;
 
@@ -26,14 +26,14 @@ export const conditionsMax = firstLevelLimits.compareNodesMax - 1;
 const parallelReadsMax = 100;
 
 /**
- * @internal Returns whether the key may have been altered by decoding because it is not valid
- * UTF-8.
+ * @internal Returns whether the entry's key may differ from the stored key. That happens if the
+ * stored key is not valid UTF-8, because decoding replaces the invalid bytes.
  */
 export const isInexact = ({ key }: Entry): boolean => key.includes("\ufffd");
 
 /**
- * @internal Returns a range in which the key, if it exists, comes first. Transactions read single
- * keys with `list` because, unlike `get`, it reports the store's revision.
+ * @internal Returns a range that starts at the given key, for reading that key with `list`.
+ * Transactions use `list` instead of `get`, because only `list` reports the store's revision.
  */
 export const rangeOfKey = (key: string): Range =>
   key.length < 250 ? { from: key, to: `${key}\0` } : { prefix: key };
@@ -68,8 +68,8 @@ export class ReadSet {
   }
 
   /**
-   * Records a range read. If the list was cut off by its limit, only the part up to its last key
-   * counts as read.
+   * Records a range read. If the result was truncated by its limit, the range only counts as read
+   * up to the last returned key.
    */
   addRange({ prefix = "", from = "", to }: Range, stored: Listed): void {
     const entries = [...stored];
@@ -81,11 +81,11 @@ export class ReadSet {
   }
 
   /**
-   * Returns conditions that hold only if nothing that was read has changed.
+   * Returns conditions that hold only if none of the keys and ranges that were read have changed.
    *
-   * A range is unchanged if no key in it is newer than the read and no key has been deleted.
-   * Deletions are detected with one condition per key or, if there are too many keys, by counting
-   * them. Only the count requires feature level 2.
+   * A range is unchanged if none of its keys was written or deleted after the read. Deletions are
+   * detected with one condition per key. If there are too many keys for that, a single condition
+   * checks the number of keys instead, which requires feature level 2.
    */
   conditions(): TxnCondition[] {
     const conditions: TxnCondition[] = [

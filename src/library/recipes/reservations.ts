@@ -1,8 +1,8 @@
 /**
  * Reservations keep slow transactions from being starved by other processes. A transaction that
- * keeps losing to faster ones reserves the keys that it reads, and other transactions only commit
- * if the keys that they write are not reserved. Like latches, reservations only affect who goes
- * first: losing one costs a conflict, but never correctness.
+ * keeps conflicting with faster ones reserves the keys that it reads. Other transactions then
+ * cannot commit writes to those keys. Reservations only affect which transaction goes first, so
+ * losing a reservation can cause a conflict but never a wrong result.
  *
  * A reservation is stored as the only entry of a lock, so access rights, backups and lock listings
  * treat it as a lock. A "folder" here is a key prefix that ends in "/".
@@ -19,7 +19,7 @@ import { type Host, sleep } from "./host.ts";
 
 /**
  * The maximum number of keys that are reserved or checked individually. A transaction with more
- * keys uses only their folders.
+ * keys reserves or checks their folders (key prefixes that end in "/") instead.
  */
 const keysMax = 32;
 const foldersMax = 64;
@@ -29,8 +29,8 @@ const foldersMax = 64;
  */
 const nameLengthMax = 300;
 /**
- * The maximum TTL of a reservation, and thus the longest that a dead process can block others. A
- * transaction that takes longer than this reserves nothing.
+ * The maximum TTL of a reservation, and thus the longest time that a dead process can block other
+ * processes. A transaction that takes longer than this does not use reservations.
  */
 const ttlMsMax = 60_000;
 
@@ -49,8 +49,8 @@ const reservable = (name: string, kind: "/:transact" | ":transacts"): Reservable
 
 /**
  * Returns the client's writable prefixes, or an empty list if the caller's timeout expires first.
- * The underlying request is shared by all calls, so it uses the client's timeout rather than the
- * caller's.
+ * The timeout has to be applied here, because the underlying request is shared by all calls and
+ * uses the client's default timeout.
  */
 async function writablePrefixesWithin(
   host: Host,
@@ -62,8 +62,8 @@ async function writablePrefixesWithin(
 }
 
 /**
- * Returns the reservations for the folders of `inFolders`, followed by those for `keys`. Names that
- * the client is not allowed to write are omitted.
+ * Returns a reservation for each folder that contains one of the keys in `inFolders`, followed by a
+ * reservation for each key in `keys`. Folders and keys that the client may not write are omitted.
  */
 async function reservablesOf(
   host: Host,
@@ -90,8 +90,8 @@ export const reservablesOfWrites = (
 ): Promise<Reservable[]> => reservablesOf(host, { keys, inFolders: keys }, limits);
 
 /**
- * @internal Returns the keys and folders to reserve, given a transaction's reads. `keys` were read
- * individually, and `listed` are keys in ranges that it listed.
+ * @internal Returns the keys and folders to reserve, given a transaction's reads. `keys` are the
+ * keys that it read individually, and `listed` are keys from the ranges that it read.
  */
 export const reservablesOfReads = (
   host: Host,
@@ -171,8 +171,8 @@ export async function reserve(
   for (;;) {
     const options = patience.options();
     const result = await host.root.txn(all, options).catch((error: unknown) => {
-      // Continue without a reservation if the store is full or at feature level 1. If the cluster
-      // is unreachable, the next read reports that.
+      // Continue without a reservation, for example if the store is full or at feature level 1. If
+      // the cluster is unreachable, the next read fails and reports the problem.
       if (error instanceof BoatError) return null;
       throw error;
     });

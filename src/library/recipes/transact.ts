@@ -1,6 +1,6 @@
 /**
  * Serializable transactions with optimistic concurrency control. `transact` runs a callback and
- * commits its writes if nothing that it read has changed (tx.ts). Otherwise it runs the callback
+ * commits its writes if the data that it read is unchanged (tx.ts). Otherwise it runs the callback
  * again.
  *
  * Within one client, conflicting transactions take turns using latches (latches.ts). Across
@@ -49,7 +49,9 @@ export type Conflict = {
 type Parts<T> = {
   readonly work: (tx: Tx) => T | Promise<T>;
   readonly commit: Commit;
-  /** Reads wait for this promise, so that they see the writes that it represents. */
+  /**
+   * A promise for earlier writes that the transaction must see. Its reads wait for this promise.
+   */
   readonly readsAfter?: Promise<unknown>;
   /**
    * The maximum number of steps that `commit` adds itself. If set, the transaction is committed and
@@ -64,13 +66,13 @@ type Parts<T> = {
 };
 
 /**
- * The minimum timeout for a request after a conflict. Otherwise the deadline could cut the request
- * short, and the error would blame an unresponsive cluster instead of the conflict.
+ * The minimum timeout for a request that follows a conflict. Otherwise the call's deadline could
+ * cut the request short, and the error would blame an unresponsive cluster instead of the conflict.
  */
 const requestMsMin = 500;
 /**
- * A transaction starts reserving its reads once it has lost `losses` commits to other processes,
- * and those attempts took at least `ms` in total.
+ * A transaction starts reserving the keys that it reads once `losses` of its commits have failed
+ * because of other processes, and those attempts took at least `ms` in total.
  */
 const reservesAfter = { losses: 2, ms: 100 };
 /**
@@ -81,13 +83,13 @@ const conflictWarningMs = 60_000;
 /** The time of each client's last conflict warning, keyed by the client's `closed` signal. */
 const conflictWarnings = new WeakMap<AbortSignal, number>();
 /**
- * How long a hung callback can keep other transactions waiting for its latch. Twice the client's
- * timeout is used instead if that is longer.
+ * The maximum time that a hung callback can hold its latch and so block the client's other
+ * transactions. If twice the client's timeout is longer, that value is used instead.
  */
 const latchMsMax = 10_000;
 /**
- * How long after the deadline a callback is abandoned. This lets a pending read fail first, with an
- * error that explains why the cluster is not responding.
+ * The grace period after the deadline before a callback is abandoned. It lets a pending read time
+ * out first, because the read's error explains why the cluster is not responding.
  */
 const graceMs = 20;
 
@@ -114,8 +116,8 @@ export async function transact<T>(
 
 /**
  * Adapts an error so that `settle` reports whether the transaction committed. A `txn` counts as
- * applied even if its conditions failed, but for `transact` that is a conflict in which nothing was
- * written.
+ * applied even if its conditions failed. For `transact`, however, failed conditions mean that
+ * nothing was written.
  */
 function commitError(error: BoatError): BoatError {
   const settle = async () => {
@@ -129,8 +131,9 @@ function commitError(error: BoatError): BoatError {
 }
 
 /**
- * @internal Runs `parts.work` until it commits. An error from `commit` is not retried, because if
- * its outcome is unknown, another attempt could apply the writes twice.
+ * @internal Runs the callback `parts.work` until the transaction commits. An error from `commit` is
+ * not retried. The commit may have succeeded anyway, and another attempt would then apply the
+ * writes twice.
  */
 export const runUntilCommitted = <T>(
   host: Host,
@@ -151,19 +154,19 @@ class Runs<T> {
    */
   #obstacle: string | null = null;
   /**
-   * The latches that an attempt must acquire after a conflict. It waits for them at its first read,
-   * because nothing that the callback does earlier can conflict.
+   * The names of the latches that an attempt must acquire after a conflict. The attempt only waits
+   * for the latches at its first read, because it cannot conflict before it has read anything.
    */
   #latchNames: ReadonlySet<string> = new Set();
   #latch: Latch | null = null;
   /**
-   * The number of commits lost to other processes, and the total and longest duration of those
-   * attempts, measured from their first read.
+   * Statistics on the attempts that failed because of conflicts with other processes: their number,
+   * and their total and longest duration. An attempt's duration is measured from its first read.
    */
   readonly #lost = { count: 0, ms: 0, longestMs: 0 };
   /**
-   * The candidates for a reservation: the keys read by the last lost attempt, and the conflicting
-   * keys in ranges that lost attempts listed.
+   * The keys to reserve if the conflicts continue. `keys` holds the keys that the last failed
+   * attempt read. `listed` holds the keys that caused conflicts in range reads.
    */
   readonly #contended = { keys: [] as string[], listed: [] as string[] };
   #release: (() => Promise<void>) | null = null;
@@ -194,8 +197,8 @@ class Runs<T> {
         await this.#report(conflict.key);
       }
     } catch (error) {
-      // If the cluster is not responding, release all waiting transactions together. Otherwise they
-      // would time out one after another.
+      // If the cluster is not responding, let all transactions that are waiting for this latch
+      // proceed together. Otherwise they would time out one after another.
       if (error instanceof TimeoutError && this.#options.timeoutMs === undefined)
         this.#latch?.end(true);
       throw error;
@@ -235,12 +238,12 @@ class Runs<T> {
 
   async #work(tx: Tx): Promise<T> {
     const { signal, timeoutMs } = this.#options;
-    // Start the callback in a later microtask, so that we are already listening if it aborts the
-    // signal.
+    // Start the callback in a later microtask, so that our abort listener is already in place if
+    // the callback aborts the signal.
     const running = Promise.resolve().then(() => {
       const result = this.#parts.work(tx);
-      // The callback keeps the latch from its previous attempt only if it starts reading
-      // synchronously.
+      // Keep the latch from the previous attempt only if the callback started a read synchronously.
+      // Otherwise release it.
       if (!tx.hasRead) this.#endLatch();
       return tx.jobs.after(result);
     });
@@ -277,8 +280,9 @@ class Runs<T> {
   }
 
   /**
-   * Commits and returns null, or returns the conflict. If another transaction of this client holds
-   * a latch that the commit needs, this reports a conflict without sending anything.
+   * Commits the transaction. Returns null on success, or the conflict on failure. If another
+   * transaction of this client holds a latch that the commit needs, this reports a conflict without
+   * sending anything.
    */
   async #commitLatched(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
     const { latches } = this.#host;
@@ -320,9 +324,13 @@ class Runs<T> {
       if (key !== null) return { key };
       conditions = [];
     }
-    // Respect other reservations, with two exceptions. A transaction that holds its own does not,
-    // because two holders could wait for each other. A recipe's commit without reads does not
-    // either, because it must stay unconditional to be batched.
+    // The commit normally waits for other transactions' reservations on the keys that it writes.
+    // There are two exceptions:
+    //
+    // - This transaction holds a reservation itself. Two holders could otherwise wait for each
+    //   other.
+    // - This is a job completion without reads. It must stay unconditional so that it can be
+    //   batched.
     const yields = this.#release === null && (reservedSteps === undefined || !reads.isEmpty);
     const awaited = yields ? await reservablesOfWrites(host, tx.writtenKeys(), this.#limits()) : [];
     awaited.splice(Math.max(0, conditionsMax - conditions.length));
@@ -338,7 +346,8 @@ class Runs<T> {
       if (isCommitted) return null;
       const lostMs = runMs + host.clock.now() - sentAt;
       this.#obstacle ??= describeConflict(null);
-      // Wait for any reservation to end, because another attempt would only lose again until then.
+      // If another transaction has reserved the keys, wait until its reservation ends. Any attempt
+      // before then would fail again.
       let [wasReserved, key] = await Promise.all([
         awaitReservations(host, awaited, this.#patience),
         reads.findChange(host, options),
@@ -378,8 +387,8 @@ class Runs<T> {
   }
 
   /**
-   * Warns periodically about a transaction that keeps conflicting. Without a deadline it retries
-   * until it commits, so it would otherwise hang silently.
+   * Warns periodically about a transaction that keeps conflicting. A transaction without a deadline
+   * retries until it commits, so without this warning it would hang silently.
    */
   #warnOfConflicts(cause: string): void {
     if (this.#conflicts < racesMax || Number.isFinite(this.#deadline)) return;

@@ -69,8 +69,9 @@ const comparedReadsMax = storeLimits.compareNodesMax - 1;
  */
 export class Tx {
   /**
-   * @internal Set if the attempt must be repeated, either because its read revision was compacted
-   * (`key` is null) or because that revision still contains the expired `key`.
+   * @internal Set if the attempt must be repeated because the revision that it reads from is
+   * outdated. `key` is an expired key that this revision still contains, or null if the revision
+   * has been compacted.
    */
   outdated: { readonly key: string | null } | null = null;
   /** @internal */
@@ -115,7 +116,8 @@ export class Tx {
     if (refusal !== null) return refusal;
     const write = this.#writes.get(key);
     if (!this.#pending.isCrowded) return this.#get(key, write);
-    // Defer the read, because a closure needs far less memory than a read in progress.
+    // Many reads are already pending, so defer this one. A deferred read needs far less memory than
+    // a read in progress.
     return nextMicrotask.then(() => this.#pending.refusal ?? this.#get(key, write));
   }
 
@@ -135,8 +137,9 @@ export class Tx {
   }
 
   /**
-   * Returns the entries in a range, or only the first `limit` of them. If a key among them is
-   * added, changed or deleted before the commit, the transaction has a conflict and runs again.
+   * Returns the entries in a range, or only the first `limit` of them. If a key in the returned
+   * part of the range is added, changed or deleted before the commit, the transaction has a
+   * conflict and runs again.
    */
   list(range: Range = {}, options: { readonly limit?: number } = {}): Promise<Entry[]> {
     const read = { call: "list", keys: [range?.prefix, range?.from, range?.to] } as const;
@@ -228,8 +231,8 @@ export class Tx {
    * and runs again. Requires feature level 3.
    */
   cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
-    // This method is deliberately not async. If the caller does not await the result, its error
-    // then fails the transaction instead of crashing the process as an unhandled rejection.
+    // This method is deliberately not async. That way, if the caller does not await the result, an
+    // error fails the transaction instead of crashing the process as an unhandled rejection.
     try {
       this.#checkRuns("cancel");
       return this.#pending.refusal ?? this.jobs.cancel(queue, id);
@@ -281,8 +284,9 @@ export class Tx {
   }
 
   /**
-   * @internal Rethrows the error of a failed commit. The store identifies a rejected increment only
-   * by its position, so this first tries to find the key and throw an error that names it.
+   * @internal Rethrows the error of a failed commit. If an increment was rejected, the store
+   * reports only the step's position, so this tries to find the increment's key and name it in the
+   * error.
    */
   async explainRefusal(error: unknown, options: () => CallOptions): Promise<never> {
     if (!(error instanceof BoatError && incrementErrors.some((code) => code === error.code)))
@@ -301,8 +305,8 @@ export class Tx {
   }
 
   /**
-   * @internal Returns the latch names for the keys and ranges that were read. With "written", it
-   * returns only those that this transaction also writes.
+   * @internal Returns the latch names for the keys and ranges that were read. If `which` is
+   * "written", only the names that this transaction also writes are returned.
    */
   readNames(which: "all" | "written"): string[] {
     const { prefix } = this.#host;
@@ -327,8 +331,9 @@ export class Tx {
   }
 
   /**
-   * Counts new writes toward the transaction's size limits, and throws if they exceed one. The
-   * commit would reject them too, but only after the callback had filled memory with them.
+   * Counts new writes toward the transaction's size limits, and throws if a limit is exceeded. The
+   * commit would also reject an oversized transaction, but by then the buffered writes could have
+   * used up all memory.
    */
   #grow({ steps, bytes }: Readonly<Record<"steps" | "bytes", number>>, call: string): void {
     const { txnOperationsMax, requestBytesMax } = storeLimits;

@@ -21,7 +21,7 @@ const printedMax = 1000;
 
 /**
  * @internal Emits a warning only the first time that its text occurs. Use it for programming
- * mistakes that every call would repeat.
+ * mistakes, which would otherwise trigger the same warning on every call.
  */
 export function warnOnce(code: string, text: string): void {
   if (printed.has(text) || printed.size >= printedMax) return;

@@ -66,7 +66,7 @@ export type QueueSpace = ReturnType<typeof explainUsage> & {
 };
 
 /**
- * @internal Returns the space usage of the largest queue whose keys start with `prefix`. Returns
+ * @internal Returns the space usage of the largest queue under the key prefix `prefix`. Returns
  * null if there is no such queue or the node's release is too old.
  */
 export async function readLargestQueue(root: KeyCalls, prefix: string): Promise<QueueSpace | null> {
@@ -116,7 +116,8 @@ export async function explainFullStore(
 export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<string> {
   return (
     readLargestQueue(root, queuesPrefix)
-      // A named key may only be allowed to read its own queue, so fall back to that.
+      // The client's credential may only allow it to read its own queue. If reading all queues
+      // fails, fall back to that queue.
       .catch(() => readLargestQueue(root, keys.all))
       .then(describeSpace, () => "")
   );

@@ -37,8 +37,8 @@ export type { QueueLimits };
 export type BlockedBy = "pause" | "rate" | "running" | "no-worker";
 
 /**
- * How long no job must have started before a queue is reported as "no-worker". A live worker would
- * start an eligible job within one round trip.
+ * A queue is reported as "no-worker" only after it has gone this long without starting a job. A
+ * live worker would start an eligible job within one round trip.
  */
 const idleMsMin = 1000;
 const windowsMax = 20;
@@ -70,8 +70,8 @@ export async function setLimits(
   checkOptions(options, callOptions, "setLimits");
   const change =
     Object.keys(value).length === 0 ? { delete: keys.limits } : { put: keys.limits, value };
-  // When setting a rate, make workers requeue their prefetched jobs. The rate has not counted those
-  // jobs, so starting them could exceed it.
+  // When a rate limit is set, make workers requeue their prefetched jobs. Those jobs were not
+  // counted against the limit, so starting them could exceed it.
   const signal = value.rate === undefined ? [] : [signalStep(keys, { isPaused: true })];
   const guard = value.waitingPerGroup === undefined ? needsLevel4(keys) : needsLevel5(keys);
   await root.txn(
@@ -90,22 +90,24 @@ export async function readLimits(
   return decodeLimits((await root.get(keys.limits, options))?.bytes);
 }
 
-/** The state that `summary` has already read for an unpaused queue with waiting jobs. */
+/**
+ * The data that `summary` has already read about a queue that has waiting jobs and is not paused.
+ */
 type WaitingQueue = {
   readonly keys: QueueKeys;
   readonly limits: QueueLimits;
   readonly running: number;
   readonly now: QueueTime;
   /**
-   * The node's report on the queue's groups, or null if the node runs an earlier release that
-   * stores the group index in keys.
+   * The node's report on the queue's groups. Null if the node runs an earlier release, which stores
+   * the group index in keys.
    */
   readonly groups: GroupsReply | null;
 };
 
 /**
- * @internal Returns why no waiting job can start, or undefined if one can. It only reads, so it
- * works without write access.
+ * @internal Returns the reason why the waiting jobs are blocked, or undefined if a job can start.
+ * This only reads from the store, so it works without write access.
  */
 export async function findBlocker(
   root: KeyCalls,
@@ -132,8 +134,9 @@ export async function findBlocker(
   if (isRateReached) return "rate";
   // Every job start writes the clock key, so that key holds the time of the last start.
   const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
-  // If no job is running or eligible, a worker would not help: a scheduled job in backoff must be
-  // holding its group's slot.
+  // Report "no-worker" only if a worker would have something to do. If no job is running and none
+  // is eligible to start, the cause is different: a scheduled job is waiting for its retry and
+  // still holds its group's slot.
   if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
   const isFull = running >= (limits.running ?? Number.POSITIVE_INFINITY);
   return isFull || !hasFreeJob ? "running" : undefined;

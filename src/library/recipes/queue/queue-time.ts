@@ -1,28 +1,29 @@
 /**
- * Determines which of a queue's keys are due. From feature level 3, one queue can hold due times on
- * two scales, cluster time and real time (store/schedule.ts).
+ * Determines which of a queue's keys are due. From feature level 3, the due times in one queue can
+ * use two different clocks: cluster time, which pauses while there is no leader, and real time,
+ * which includes downtime (store/schedule.ts).
  */
 import { realTimeMin } from "../../../store/operations/time.ts";
 import { formatDue, rankedLater, rankedReady } from "../../../store/operations/timed-command.ts";
 import type { QueueKeys } from "./jobs.ts";
 
 /**
- * @internal The same instant on three clocks: the queue's clock key, the store's real time, and
- * wall-clock time.
+ * @internal The same instant on three clocks: the queue's clock key, the store's real-time clock,
+ * and the wall clock.
  */
 export type QueueTime = Readonly<Record<"cluster" | "realTime" | "unixMs", number>>;
 
 /**
- * @internal Returns the milliseconds until a due time on either scale. The result is negative if
- * that time has passed.
+ * @internal Returns the milliseconds until a due time, which may be in cluster time or on the
+ * store's real-time clock. The result is negative if that time has passed.
  */
 export const msUntil = (due: number, now: QueueTime): number =>
   due - (due >= realTimeMin ? now.realTime : now.cluster);
 
 /**
  * @internal Returns the key ranges of a queue's queued jobs. `delayed` covers the jobs that are not
- * due yet, and the other ranges cover due jobs. The "unsorted" ranges hold ranked jobs that have
- * become due but that no worker has sorted by priority yet.
+ * due yet, and the other ranges cover due jobs. The "unsorted" ranges hold jobs with a priority
+ * that have just become due. They stay there until a worker sorts them by priority.
  */
 export function queuedRanges(keys: QueueKeys, now: QueueTime) {
   const { waiting: prefix, paused } = keys;

@@ -180,8 +180,8 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Calls that are pinned to a single store, so that a multi-step operation cannot continue after a
-   * restore replaces the store.
+   * The store calls for multi-step operations. They are tied to a single store, so that an
+   * operation fails instead of continuing if a restore replaces the store.
    */
   get #oneStore(): Host["root"] {
     return this.#host.inOneStore({}).root;
@@ -267,16 +267,16 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /**
    * Returns an overview of the queue: its job counts (including completed jobs), whether it is
-   * paused, its limits, how long the oldest job has been waiting, and why jobs are blocked, if they
-   * are.
+   * paused, its limits, and how long the oldest job has been waiting. If jobs are blocked, it also
+   * gives the reason.
    */
   summary(options: CallOptions = {}): Promise<QueueSummary> {
     return summarizeQueue(this.#host, this.#keys, options);
   }
 
   /**
-   * Returns the groups that have jobs or are paused, starting with those that have the most waiting
-   * and delayed jobs.
+   * Returns the groups that have jobs or are paused. Groups with the most waiting and delayed jobs
+   * come first.
    */
   groups(options: GroupListOptions = {}): Promise<GroupInfo[]> {
     return listGroups(this.#host.root, this.#keys, options);
@@ -316,11 +316,12 @@ export class Queue<Data = unknown, Result = unknown> {
 }
 
 /**
- * Returns whether a call looks like BullMQ's `add(name, data)`.
+ * Returns whether a call to `add` looks like BullMQ's `add(name, data)`, with a string followed by
+ * an object.
  *
- * The string is assumed to be real job data if the object contains one of this library's options,
- * or if its `id` equals the string. Any other `id` proves nothing, because job data often has such
- * a field.
+ * The call is treated as a correct `add(data, options)` if the object contains one of this
+ * library's options. The `id` option only counts if it equals the string, because job data often
+ * has an `id` field too.
  */
 function mayBeNameAndData(
   data: unknown,

@@ -80,8 +80,8 @@ export function checkTiming(
 }
 
 /**
- * The zones that users probably mean by an abbreviation that is ambiguous, or that `Intl` resolves
- * to an unexpected zone.
+ * Maps misleading time zone abbreviations to the zones that the user probably means. Each
+ * abbreviation is either ambiguous or resolved by `Intl` to an unexpected zone.
  */
 const meantZones: Readonly<Record<string, readonly string[]>> = {
   ACT: ["Australia/Sydney", "America/Rio_Branco"],
@@ -102,8 +102,8 @@ function warnOfAbbreviation(timeZone: string): void {
   const abbreviation = timeZone.toUpperCase();
   if (!Object.hasOwn(meantZones, abbreviation)) return;
   const resolved = new Intl.DateTimeFormat("en", { timeZone }).resolvedOptions().timeZone;
-  // Some runtimes treat EST and MST as zones of their own. The other abbreviations always resolve
-  // to a regional name.
+  // Some runtimes treat EST and MST as fixed-offset zones. The other abbreviations always resolve
+  // to a region name such as "America/Chicago".
   const taken = resolved.includes("/") ? resolved : `${resolved} without daylight saving time`;
   const names = meantZones[abbreviation]!.map(quote).join(" or ");
   const text = `repeat: \`timeZone\` ${quote(timeZone)} is ambiguous and is interpreted as ${taken}. Use the full zone name, such as ${names}`;
@@ -133,8 +133,8 @@ export function nextRun(
 }
 
 /**
- * @internal If clocks are set back by less than this, a schedule simply waits instead of rewinding,
- * so that no run is added twice.
+ * @internal The tolerance for clocks being set back. After a smaller adjustment, a schedule keeps
+ * its next run time instead of moving it earlier, so that no run is added twice.
  */
 export const setBackMsMax = 60_000;
 

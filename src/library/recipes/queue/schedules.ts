@@ -6,8 +6,9 @@
  * (worker/scheduler.ts). The same transaction advances the schedule, so each run produces only one
  * job.
  *
- * Advancing a schedule rewrites `repeat/NAME`, possibly faster than a distant client can read and
- * update it. `repeat` therefore falls back to reserving the schedule (reservations.ts).
+ * Workers rewrite `repeat/NAME` every time they advance the schedule. A client with high latency
+ * might never manage to read and update the key between two rewrites. After repeated conflicts,
+ * `repeat` therefore reserves the schedule (reservations.ts).
  */
 
 import { describeValue } from "../../../base/describe-value.ts";
@@ -92,7 +93,10 @@ export type Schedule<Data = unknown> = ScheduleTiming & {
   readonly group?: string;
   /** The schedule's `overlap` option. Absent if it is "allow". */
   readonly overlap?: Exclude<Overlap, "allow">;
-  /** The number of runs that were skipped because of `overlap`. Present only if `overlap` is. */
+  /**
+   * The number of runs that were skipped because of the `overlap` option. Absent if that option is
+   * "allow".
+   */
   readonly skipped?: number;
 };
 
@@ -123,23 +127,23 @@ type Definition = Pick<ScheduleRecord, "timing" | "rules" | "trace"> & {
 };
 
 /**
- * The number of lost races after which `repeat` reserves the schedule. Processes that start
- * together and create the same schedule lose only once, so they never need a reservation.
+ * The number of write conflicts after which `repeat` reserves the schedule. Processes that create
+ * the same schedule simultaneously conflict only once, so they never need a reservation.
  */
 const lossesBeforeReservation = 2;
 
 /** Returns the job ID for the run of a schedule at time `at`. */
 const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).toISOString()}`;
 /**
- * Returns the prefix for a schedule's trigger key. Schedules with a group use a separate prefix
- * that workers from earlier releases do not read, because those would add the job without its
+ * Returns the prefix for a schedule's trigger key. Schedules with a group use a separate prefix,
+ * which workers from earlier releases do not read. Such a worker would add the job without its
  * group.
  */
 const triggerPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
   groupOf(rules) === undefined ? keys.trigger : keys.groupedTrigger;
 /**
- * Returns the reservation for a schedule. Its key lies under the queue's prefix, so access rights
- * to the queue cover it.
+ * Returns the reservation for a schedule. Its key is under the queue's prefix, so any client with
+ * write access to the queue can create it.
  */
 const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
   key: keys.reserved + name,
@@ -279,8 +283,9 @@ async function writeSchedule(
     return { changed: false, nextAt: before.nextAt };
   const { unixMs: now } = await root.readTime(limits);
   const { lastAt, skipped } = before ?? {};
-  // Start a cron schedule from its last run. Otherwise, after clocks are set back slightly, it
-  // would repeat runs that already had a job.
+  // Compute a cron schedule's next run from its last run rather than from now. Otherwise, if the
+  // clocks were set back slightly, the schedule would repeat runs whose jobs have already been
+  // added.
   const last = timing.cron === undefined ? now : (lastAt ?? now);
   const chosen = keepsTiming ? before.nextAt : nextRun(timing, { last, now });
   const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
@@ -290,8 +295,8 @@ async function writeSchedule(
     if: [{ key, revision: entry?.revision ?? 0 }],
     do: [
       ...steps.with(-1, withTrace(keys, steps.at(-1)!, trace)),
-      // Release the reservation in the same commit as the signal, so that it is gone when the
-      // workers wake up.
+      // Release the reservation in the same commit that signals the workers, so that the
+      // reservation is gone by the time they wake up.
       { delete: reservableOf(keys, name).key },
       signalStep(keys, {}),
     ],
@@ -346,8 +351,8 @@ export async function removeSchedule(
 }
 
 /**
- * @internal Rewinds schedules that were advanced too far while the clocks were ahead. Returns
- * whether there were any.
+ * @internal Moves the next run of a schedule earlier if it was computed while the clocks were
+ * ahead. Checks all of the queue's schedules, and returns true if any needed this correction.
  */
 export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<boolean> {
   const entries = await root.list({ prefix: keys.repeat });
@@ -393,8 +398,8 @@ export async function runTrigger(
     succeeded || results[0] === null;
   if (before?.nextAt !== at) return isSettled(await commit([]));
   const { rewoundFrom, ...record } = before;
-  // The clocks were behind and have been corrected. The runs in between already had their jobs, so
-  // undo the rewind.
+  // The schedule was rewound because the clocks were set back, but they have since jumped forward
+  // again. Jobs were already added for the runs in between, so undo the rewind.
   if (rewoundFrom !== undefined && now > at + setBackMsMax) {
     const after = { ...record, nextAt: rewoundFrom };
     if (rewoundRun(after, now) === null)
@@ -427,16 +432,17 @@ export async function runTrigger(
     return isSettled(added);
   }
   if (added.succeeded || !isSettled(added)) return added.succeeded;
-  // The first transaction failed either because an earlier run is unfinished, or because another
-  // worker advanced the schedule. Record a skipped run. In the second case, this transaction fails
-  // too.
+  // The previous transaction failed either because an earlier run is unfinished or because another
+  // worker advanced the schedule. Record a skipped run. If another worker advanced the schedule,
+  // this transaction fails too and records nothing.
   const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
 }
 
 /**
- * Returns the conditions that enforce `overlap` when a scheduled job is added. An earlier job that
- * is delayed or running shows up as the holder of its group's slot.
+ * Returns the conditions that enforce `overlap` when a scheduled job is added. The schedule's jobs
+ * form a group with a single slot, and an earlier job occupies that slot while it is delayed or
+ * running.
  */
 function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
   if (job.overlap === undefined) return [];
@@ -468,8 +474,8 @@ async function warnOfPileUp(
   if (warned.has(name)) return;
   const { job } = await findJob(root, keys, previousId, {});
   if (job?.place !== "queued" && job?.place !== "running") return;
-  // Ignore a previous job that is very recent. After downtime, the job for a missed run can be
-  // added just before the next run is due.
+  // Do not warn if the previous job was added very recently. That is normal after downtime, when
+  // the job for a missed run can be added just before the next run is due.
   const ageMs = now - (job.record.addedAt ?? 0);
   if (ageMs < periodMs / 2 || warned.has(name)) return;
   warned.add(name);

@@ -30,7 +30,9 @@ export type TxJobOptions = JobOptions & {
   readonly onDuplicate?: (id: string) => void;
 };
 
-/** The part of a queue from `boat.queue(name)` that `tx.add` and `tx.cancel` need. */
+/**
+ * The subset of `Queue` that `tx.add` and `tx.cancel` need. Pass a queue from `boat.queue(name)`.
+ */
 export type QueueOf<Data> = { readonly name: string; add(data: Data): unknown };
 
 type Transaction = {
@@ -109,8 +111,9 @@ export class TxJobs {
       earlier?.then((found): Cancellation => (found === "ended" ? found : "absent")) ??
       this.#cancelStored({ kind: "cancel", keys, id, steps: [] });
     this.#cancelled.set(idKey, stored);
-    // Canceling an earlier `add` from this attempt only counts if the ID was free, since the `add`
-    // would otherwise have done nothing.
+    // If this attempt added the job itself, report a successful cancellation only if the ID was not
+    // in use before. With an ID already in use, the `add` would have been skipped as a duplicate,
+    // so it has no job to cancel.
     const result = stored.then(
       (found) => found === "cancelled" || (found === "absent" && added.length > 0),
     );

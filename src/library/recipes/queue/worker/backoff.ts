@@ -8,8 +8,8 @@ const backoffMsMax = 3_600_000;
 /** The backoff value that means "do not retry", as in BullMQ. */
 const noRetry = -1;
 /**
- * The delay before a `backoffMs` function is called again. It is long enough for a clock-based
- * result to change by at least 1.
+ * The delay before a `backoffMs` function that returned -1 is called again. It is long enough for a
+ * result that is computed from the clock to change.
  */
 const recheckMs = 2;
 /**
@@ -55,8 +55,8 @@ export async function chooseBackoffMs(
 async function changesWithTime(host: Host, ask: () => number): Promise<boolean> {
   const recheckAt = Date.now() + recheckMs;
   await host.wait(sleep(host, recheckMs, {}));
-  // Busy-wait on the system clock, which the function may read, because the sleep takes no real
-  // time in `testCluster`.
+  // In `testCluster`, the sleep is simulated and the system clock does not advance. The backoff
+  // function may read the system clock, so busy-wait until it has advanced too.
   for (let reads = 0; reads < clockReadsMax && Date.now() < recheckAt; reads++);
   try {
     const delayMs = ask();

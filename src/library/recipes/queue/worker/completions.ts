@@ -21,8 +21,9 @@ export type Change = Transaction<AnyTxnStep>;
 export const untilAnswered = { timeoutMs: Number.POSITIVE_INFINITY };
 
 /**
- * @internal Sends a change to a job, and resends it for as long as the outcome is unknown. That is
- * safe because every such change is conditional on the key that it deletes.
+ * @internal Sends a change to a job, and resends it for as long as the outcome is unknown.
+ * Resending is safe because each change requires the job's key to exist and also deletes that key,
+ * so it can only be applied once.
  */
 export async function sendChange(boat: KeyCalls, change: Change): Promise<AnyTxnResult> {
   for (;;) {
@@ -109,9 +110,9 @@ export class Completions {
   }
 
   /**
-   * Removes and returns the next batch of completions. A batch never writes a key twice, because a
-   * revision holds only one version of each key, so watches and the history would miss a write.
-   * Repeated increments are allowed, since they add up.
+   * Removes and returns the next batch of completions. A batch never writes the same key twice. A
+   * revision holds only one version of each key, so watches and the history would miss one of the
+   * writes. Repeated increments are allowed, since they add up.
    */
   #nextBatch(): Waiting[] {
     const keys = new Set<unknown>();

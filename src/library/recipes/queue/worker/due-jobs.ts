@@ -11,14 +11,15 @@ import type { QueueKeys } from "../jobs.ts";
 import type { JobReply } from "./job-source.ts";
 
 /**
- * The watch is closed after this many changes during which the queue never ran empty. A busy worker
- * does not need it, because every reply already says that more jobs are waiting.
+ * The number of watched changes after which the watch is closed, if the queue never ran empty in
+ * that time. A busy worker does not need the watch, because every reply already tells it that more
+ * jobs are waiting.
  */
 const watchedChangesMax = 200;
 
 /**
- * @internal The longest that a worker waits for a due time before it checks again. This is needed
- * because local timers do not follow adjustments to the cluster's clock.
+ * @internal The maximum time that a worker sleeps while waiting for a job to become due. It must
+ * check again periodically, because local timers do not follow adjustments to the cluster's clock.
  */
 export const waitMsMax = 2 * clockAgeMsMax;
 
@@ -35,7 +36,7 @@ export class DueJobs {
   dueAt = 0;
   readonly #host: Host;
   readonly #options: DueJobsOptions;
-  /** The store revision of the last `take`. */
+  /** The store revision of the last request for jobs (the `take` step). */
   #takenRevision = 0;
   /**
    * The latest revisions at which the watch saw a new job (`job`), and a change to the pause or
@@ -48,8 +49,8 @@ export class DueJobs {
    */
   #isRateReached = false;
   /**
-   * True if `wake` was called since the last reply. The next reply may predate that call, so it
-   * must not put the worker to sleep.
+   * True if `wake` was called since the last reply. The next reply may reflect the state before
+   * that call, so the worker must ask again instead of going to sleep.
    */
   #isWoken = false;
   #isWatching = false;
@@ -73,14 +74,18 @@ export class DueJobs {
 
   /**
    * Makes the worker ask for jobs even though no key has changed. This is needed when wall-clock
-   * time jumps, or when the worker can accept a suspect job again.
+   * time jumps, and when the worker can again accept a suspect job (one that may have crashed
+   * earlier workers).
    */
   wake(): void {
     this.#isWoken = true;
     this.#wake();
   }
 
-  /** True if the watch has seen a change since the last `take` that might let a job start. */
+  /**
+   * True if, since the last request for jobs, the watch has reported a change that might let a job
+   * start.
+   */
   get #hasNews(): boolean {
     const { job, control } = this.#seen;
     return Math.max(control, this.#isRateReached ? 0 : job) > this.#takenRevision;
@@ -102,7 +107,8 @@ export class DueJobs {
         await sleep(this.#host, retryMs, { signal });
       }
     }
-    // A new watch is started by the next `take` that leaves no due jobs behind.
+    // The watch has ended. A new watch is started once a request for jobs leaves no due jobs in the
+    // queue.
     this.#isWatching = false;
     this.#seen.job = 0;
     this.#seen.control = 0;

@@ -10,7 +10,10 @@ export class FullStore {
   count = 0;
   readonly #host: Host;
   readonly #stopping: AbortSignal;
-  /** The end of the chain of waiting commits. Only the first commit in the chain sends requests. */
+  /**
+   * The promise of the last commit that is waiting for space. Commits are retried one at a time, so
+   * only the first one in line sends requests.
+   */
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(host: Host, stopping: AbortSignal) {

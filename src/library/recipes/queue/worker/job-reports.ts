@@ -64,8 +64,8 @@ export class Reports {
   }
 
   /**
-   * Reports an error after which the job will be retried. Without `onError`, there is no warning,
-   * because the job record keeps the error.
+   * Reports an error after which the job will be retried. If `onError` is not set, no warning is
+   * emitted, because the error is stored in the job record.
    */
   onRetried(error: unknown, job: TakenJob): void {
     this.#report(error, { taken: job, isLastAttempt: false }, () => undefined);
@@ -89,7 +89,8 @@ export class Reports {
   }
 
   /**
-   * Reports that a job is rerun or held up for a reason that does not count as a failed attempt.
+   * Reports a problem that delays a job or makes it run again, but does not count as a failed
+   * attempt.
    */
   onSetback(error: Error & { readonly code: string }, job: TakenJob, consequence: string): void {
     this.#report(error, { taken: job, isLastAttempt: false }, () =>

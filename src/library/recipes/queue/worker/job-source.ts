@@ -18,8 +18,8 @@ export type JobRequest = {
   /** The worker's `limit` option. */
   readonly rate: JobLimit | undefined;
   /**
-   * Limits suspect jobs: the store returns at most `jobs` jobs whose leases have expired at least
-   * `crashes` times.
+   * The limit on jobs that are suspected of crashing workers. A job is a suspect if its lease has
+   * expired at least `crashes` times, and the store returns at most `jobs` suspects.
    */
   readonly suspects: { readonly crashes: number; readonly jobs: number };
 };
@@ -29,7 +29,10 @@ export type JobReply = Scheduled & { readonly revision: number };
 
 type TakeFields = Partial<Extract<TxnTimedStep, { readonly take: string }>>;
 
-/** @internal Claims jobs, all of which are allowed to start. Fails below feature level 5. */
+/**
+ * @internal Claims jobs. The store enforces all limits, so every returned job may start. Fails
+ * below feature level 5.
+ */
 export const takeJobs = (request: JobRequest): Promise<JobReply> =>
   sendLabelledTake(request, { withGroups: true, rate: request.rate, suspects: request.suspects });
 
@@ -41,8 +44,8 @@ export async function sendLabelledTake(request: JobRequest, fields: TakeFields):
   const holder = host.holder.replace(/[^ -~]/g, "?");
   const label = `${Math.floor(host.unixMs()).toString(36)}~${holder}`.slice(0, labelBytesMax);
   const ranked = { ...fields, ranked: keys.ranked };
-  // If the store is full, retry without a label or a new clock key, so that the step does not make
-  // the store grow.
+  // If the store is full, retry with a step that needs no extra space. It omits the label and does
+  // not create a clock key.
   return (
     (await unlessFull(sendTake(request, { ...ranked, label }))) ??
     (await sendTake(request, { ...ranked, label: "", time: "cluster" }))

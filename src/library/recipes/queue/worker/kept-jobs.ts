@@ -1,6 +1,6 @@
 /**
- * Builds what is retained of a completed job: its record under `id/ID`, and a timer key that says
- * when to delete that record.
+ * Builds the data that is kept after a job completes: the job's record under `id/ID`, and a timer
+ * key that says when to delete that record.
  */
 import { type JsonLimit, toJson } from "../../../json-value.ts";
 import { markAbsolute } from "../../../namespace.ts";
@@ -65,15 +65,15 @@ function resultField(result: unknown): string {
 }
 
 /**
- * @internal Encodes a minimal completed record for use in a full store. It is smaller than the job
- * that it replaces.
+ * @internal Encodes a minimal record of a completed job, for use when the store is full. The record
+ * is smaller than the job that it replaces.
  */
 export const encodeBare = ({ id, failures }: JobRecord): Uint8Array =>
   encoder.encode(JSON.stringify({ id, failures, expiries: 0, lostResult: "the store was full" }));
 
 /**
- * @internal Returns the steps that retain a completed job. If `value` is null, only the ID is kept,
- * and only if the producer asked for that.
+ * @internal Returns the steps that retain a completed job. If `value` is null, the job's record is
+ * not kept. Its ID is then still kept for `keepIdMs`, if the producer requested that.
  */
 export function keepSteps(
   keys: QueueKeys,
@@ -94,8 +94,8 @@ export function keepSteps(
 }
 
 /**
- * @internal Merges the steps of several completions into one list, in which they share a single key
- * under `recent/`. `at` holds the index of each completion's first step.
+ * @internal Merges the steps of several job completions into one list of steps. The completed jobs
+ * share a single key under `recent/`. `at` holds the index of each completion's first step.
  */
 export function joinCompletions(
   keys: QueueKeys,

@@ -1,7 +1,7 @@
 /**
  * Remembers jobs whose lease expired because the worker's event loop was blocked. If the worker
- * claims such a job again, it uses a lease long enough to outlast the block. Otherwise workers
- * would keep taking the job from each other until it failed.
+ * claims such a job again, it uses a lease long enough to outlast the blocking. Otherwise the job
+ * would keep losing its lease and moving between workers until it failed.
  */
 import type { JobRecord } from "../jobs.ts";
 
@@ -19,8 +19,8 @@ export class LongLeases {
   }
 
   /**
-   * Records a longer lease for the job. It includes `ttlMs`, because the block may have lasted up
-   * to that much longer than the measured `blockedMs`.
+   * Records a longer lease duration for the job. `blockedMs` can underestimate how long the event
+   * loop was blocked by up to `ttlMs`, so the duration is based on their sum.
    */
   onBlocked(job: JobRecord, times: { readonly blockedMs: number; readonly ttlMs: number }): void {
     this.#ttlMs.set(nameOf(job), 2 * (times.blockedMs + times.ttlMs));

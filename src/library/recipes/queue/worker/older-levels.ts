@@ -22,7 +22,7 @@ import {
 import type { JobLimit } from "./work-options.ts";
 
 type Options = {
-  /** True if the previous request left jobs behind that could have started. */
+  /** True if more jobs were ready to start than the previous request claimed. */
   readonly hasBacklog: boolean;
   readonly onError: (error: unknown) => void;
 };
@@ -36,7 +36,8 @@ export async function takeAtAnyLevel(
   { hasBacklog, onError }: Options,
 ): Promise<JobReply & { readonly admittedCount: number }> {
   const { host, count, rate } = request;
-  // When there is no backlog, try the newer requests again in case the cluster has been upgraded.
+  // When there is no backlog, also try the request types that were unsupported before, in case the
+  // cluster has been upgraded.
   const using = (feature: Feature, take: () => Promise<JobReply>) =>
     host.supports(feature) || !hasBacklog ? ifSupported(take()) : null;
   const reply =
@@ -58,14 +59,14 @@ export async function takeAtAnyLevel(
         });
   if (admittedCount < jobs)
     return { ...taken, admittedCount, blockedBy: "rate", nextMs: Math.max(1, retryAfterMs) };
-  // Never wait indefinitely, because this older step cannot see the newer kinds of jobs that may
-  // appear as soon as the feature level rises.
+  // Always ask again eventually. If the feature level is raised, producers can add new kinds of
+  // jobs that this older step does not report.
   return { ...taken, admittedCount, nextMs: taken.nextMs ?? waitMsMax };
 }
 
 /**
  * Counts up to `jobs` job starts against the worker's rate limit, and returns how many were
- * admitted. If some were not, `retryAfterMs` is the time until the next one can be.
+ * admitted. If not all were admitted, `retryAfterMs` is the time until the next job may start.
  */
 async function admitJobs(
   { host, keys }: JobRequest,
@@ -89,8 +90,9 @@ async function admitJobs(
 export const announcesResults = (host: Host): boolean => host.supports("time-of-day");
 
 /**
- * @internal Calls `take` with an empty label, which makes the step preserve the labels already in
- * its keys. At feature level 2, which has no labels, it passes no label.
+ * @internal Calls the `take` callback with an empty label, which tells the store to preserve the
+ * keys' existing labels (start time and worker name). Feature level 2 has no labels, so there the
+ * callback is called without a label.
  */
 export async function keepingLabels<Result>(
   host: Host,

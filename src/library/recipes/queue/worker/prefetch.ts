@@ -1,14 +1,14 @@
 /**
- * Decides how many jobs a worker prefetches. It aims for as many as the worker can run during one
- * request, so that short jobs do not each wait for a round trip.
+ * Decides how many jobs a worker prefetches. The goal is the number of jobs that the worker can run
+ * during one round trip to the cluster, so that short jobs do not each wait for a request.
  *
- * If jobs take longer than a request, the worker prefetches a single job, or none if that job would
- * not start in time.
+ * If a job takes longer than a round trip, the worker prefetches only one job. If jobs take so long
+ * that a prefetched job would not start in time, it prefetches none.
  */
 
 /**
- * The cap on the measured request time. A slower request more likely reflects a failover than
- * network latency.
+ * The maximum request duration that is used to compute the prefetch count. A slower request was
+ * more likely delayed by a failover than by network latency.
  */
 const requestMsMax = 20;
 
@@ -39,8 +39,9 @@ export class Prefetch {
   }
 
   /**
-   * Adjusts the prefetch count after a `take`. `unsent` is the number of completions queued behind
-   * earlier ones. If they are piling up, the count is halved, because more jobs would not help.
+   * Adjusts the prefetch count after a request for jobs. `unsent` is the number of job completions
+   * that are still waiting to be sent. If they are piling up, the prefetch count is halved, because
+   * claiming more jobs would not increase throughput.
    */
   onTaken({ requestMs, unsent }: { readonly requestMs: number; readonly unsent: number }): void {
     if (this.#jobMs === null) return;

@@ -1,7 +1,7 @@
 /**
- * Keeps rate limits in step with the actual number of handler calls. The store counts a job when a
- * worker claims it. The worker therefore refunds jobs whose handler it never calls, and counts each
- * extra call that follows a conflict.
+ * Keeps rate limits in step with the actual number of handler calls. The store counts a job once,
+ * when a worker claims it. The worker therefore refunds the job if it never calls the handler, and
+ * counts the job again each time a conflict makes the handler rerun.
  */
 import { limitKey, rateKey } from "../../../../store/operations/queue-keys.ts";
 import type { Admission } from "../../../transaction.ts";
@@ -19,7 +19,8 @@ export class Rates {
   readonly #keys: QueueKeys;
   readonly #workerLimit: JobLimit | undefined;
   /**
-   * The refund batch that is still accepting jobs, with the time at which each job was requested.
+   * The next batch of refunds, which has not been sent yet. `requestedAt` holds the time at which
+   * each job was requested.
    */
   #next: { readonly requestedAt: number[]; readonly done: Promise<void> } | null = null;
 
@@ -60,8 +61,8 @@ export class Rates {
     });
     const now = this.#host.clock.now();
     const steps = windows.flatMap((window) => {
-      // Skip jobs that have already aged out of the window, because their refund would be deducted
-      // from later starts.
+      // Skip jobs that have already aged out of the rate limit window. Refunding them would wrongly
+      // remove newer job starts from the count.
       const { length } = requestedAt.filter((at) => now - at < window.windowMs);
       return length === 0
         ? []

@@ -64,8 +64,8 @@ export type Runner = {
 };
 
 /**
- * @internal Tells the worker that the handler will not run again, because the job is being
- * committed or is waiting for space in the store.
+ * @internal Tells the worker that the handler will not run again. The job's completion is either
+ * being committed or waiting for space in the store.
  */
 export type OnHandled = (waitsForRoom: boolean) => void;
 
@@ -98,8 +98,8 @@ export class JobRun {
   /** The tracing message for this run, or null if the run is not traced. */
   #message: JobMessage | null = null;
   /**
-   * True once the handler has accessed `signal`. Only then could an abort have made it return
-   * early.
+   * True once the handler has accessed `signal`. A handler that never accessed the signal cannot
+   * have returned early because of an abort.
    */
   #hasSignal = false;
 
@@ -219,7 +219,8 @@ export class JobRun {
     if (taken.isCut) return await taken.giveBack().then(() => true);
     const isWhole = !(this.#hasSignal && taken.signal.aborted);
     taken.abortIfLate();
-    // If the handler adds a job with its own id, the new job takes over the id.
+    // If the handler adds a job with the same ID as the running job, the new job takes over that
+    // ID.
     const isAddedAgain = steps.some(
       (step) => "unique" in step && step.unique === keys.id + record.id,
     );
@@ -253,8 +254,9 @@ export class JobRun {
       storedBytes: taken.original.bytes.length,
     };
     const value = encodeCompleted(record, kept);
-    // After the event loop was blocked, send the completion immediately instead of batching it.
-    // Otherwise this worker could claim the same job again.
+    // If the lease expired while the event loop was blocked, send the completion immediately
+    // instead of batching it. Otherwise this worker could claim the same job again before the
+    // completion is committed.
     const isShared = conditions.length === 0 && taken.blockError === null;
     let outcome = await complete(value, isShared ? shared : alone).catch(async (error: unknown) => {
       if (!isFullError(error)) throw error;

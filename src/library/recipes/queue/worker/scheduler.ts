@@ -26,8 +26,9 @@ export class Scheduler {
   /** The local clock time of the next check. */
   #dueAt = 0;
   /**
-   * The store's real time minus its wall-clock time, as of the last check that found no schedule to
-   * rewind. Setting clocks back increases this offset.
+   * The offset between the store's real-time clock and its wall clock, as of the last check that
+   * found no schedule to correct. The real-time clock never goes backward, so the offset grows when
+   * the wall clock is set back.
    */
   #checkedOffsetMs: number | null = null;
 
@@ -78,8 +79,8 @@ export class Scheduler {
     const outcomes = await Promise.allSettled(
       triggers.map(async (trigger) => {
         if (waitMsOf(trigger) > 0) return waitMsOf(trigger);
-        // If the schedule is reserved, poll again later. The reservation's holder signals us when
-        // it commits, but it might die first.
+        // If the schedule is reserved, poll again later. The process that holds the reservation
+        // normally signals the workers when it commits, but it might die before then.
         return (await runTrigger(root, keys, { key: trigger.key, now })) ? 0 : retryMs;
       }),
     );

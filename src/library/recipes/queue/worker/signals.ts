@@ -17,8 +17,9 @@ type SignalsOptions = {
 };
 
 /**
- * @internal Delivers the queue's signals until `signal` is aborted. Signals can be missed, which is
- * safe: the store still rejects a canceled job's writes, and the next lease renewal aborts the job.
+ * @internal Delivers the queue's signals (such as cancellations) until the abort signal `signal`
+ * fires. Missing a cancellation is safe: the store still rejects the canceled job's writes, and the
+ * next lease renewal aborts the job.
  */
 export async function followSignals(
   host: Host,
@@ -40,8 +41,8 @@ export async function followSignals(
       for await (const change of watch)
         if (change.type === "put") onSignal(parseSignal(change), change.revision);
     } catch {
-      // Ignore the error. If the cluster is unavailable, the worker's requests for jobs report
-      // that.
+      // Ignore the error. If the cluster is unavailable, the worker's requests for jobs fail too
+      // and report the problem.
     }
     await sleep(host, retryMs, { signal });
   }

@@ -1,6 +1,7 @@
 /**
- * A job that a worker has claimed. It is stored in one key under `running/`, whose due time is the
- * end of the job's lease. Renewing the lease replaces that key with a later one.
+ * A job that a worker has claimed. The job is stored in one key under `running/`, and the key's
+ * name contains the time at which the job's lease expires. Renewing the lease moves the job to a
+ * new key with a later time.
  *
  * Every change to the job deletes its current key, on condition that the key still exists. This
  * guarantees that the job is completed only once, by only one worker.
@@ -36,16 +37,17 @@ import type { LongLeases } from "./long-leases.ts";
 const progressLimit: JsonLimit = { lengthMax: 10_000, rule: "at most 10000 characters of JSON" };
 const lateText = "its lease was not renewed in time";
 /**
- * If a timer fires late by at least this fraction of the lease, the event loop is considered to
- * have been blocked.
+ * If a timer fires late by at least this fraction of the lease duration, the event loop is
+ * considered to have been blocked.
  */
 const blockedFractionMin = 1 / 10;
 
 type Send = (change: Change) => Promise<AnyTxnResult>;
 
 /**
- * The outcome of a change: the results of its steps, "conflict" if one of the extra conditions
- * failed, or "left" if the job was canceled or may belong to another worker.
+ * The outcome of a change to a job. On success, it is the results of the steps. It is "conflict" if
+ * one of the caller's conditions failed, and "left" if the job was canceled or may belong to
+ * another worker.
  */
 type Outcome = "left" | "conflict" | AnyTxnResult["results"];
 
@@ -61,7 +63,8 @@ export class TakenJob {
   /** The job's record. Its `error` is set if the stored value is not a valid job. */
   record: JobRecord;
   /**
-   * The reason why this worker no longer owns the job or must give it up, or null if there is none.
+   * The reason why this worker has lost the job or must give it up. Null as long as neither has
+   * happened.
    */
   loss: "lost" | "cancelled" | null = null;
   /** True if the job was aborted because the worker is stopping. */
@@ -122,8 +125,8 @@ export class TakenJob {
   toJob({ isLastAttempt }: { readonly isLastAttempt: boolean }): Job {
     const { id, failures, group } = this.record;
     const job = { id, data: this.#copyOfData(), attempt: failures + 1 };
-    // `isLastAttempt` is non-enumerable because applications compare jobs with
-    // `{ id, data, attempt }`.
+    // `isLastAttempt` is non-enumerable, so that the job is still deeply equal to
+    // `{ id, data, attempt }`, which applications compare it with.
     return Object.defineProperty(group === undefined ? job : { ...job, group }, "isLastAttempt", {
       value: isLastAttempt,
     });
@@ -139,15 +142,16 @@ export class TakenJob {
    * Keeps renewing the lease for as long as this worker owns the job. `since` is the earliest time
    * at which the lease can have started.
    *
-   * If the lease is already half used or the job needs a longer one, this renews it immediately and
-   * returns that renewal's promise. Otherwise it returns null.
+   * If half of the lease has already elapsed, or the job needs a longer lease, the lease is renewed
+   * immediately. Returns the promise of that renewal, or null if no immediate renewal was needed.
    */
   hold(workerTtlMs: number, since: number, longLeases: LongLeases): Promise<void> | null {
     const now = this.#host.clock.now();
     const ttlMs = longLeases.ttlMsOf(this.record) ?? workerTtlMs;
     const renewsFirst = ttlMs !== workerTtlMs || now >= since + ttlMs / 2;
     this.#lease = { ttlMs, longLeases };
-    // Renew only once: if a request takes over half the lease, a loop would never start the job.
+    // Renew only once before the job starts. If we looped until the lease was fresh, requests that
+    // take more than half the lease duration would keep the job from ever starting.
     if (renewsFirst) return this.#renew(ttlMs).then(() => this.#renewLater(ttlMs, now));
     this.#renewLater(ttlMs, since);
     return null;
@@ -328,8 +332,8 @@ export class TakenJob {
     const retry = (next: JobRecord) =>
       this.#replace(() => enqueueAgain(this.#keys, next, { delayMs }));
     const errors = error && withError(record.errors, error);
-    // If the store is full and its reserve is unavailable, the record cannot grow, so retry without
-    // recording the error.
+    // If the store is full and its reserved space cannot be used, the record cannot grow. Requeue
+    // the job without recording the error in that case.
     if (errors === undefined || (await unlessFull(retry({ ...record, errors }))) === null)
       await retry(record);
   }

@@ -27,8 +27,8 @@ const idBatchMs = 1000;
 const momentsIntervalMs = 30_000;
 const waitMsMax = 3_600_000;
 /**
- * The approximate size limit for the completed jobs tracked under `recent/`. A worker checks it
- * each time it has added an eighth of this amount.
+ * The approximate limit on the total size of the completed jobs under `recent/`. A worker checks
+ * the limit each time it has added an eighth of this amount.
  */
 const recentBytesMax = 4 << 20;
 const trimmedNotesMax = 100;
@@ -41,7 +41,7 @@ type UpkeepOptions = {
   readonly signal: AbortSignal;
   readonly reports: Reports;
   /**
-   * Waits until the worker has renewed or completed any of its own jobs whose leases have run out.
+   * Waits until the worker has renewed or completed each of its own jobs whose lease has run out.
    */
   readonly awaitLateJobs: () => Promise<void>;
 };
@@ -74,8 +74,9 @@ export class Upkeep {
   }
 
   /**
-   * Schedules a check for expired leases. It is called after every `take`, even an empty one,
-   * because a new job wakes all idle workers and another worker may have claimed it.
+   * Schedules a check for expired leases. This is called after every request for jobs, even if the
+   * reply was empty. A new job wakes all idle workers, so an empty reply can mean that another
+   * worker has just claimed the job and holds a lease on it.
    */
   onTake(): void {
     this.#lookAfter(this.#options.ttlMs);
@@ -126,8 +127,8 @@ export class Upkeep {
   }
 
   /**
-   * Reschedules delayed jobs if the clocks have shifted. This needs no timer of its own: while jobs
-   * are delayed, the worker sends a `take` every minute, and each one triggers upkeep.
+   * Reschedules delayed jobs if the clocks have shifted. This needs no timer of its own. While jobs
+   * are delayed, the worker requests jobs every minute, and each request triggers upkeep.
    */
   async #followClock(): Promise<void> {
     const host = this.#host;
@@ -152,8 +153,9 @@ export class Upkeep {
   }
 
   /**
-   * Claims the due keys of running and completed jobs. Claiming gives them a new lease, so that
-   * other workers leave them alone.
+   * Claims the running jobs whose lease has expired and the completed jobs whose retention period
+   * has passed. Claiming gives their keys a new lease, so that other workers do not process them at
+   * the same time.
    */
   async #takeDue(): Promise<Scheduled[]> {
     const host = this.#host;
@@ -210,7 +212,7 @@ export class Upkeep {
 
   /**
    * Deletes the oldest jobs under `recent/` until the rest fit within `recentBytesMax`. The number
-   * that fit is estimated from the average size of the latest jobs.
+   * of jobs to keep is estimated from the average size of the latest jobs.
    */
   async #trimRecent(): Promise<void> {
     const { root } = this.#host;

@@ -1,6 +1,6 @@
 /**
- * Measures how long jobs waited before they started. A job's key records when it became due in the
- * store's real time, so the result does not depend on the producer's clock.
+ * Measures how long jobs waited before they started. A job's key records its due time on the
+ * store's clock, so the result does not depend on the producer's clock.
  */
 import { positionOfRunning, timeOfStamp } from "../../../../store/operations/queue-keys.ts";
 import { realTimeMin } from "../../../../store/operations/time.ts";
@@ -18,7 +18,10 @@ const offsetAgeMsMax = 1000;
 export class WaitingTimes {
   readonly #host: Host;
   readonly #keys: QueueKeys;
-  /** The store's real time minus this machine's wall-clock time, or null if the request failed. */
+  /**
+   * The offset of the store's real-time clock from this machine's wall clock, or null if reading
+   * the store's time failed.
+   */
   #offsetMs: Promise<number | null> = Promise.resolve(null);
   #readAt = Number.NEGATIVE_INFINITY;
 
@@ -34,8 +37,8 @@ export class WaitingTimes {
   async of({ original, record }: TakenJob): Promise<number> {
     const now = this.#host.unixMs();
     const due = timeOfStamp(positionOfRunning(this.#keys, original.key).stamp);
-    // Below feature level 3, or in a full store, the key does not hold a real time. Fall back to
-    // when the job was added.
+    // Below feature level 3, or in a full store, the key's due time is not on the store's real-time
+    // clock and cannot be converted. Fall back to the time when the job was added.
     const offsetMs = due >= realTimeMin ? await this.#offsetAt(now) : null;
     const dueAt = offsetMs === null ? (record.addedAt ?? now) : due - offsetMs;
     return Math.max(0, Math.round(now - dueAt));

@@ -43,14 +43,16 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    * for each later attempt, up to one hour. A function receives the number of the failed attempt
    * (starting at 1) and its error, and returns the delay. Default: 1000.
    *
-   * A delay of -1 fails the job without further attempts. If a function returns -1, it is called
-   * again shortly afterwards, to distinguish that from a computed deadline that has just passed.
+   * A delay of -1 fails the job without further attempts. An expression such as
+   * `retryAt - Date.now()` can also equal -1 by chance, so a function that returns -1 is called
+   * again shortly afterwards to confirm the result.
    */
   readonly backoffMs?: number | ((attempt: number, error: unknown) => number);
   /**
-   * A job fails once its worker has died or lost the lease this many times. The worker that finds
-   * the expired lease applies its own setting. With 1, a crash also fails every other job that the
-   * worker was running. Default: 10.
+   * The number of times that a job's worker may die or lose the lease before the job fails. If
+   * workers use different values, the value of the worker that finds the expired lease applies.
+   * With a value of 1, a crash fails every job that the worker was running, not just the job that
+   * caused it. Default: 10.
    */
   readonly maxCrashes?: number;
   /**
@@ -79,8 +81,8 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly prefetch?: number;
   /**
-   * Called with the job for every handler error and every conflict, and without a job for errors in
-   * the worker itself. The worker keeps running.
+   * Called for every handler error and every transaction conflict, with the affected job. Also
+   * called for errors in the worker itself, without a job. The worker keeps running.
    *
    * By default, errors are emitted as process warnings, except for handler errors after which the
    * job will be retried.
@@ -149,7 +151,8 @@ export function checkWorkOptions(options: WorkOptions): {
     const isValid = listener === undefined || typeof listener === "function";
     checkValue(listener, isValid, `\`${name}\` must be a function`, call);
   }
-  // A rate limit disables prefetching, because a prefetched job would be counted before it starts.
+  // A rate limit disables prefetching, because a prefetched job would count against the limit
+  // before it actually starts.
   const ahead = limit === undefined ? prefetch : 0;
   return {
     settings: {

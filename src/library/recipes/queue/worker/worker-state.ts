@@ -48,11 +48,14 @@ export type PendingTake = {
    */
   readonly signals: SeenSignal[];
   /**
-   * True if jobs were requeued while the request was pending. The jobs in the reply come later in
-   * the queue and must not overtake them.
+   * True if this worker requeued jobs while the request was pending. The jobs in the reply are
+   * behind the requeued jobs in queue order, so they must not start first.
    */
   isOutdated: boolean;
-  /** A handler has returned during the request, so its completion follows the request. */
+  /**
+   * True if a handler returned while the request was pending. The store sees that job's completion
+   * only after it has processed the request.
+   */
   hasHandledJob: boolean;
 };
 
@@ -70,8 +73,8 @@ export type WorkerState<Job extends JobFacts> = {
   /** The prefetched jobs, in queue order. */
   readonly line: Job[];
   /**
-   * The suspect job that the worker holds, if any. It holds only one at a time, so that a crash
-   * caused by one suspect does not count against another.
+   * The job in this worker that is suspected of crashing its workers, if any. A worker holds only
+   * one such job at a time, so that a crash caused by one suspect is not blamed on another.
    */
   suspect: Job | null;
 };

@@ -18,8 +18,9 @@ import {
 
 const takenJobsMax = 500;
 /**
- * The worker stops claiming jobs once this many are waiting for space in a full store. Below the
- * limit, jobs that write nothing can overtake them and free up space.
+ * The worker stops claiming jobs once this many of its jobs are waiting for space in a full store.
+ * Until then it keeps claiming, because jobs that write nothing can still complete, which frees up
+ * space.
  */
 const waitingForSpaceMax = 1000;
 
@@ -28,7 +29,10 @@ type Taken<Job> = {
   readonly jobs: readonly Job[];
   /** The number of jobs at the start of `jobs` that are allowed to start. */
   readonly admittedCount: number;
-  /** Whether the request has left jobs that may start now, or after this worker's completions. */
+  /**
+   * True if the queue still has jobs that can start, either now or as soon as this worker's
+   * completions are committed.
+   */
   readonly hasBacklog: boolean;
   /** True if the jobs were counted against a rate limit. */
   readonly hasRate?: boolean;
@@ -52,8 +56,8 @@ export type WorkerEvent<Job> =
   | { readonly kind: "stop" };
 
 /**
- * @internal An action for worker.ts to perform. When "run", "return" or "postpone" has finished, it
- * must report an "ended" event.
+ * @internal An action for worker.ts to perform. After finishing a "run", "return" or "postpone"
+ * action, worker.ts must report an "ended" event.
  */
 export type WorkerEffect<Job> =
   /** Start renewing the job's lease, and run its handler. */
@@ -61,7 +65,10 @@ export type WorkerEffect<Job> =
   | { readonly kind: "return"; readonly job: Job }
   /** Requeue the job with a short delay. */
   | { readonly kind: "postpone"; readonly job: Job }
-  /** Ask for jobs again, because the store may have withheld suspect jobs from this worker. */
+  /**
+   * Ask for jobs again. The store may have withheld jobs that are suspected of crashing workers,
+   * and this worker can now accept one.
+   */
   | { readonly kind: "ask-again" }
   | { readonly kind: "cancel"; readonly job: Job }
   /** Abort the job, and send no further requests for it. */
@@ -75,8 +82,9 @@ type Step<Job extends JobFacts> = {
 };
 
 /**
- * @internal Returns how many jobs to request now. The worker aims to hold `concurrency` jobs plus
- * the prefetch count, and allows the same number again to be waiting for their completions.
+ * @internal Returns how many jobs to request now. The worker aims to have
+ * `concurrency + prefetch.count` jobs running or prefetched. Including the jobs whose completion is
+ * still being committed, it holds at most twice that number.
  */
 export function jobsToTake(state: WorkerState<JobFacts>): number {
   const { counts, prefetch } = state;
@@ -93,15 +101,15 @@ export function jobsToTake(state: WorkerState<JobFacts>): number {
 }
 
 /**
- * @internal Whether the worker has finished all its handlers during the pending request. The store
- * has then answered without knowing of their completions.
+ * @internal Returns whether the worker's last running handler returned while the request for jobs
+ * was pending. If so, the store answered that request before it knew about the completion.
  */
 export const hasOutrunTake = (state: WorkerState<JobFacts>): boolean =>
   state.take?.hasHandledJob === true && busyCount(state) === 0;
 
 /**
- * @internal Returns the time at which the prefetched jobs are requeued if the first of them has
- * still not started.
+ * @internal Returns the deadline for starting the first prefetched job. If that job has not started
+ * by then, all prefetched jobs are requeued.
  */
 export function prefetchDeadline(state: WorkerState<JobFacts>): number {
   const first = state.line[0] && stateOf(state, state.line[0]);
@@ -156,8 +164,8 @@ function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Jo
       if (prefetchDeadline(state) <= now) returnPrefetched(current);
       break;
     case "store-replaced":
-      // If the new store also contains these jobs, they are requeued there when their leases
-      // expire.
+      // Abandon all jobs, because they were claimed in the old store. If the new store also
+      // contains them, they are requeued there when their leases expire.
       for (const job of state.jobs.keys()) effects.push({ kind: "abandon", job });
       returnPrefetched(current);
       break;
@@ -182,7 +190,8 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   for (const [at, job] of taken.jobs.entries()) {
     setJobState(state, job, { kind: "prefetched", arrivedAt: now });
     if (job.isSuspect && state.suspect !== null) {
-      // Only a store below feature level 5 returns a second suspect job.
+      // The worker holds only one suspect job (a job that may crash it) at a time, so postpone this
+      // one. This only happens below feature level 5, where the store does not enforce that limit.
       setJobState(state, job, { kind: "returning" });
       current.effects.push({ kind: "postpone", job });
       continue;
@@ -198,12 +207,14 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
     returnPrefetched(current, earlierCount + admittedCount);
   for (const seen of take.signals) obey(current, seen);
   startJobs(current);
-  // There are two reasons not to keep prefetched jobs. Jobs that a rate limit has counted must
-  // either start now or be requeued. And a job whose lease has expired before may crash this
-  // process, which must not count against jobs that never started.
+  // Requeue the prefetched jobs in two cases:
   //
-  // A prefetched suspect is kept, though. If it were requeued, it would have used up its group's
-  // turn and might never start.
+  // - They were counted against a rate limit, so they must not start any later than now.
+  // - The worker holds a job whose lease has expired before. That job may crash this process, and
+  //   the crash must not count against jobs that never started.
+  //
+  // The job that is suspected of crashing workers stays prefetched, though. Claiming it used up its
+  // group's turn in the round robin, so it might never start if it were requeued.
   const { suspect, line } = state;
   const isRisky = suspect !== null || line.some((job) => job.expiries > 0);
   if (taken.hasRate) returnPrefetched(current);

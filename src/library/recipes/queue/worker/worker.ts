@@ -45,18 +45,20 @@ import {
 
 const stopMsDefault = 10_000;
 /**
- * The number of lease expiries after which a job is suspected of crashing its worker. The threshold
- * is lower if the next crash would fail the job. A value of 1 would turn every job of a process
- * that died for an unrelated reason into a suspect.
+ * The number of lease expiries after which a job is suspected of crashing its worker. With a value
+ * of 1, a process that died for an unrelated reason would turn all of its jobs into suspects. A
+ * lower threshold is still used if `maxCrashes` is so low that the next crash would fail the job.
  */
 const suspectCrashes = 2;
 /**
- * How long a suspect job is delayed if it arrives while the worker already holds another suspect.
+ * The delay for postponing a job that is suspected of crashing workers, if the worker already holds
+ * another such job.
  */
 const postponedMs = 1000;
 /**
- * With fewer jobs, overlapping their handlers with the next request saves less than its separate
- * sync costs.
+ * The minimum number of claimed jobs for which the worker sends its next request before running
+ * their handlers. Sending the request early costs a separate disk sync, which outweighs the time
+ * saved for smaller batches.
  */
 const overlappedJobsMin = 32;
 
@@ -76,8 +78,8 @@ export class Worker {
   readonly #settings: Settings;
   readonly #state: WorkerState<HeldJob>;
   /**
-   * The dependencies for running jobs from the store that `#pin` identifies. Recreated when that
-   * store is replaced.
+   * The dependencies for running jobs. They are tied to the store that `#pin` identifies, and are
+   * recreated when that store is replaced.
    */
   #runner: Runner;
   #pin: StorePin = {};
@@ -148,8 +150,8 @@ export class Worker {
         { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
         { ...limits, timeoutMs: limits.timeoutMs ?? host.startTimeoutMs() },
       );
-    // Retry the probe if the store was replaced. An idle client's first write after a restore fails
-    // because its session no longer exists.
+    // Retry the probe if the store was replaced. After a restore, an idle client's first write
+    // always fails, because the client's session no longer exists.
     let isStoreReplaced = false;
     const stopListening = host.onStoreReplaced(() => (isStoreReplaced = true));
     const { revision } = await probe()
@@ -256,7 +258,8 @@ export class Worker {
     await host.wait(sleep(host, lastStepMs, { until: this.#stopped.promise }));
     const giveBack = (): Promise<unknown> =>
       Promise.allSettled(Array.from(jobs.keys(), ({ taken }) => taken.giveBack()));
-    // A `take` may still be in flight, so requeue its jobs as well once it returns.
+    // A request for jobs may still be in flight. Once it returns, requeue the jobs that it claimed
+    // as well.
     const until = Promise.all([giveBack(), this.#taking.then(giveBack)]);
     await host.wait(sleep(host, requestMs, { until }));
     for (const { taken } of jobs.keys()) taken.drop();
@@ -386,8 +389,9 @@ export class Worker {
     );
     const { entries, admittedCount } = reply;
     const hasRate = reply.rateRoom !== undefined;
-    // The worker's own completions are about to free the slots. Waiting for the store to announce
-    // that would cost a round trip, and a watch that reports every job that is taken.
+    // The store reported that all slots are in use, but this worker's own completions are about to
+    // free some. Ask again immediately. Waiting for the store to announce the free slots would cost
+    // an extra round trip, and would need a watch that reports every claimed job.
     const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
     const nextMs = freesSlots ? 0 : reply.nextMs;
     this.#hasBacklog = nextMs === 0;
@@ -406,12 +410,16 @@ export class Worker {
   }
 
   /**
-   * The client sends its requests at the end of a turn of the event loop. If the handlers ran
-   * first, the node would be idle while they run, and the worker while the node answers.
+   * Delays the start of the claimed jobs until the next request for jobs has been sent, so that the
+   * node processes that request while the handlers run.
+   *
+   * The client only sends requests at the end of an event loop iteration. If the handlers ran
+   * first, the node and the worker would take turns sitting idle.
    */
   #startAfterNextTake(): void {
     const { clock, wait } = this.#host;
-    // The next request does not exist yet, so its sending is deferred after the first callback.
+    // Defer twice. The next request has not been created yet, so the callback that sends it will be
+    // queued after our first deferred callback.
     const sent = wait(new Promise<void>((resolve) => clock.defer(() => clock.defer(resolve))));
     this.#lastStart = this.#lastStart.then(() => sent);
   }
