@@ -12,8 +12,8 @@ export type KeyInfo = {
   /** The key's ID, as 32 hex digits. */
   readonly id: string;
   /**
-   * The name given in the key file. It is not authenticated, and is only used to refer to a key
-   * that the cluster does not know.
+   * The key's name, as written in the key file. The name is not authenticated. It is only used to
+   * refer to the key when the cluster does not recognize the key's ID.
    */
   readonly name: string;
   /**
@@ -42,8 +42,8 @@ export const isRestricted = (caller: Caller): boolean =>
   caller.role === "named" || caller.onBehalfOf !== undefined;
 
 /**
- * The reason why access was denied. Each state machine defines its own kinds, and the replica only
- * understands those in `callerDenials` (protocol/requests.ts).
+ * The reason why access was denied. Each state machine defines its own kinds of denial. The replica
+ * understands only the kinds listed in `callerDenials` (protocol/requests.ts).
  */
 export type AnyDenial = { readonly kind: string };
 
@@ -80,16 +80,17 @@ export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> =
    * otherwise.
    */
   check(caller: Caller, unixMs: number): AnyDenial | null;
-  /** Returns whether the caller is allowed to see this key in the summary of a command. */
+  /** Returns whether `key` may be shown to the caller in the summary of a command. */
   mayShow(caller: Caller, unixMs: number, key: string): boolean;
   /**
-   * Returns whether the caller keeps the full permissions of its role key, even if it sets
-   * `onBehalfOf`.
+   * Returns whether the caller has the full permissions of its role key. This can be true even for
+   * a caller that sets `onBehalfOf`.
    */
   isUnrestricted(caller: Caller): boolean;
   /**
-   * Authorizes a command on the leader. Returns the bytes to append to the log, which include the
-   * author so that `apply` can check the permissions again. See `Proposal` for `decoded`.
+   * Authorizes a command on the leader and returns the bytes to append to the log. These bytes
+   * include the command's author, so that `apply` can check the permissions again. `decoded` is the
+   * value of `Proposal.decoded`.
    */
   admit(
     caller: Caller,

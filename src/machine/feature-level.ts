@@ -10,8 +10,8 @@
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
 
 /**
- * The level in effect before the first "level" entry. A server that does not announce a level
- * supports only this one.
+ * The level in effect before the first "level" entry. A server that does not announce a level is
+ * assumed to support only this level.
  */
 export const firstLevel: FeatureLevel = featureLevel(1);
 

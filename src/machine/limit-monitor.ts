@@ -1,6 +1,6 @@
 /**
- * Monitors a server's usage of the shared limits. When a limit is nearly reached, it finds the top
- * user and logs a single warning.
+ * Monitors a server's usage of the limits that all clients share. When a limit is nearly reached,
+ * the monitor finds its largest consumer (the *top user*) and logs a single warning.
  */
 import { addMs, distantPast, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import { type Sexp, tagged } from "../base/sexpr.ts";
@@ -22,10 +22,11 @@ const timing = {
    */
   measureMs: 1000,
   describeMs: 200,
-  /** Delay between the steps of a search for the top user. */
+  /** Delay between the steps of an incremental search for a limit's largest consumer. */
   searchMs: 50,
   /**
-   * How long the top user is cached, unless usage changes by more than `changeShare` of the limit.
+   * How long a limit's largest consumer is cached. The search is repeated sooner if usage changes
+   * by more than `changeShare` of the limit.
    */
   keepMs: 60_000,
 } as const;
@@ -46,7 +47,10 @@ export class LimitMonitor {
   #uses: readonly LimitUse[] = [];
   #measuredAt: Millis = distantPast;
   #isSearching = false;
-  /** The last completed search for the top user, for each limit that is nearly reached. */
+  /**
+   * For each limit that is nearly reached, the result of the last completed search for its largest
+   * consumer.
+   */
   readonly #searches = new Map<SharedLimit, Search>();
 
   constructor(options: LimitMonitorOptions) {
@@ -66,8 +70,8 @@ export class LimitMonitor {
   }
 
   /**
-   * Returns the `limits` field of the node's status. Top users are only included if `showsUsers` is
-   * set, because their names can reveal keys.
+   * Returns the `limits` field of the node's status. The largest consumers are included only if
+   * `showsUsers` is set, because their names can reveal keys in the store.
    */
   describe(now: Millis, { showsUsers }: { readonly showsUsers: boolean }): readonly Sexp[] {
     this.#measureIfOlder(now, timing.describeMs);

@@ -1,6 +1,6 @@
 /**
- * How much state a server has the capacity to hold. The members' capacity is replicated and becomes
- * the state machine's quota.
+ * The amount of state that a server can hold in memory and on disk. The leader combines the
+ * members' values into the state machine's quota, which is replicated.
  */
 
 export type Room = {
@@ -15,7 +15,8 @@ export type Room = {
 
 export type Capacity = Room & {
   /**
-   * Budget for data that the state machine keeps in addition to its state, such as old versions.
+   * Size limit for data that the state machine keeps in addition to its state, such as old
+   * versions.
    */
   readonly historyBytes: number;
 };
@@ -25,8 +26,8 @@ export const quotaBytesOf = ({ memoryBytes, diskBytes }: Room): number =>
   Math.min(memoryBytes, diskBytes);
 
 /**
- * Returns the largest state size that fits on the disks of a majority of the voters. If `rooms`
- * covers less than a majority, returns the smallest size in it.
+ * Returns the largest state size that fits on the disks of a majority of the voters. If `rooms` has
+ * entries for fewer than a majority, returns the smallest disk size among those entries.
  */
 export function diskBytesOfMajority(rooms: readonly Room[], voterCount: number): number {
   const sizes = rooms.map(({ diskBytes }) => diskBytes).sort((a, b) => b - a);

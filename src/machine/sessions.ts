@@ -40,8 +40,8 @@ export type Session<Reply extends object> = {
    */
   lastUsed: Millis;
   /**
-   * Replies with a lower sequence number are no longer cached, because the client has acknowledged
-   * them or `deleteOldReplies` has evicted them.
+   * The lowest sequence number whose reply may still be cached. Earlier replies have been
+   * acknowledged by the client or evicted by `deleteOldReplies`.
    */
   acknowledged: number;
   /** Cached replies to writes, keyed by sequence number. */
@@ -71,8 +71,8 @@ export type Sessions<Reply extends object> = {
    */
   idOffset: number;
   /**
-   * The ID of the last session in `byId`, or 0 if there is none. That session does not have to be
-   * moved to the end when it is used again.
+   * The ID of the most recently used session, or 0 if there is none. This session is already last
+   * in `byId`, so consecutive requests from it do not need to reorder the map.
    */
   lastUsedId: SessionId;
   /** Approximate total size of the cached replies in all sessions. */
@@ -110,7 +110,7 @@ export function registerSession<Reply extends object>(
   time: Millis,
 ): SessionId {
   let id: SessionId = index + sessions.idOffset;
-  // A session registered before the offset last changed may already have this ID.
+  // If `idOffset` has changed, a session registered under the old offset may already have this ID.
   while (sessions.idOffset > 0 && sessions.byId.has(id)) id += 1;
   assert(!sessions.byId.has(id), "each log index registers at most one session");
   removeExpired(sessions, time);
@@ -148,8 +148,8 @@ export type SessionRequest = {
 
 export type RequestLookup<Reply extends object> =
   /**
-   * No reply is cached, so the request must be executed. It is either new or a retry of a read that
-   * goes through the log.
+   * No reply is cached, so the request must be executed. The request is either new or the retry of
+   * a read. Reads can go through the log, but their replies are not cached.
    */
   | Session<Reply>
   /** The request must not be executed, and `reply` is returned instead. */
@@ -211,10 +211,11 @@ export function addReply<Reply extends object>(
 
 /**
  * Evicts cached replies as if their clients had acknowledged them, starting with the least recently
- * used sessions. It frees half of the limit, so this scan rarely has to run.
+ * used sessions. Eviction continues until the cache is down to half of its limit, so that this scan
+ * rarely has to run.
  *
- * If an affected session still has an earlier request in flight, that request is not applied, and
- * its client reports an unknown outcome.
+ * Eviction advances a session's `acknowledged` number. Any request with a lower sequence number
+ * that is still in flight is then not applied, and its client reports an unknown outcome.
  */
 function deleteOldReplies<Reply extends object>(sessions: Sessions<Reply>): void {
   for (const session of sessions.byId.values()) {

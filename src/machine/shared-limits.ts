@@ -1,6 +1,7 @@
 /**
- * Usage of the limits that all clients of a cluster share, and the top user of each limit. Nodes
- * report this in their status, which feeds `status`, `doctor`, the metrics and the web UI.
+ * Describes the usage of the limits that all clients of a cluster share, and the largest consumer
+ * (the *top user*) of each limit. Nodes report this data in their status, where `status`, `doctor`,
+ * the metrics and the web UI read it.
  */
 import { formatBytes } from "../base/byte-size.ts";
 import {
@@ -14,7 +15,7 @@ import {
 import { quotaWarningShare } from "./quota.ts";
 
 type LimitKind = {
-  /** The name of the limit inside a sentence. */
+  /** The limit's name, worded for use in the middle of a sentence. */
   readonly title: string;
   /** The name of the limit in the web UI. */
   readonly label: string;
@@ -106,7 +107,7 @@ export const limitKind = (limit: SharedLimit): LimitKind => sharedLimits[limit];
 export type TopUser = {
   readonly name: string;
   readonly used: number;
-  /** The queue that is filling up the quota, if the user is a named key. */
+  /** If the consumer is a named key, the queue that is filling up that key's quota. */
   readonly queue?: TopUser;
 };
 
@@ -115,15 +116,15 @@ export type LimitUse = {
   readonly used: number;
   readonly max: number;
   /**
-   * The largest consumer, or null unless the limit is nearly reached. It is only disclosed to
-   * callers that can read all keys.
+   * The limit's largest consumer, or null if the limit is not close to being reached. The consumer
+   * is disclosed only to callers that can read all keys.
    */
   readonly top: TopUser | null;
 };
 
 /**
- * A measurement whose top user is computed on demand. `findTop` can take a few milliseconds. If it
- * returns "pending", the next call resumes the search.
+ * A measurement of a limit's usage. `findTop` searches for the largest consumer on demand, which
+ * can take a few milliseconds. If it returns "pending", the next call resumes the search.
  */
 export type MeasuredUse = Omit<LimitUse, "top"> & {
   readonly findTop: () => TopUser | null | "pending";
@@ -151,8 +152,8 @@ export function findTopUser<Item>(
 export const nameOfKey = (name: string): string => `key "${name}"`;
 
 /**
- * Returns a label for a client: the name of its named key, or its host if it uses a role key, which
- * does not identify an application.
+ * Returns a display label for a client. A client with a named key is labeled with the key's name. A
+ * role key does not identify an application, so a client with a role key is labeled with its host.
  */
 export const nameOfClient = (
   caller: { readonly role: string; readonly keyInfo?: { readonly name: string } },
@@ -212,8 +213,8 @@ const userToSexp = (tag: string, { name, used, queue }: TopUser): Sexp =>
   );
 
 /**
- * Escapes opening parentheses in a name. Clients search the raw status text for certain lists
- * without parsing it, so a name must not look like a list.
+ * Escapes opening parentheses in a name. Clients search the raw status text for certain
+ * s-expressions without parsing it, so a name must not be mistaken for an s-expression.
  */
 const withoutLists = (name: string): string => name.replaceAll("(", "\\x28");
 

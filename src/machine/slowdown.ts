@@ -1,12 +1,14 @@
 /**
- * The reasons why a leader throttles writes (replica/snapshots/backlog.ts), and their wording.
- * Shared by the leader's status and log output and by the clients that read them.
+ * Defines the reasons why a leader throttles writes (replica/snapshots/backlog.ts) and the messages
+ * that describe them. The leader uses these in its status and log output, and clients use them when
+ * they read the status.
  */
 
 export const slowedWrites = {
   /**
-   * The allowed rate for each class of writes in throttling stages 1 and 2. In stage 3, only
-   * coordination writes such as locks continue, at the stage 2 rate.
+   * The allowed rate for each class of writes, in bytes per millisecond. The two values apply to
+   * throttling stages 1 and 2. In stage 3, only coordination writes such as locks are accepted, and
+   * they keep the stage 2 rate.
    */
   bytesPerMs: [2048, 128],
   smallBytesMax: 16 << 10,
@@ -14,7 +16,8 @@ export const slowedWrites = {
 
 export type Slowdown = {
   /**
-   * "snapshot" if the node is writing a snapshot, or "lag" if it is a follower that is catching up.
+   * The reason for throttling: "snapshot" if `node` is writing a snapshot, or "lag" if `node` is a
+   * follower that is catching up.
    */
   readonly cause: "snapshot" | "lag";
   readonly node: number;

@@ -24,8 +24,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
    */
   apply(command: Uint8Array, at: EntryPosition, decoded: Command | null): Reply | null;
   /**
-   * Answers a read-only query. `leaderTime` is the current cluster time. It is null on a follower,
-   * which only knows the timestamps of log entries.
+   * Answers a read-only query. `leaderTime` is the current cluster time on the leader. On a
+   * follower it is null, because a follower only knows the timestamps of log entries.
    */
   query(query: Query, leaderTime: Millis | null): Reply;
   /**
@@ -41,15 +41,15 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   /** Returns whether the query requires a higher feature level than the current one. */
   isQueryTooNew?(query: Query): boolean;
   /**
-   * Returns whether a query that a client sends right after this command should wait until the
-   * command has been applied.
+   * Returns whether the query should be held until the command has been applied. This applies when
+   * a client sends the query right after the command.
    */
   followsCommand?(query: Query, command: Command): boolean;
   /** Generates commands that are triggered by the passage of time. */
   readonly timer?: MachineTimer;
   /**
-   * Keeps requests from seeing expired state that a timer command has not removed yet. Only needed
-   * if state can expire.
+   * Hides state that has expired but has not been removed by a timer command yet. Only needed if
+   * state can expire.
    */
   readonly expiry?: MachineExpiry<Command, Query>;
   /** Access control, for state machines that support named keys. */
@@ -79,8 +79,8 @@ export type Proposal<Command> = WriteId & {
   /** The decoded command, or null if `apply` has to decode it again. */
   readonly decoded: Command | null;
   /**
-   * Whether the command only maintains or frees something that a client already has, such as a
-   * renewal or a delete. Such a command is exempt from write throttling if it is small.
+   * True if the command only maintains or frees something that the client already has. Renewals and
+   * deletes are examples. Small commands of this kind are exempt from write throttling.
    */
   readonly isUpkeep?: boolean;
   /**
@@ -91,13 +91,15 @@ export type Proposal<Command> = WriteId & {
   /** The number of changes that the command can make. Default: 1. */
   readonly steps?: number;
   /**
-   * If the cluster is at this level or may be about to reach it, the command has to wait until a
-   * timer command has been applied. The client is told that the server is busy.
+   * The feature level at which this command needs a timer command to be applied first. If the
+   * cluster is at this level or may be about to reach it, the command is not proposed, and the
+   * client is told that the server is busy.
    */
   readonly waitsAtLevel?: FeatureLevel | undefined;
   /**
-   * Whether the command restricts callers that were previously unchecked. Their later commands must
-   * wait until it has been applied, because `apply` cannot check those commands.
+   * True if the command restricts callers who previously had unchecked access, for example by
+   * enabling authentication. `apply` cannot check the permissions of such callers, so their later
+   * commands must wait until this command has been applied.
    */
   readonly restrictsCallers?: boolean;
 };
@@ -109,14 +111,14 @@ export type MachineTimer = {
   /** Returns when the next command is due, or `noDeadline` if nothing is scheduled. */
   dueAt(): Millis;
   /**
-   * Returns whether anything will expire unless a client renews it. Time during which the leader
-   * was paused must not count toward such an expiry.
+   * Returns whether the state contains leases, or anything else that expires unless a client renews
+   * it. Time during which the leader was paused must not count toward such an expiry.
    */
   hasLeases?(): boolean;
   command(now: Millis): Uint8Array;
   /**
-   * Returns the command to propose if the leader shuts down while a timer is pending, so that the
-   * log records the time that has elapsed.
+   * Returns the command that the leader proposes when it shuts down with a timer still pending. The
+   * command records the elapsed time in the log.
    */
   commandAtStop(): Uint8Array;
 };
@@ -126,26 +128,26 @@ export type MachineTimer = {
  */
 export type MachineExpiry<Command = unknown, Query = unknown> = {
   /**
-   * Index of the last entry that set the wall-clock time. Each leader appends such an entry, and
-   * any downtime is not accounted for until it does.
+   * Index of the last entry that set the wall-clock time. Each new leader appends such an entry.
+   * Until then, the state machine's time does not include any downtime.
    */
   readonly timeSetAt: LogIndex | null;
   /**
-   * Returns whether the query must wait because it would see expired state. If `unixMs` is given,
-   * state that has expired according to that wall-clock time also counts.
+   * Returns whether the query must wait because it would see expired state. If the wall-clock time
+   * `unixMs` is given, the query also waits for state that has expired by that time.
    */
   delaysQuery(query: Query, time: Millis, unixMs?: number): boolean;
   /**
-   * Called on the leader. Returns a command that must be appended before `command`, "wait" if
-   * `command` cannot be proposed yet, or null if nothing is needed. `time` is null if an entry that
-   * has not been applied yet will change the time.
+   * Called on the leader before it proposes `command`. Returns another command that must be
+   * appended first, "wait" if `command` cannot be proposed yet, or null if nothing is needed.
+   * `time` is null while an entry that changes the time is waiting to be applied.
    */
   commandBefore(command: Command, time: Millis | null): Uint8Array | "wait" | null;
 };
 
 /**
  * Lets a state machine spread its work over several replica turns. Unlike the rest of
- * `StateMachine`, the results may differ between servers that have the same state.
+ * `StateMachine`, these members may return different results on servers that have the same state.
  */
 export type MachinePacing = {
   /**
@@ -162,7 +164,7 @@ export type MachinePacing = {
   prefetch(entries: readonly Entry[]): void;
   /** Returns the approximate size of a snapshot of the current state. */
   stateBytes(): number;
-  /** Returns how much of the memory covered by the quota is used by the current state. */
+  /** Returns the memory used by the current state, measured the same way as for the quota. */
   memoryBytes(): number;
   /**
    * Returns the memory used by old state that is retained only for a snapshot, measured like
@@ -177,8 +179,8 @@ export type MachinePacing = {
 /** Time estimates, in microseconds, that a server uses to decide when to take a snapshot. */
 export type MachineCosts = {
   /**
-   * The time it would take to replay all commands that this instance has applied. It starts at 0,
-   * even after a snapshot is loaded.
+   * Estimated time to replay all commands that this instance has applied. The count starts at 0,
+   * even if the instance was loaded from a snapshot.
    */
   readonly appliedUs: number;
   /** Returns the time it would take to write a snapshot of the current state. Always positive. */
