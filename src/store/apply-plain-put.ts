@@ -67,8 +67,9 @@ export function applyPlainPut(
 }
 
 /**
- * Returns a rejection if the put does not fit the quota, or null if it does. The old value is
- * looked up only if there is not enough space for both the old and the new value.
+ * Returns a "store-full" reply if the put would exceed a quota, or null if it fits. The first check
+ * ignores the space that overwriting the old value would free, so the old value is looked up only
+ * if that check fails.
  */
 function refusePlainPut(store: Store, put: EncodedPut): Reply | null {
   const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);

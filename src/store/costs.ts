@@ -9,13 +9,13 @@ import type { Store } from "./store.ts";
 /** Estimated cost of each unit of work, in microseconds. */
 const prices = {
   /**
-   * Cost of a plain put. It is deliberately below the measured 1 µs, because at that value
-   * snapshots reduce put throughput by 5%.
+   * Cost of a plain put. The measured cost is 1 µs, but with that value, snapshots are frequent
+   * enough to reduce put throughput by 5%. The estimate is therefore deliberately lower.
    */
   plainPut: 0.3,
   /**
-   * Cost of any command other than a plain put, which has to be decoded. Each key that the command
-   * modifies adds `change`.
+   * Base cost of any command other than a plain put, including decoding it. Each key that the
+   * command modifies adds the cost `change`.
    */
   command: 10,
   change: 10,

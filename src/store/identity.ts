@@ -1,10 +1,12 @@
 /**
- * Maintains the store's identity. Clusters with the same members have the same cluster ID, so each
- * store gets a random ID through its log, and a new ID when it is restored or recovered.
+ * Maintains the store's identity. The cluster ID cannot identify a store, because clusters with the
+ * same members have the same cluster ID. A log entry therefore assigns each store a random ID. The
+ * store gets a new ID when it is restored or recovered.
  *
  * Session and lease IDs also differ between stores, which protects clients that are unaware of
  * store IDs. Session IDs are offset by the store ID. Lease IDs must increase from one store to the
- * next, so they are based on wall-clock time, as they are after a revision jump (jump.ts).
+ * next, so they are based on wall-clock time, using the same calculation as a revision jump
+ * (jump.ts).
  */
 
 import { type LogIndex, maxRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
@@ -38,8 +40,8 @@ export function applyStoreId(
   const unnamedUntil = isRecovery ? noRevision : keys.revision;
   setIdentity(store, { ...identity, id, parent: identity.id, unnamedUntil });
   leases.idOffset = Math.max(leases.idOffset, leasesAbove - index);
-  // A recovery drops all sessions. The lost log entries may have contained their requests, so a
-  // retry could be applied twice.
+  // A recovery drops all sessions. The log entries that were lost may have contained requests from
+  // these sessions, so keeping the sessions could let a retried request take effect twice.
   if (isRecovery) removeSessions(store.sessions, { except: null });
 }
 

@@ -55,7 +55,7 @@ import { WatcherGroup } from "./watches/watchers.ts";
 
 /**
  * Interval at which the leader appends an empty "expire" entry while leases exist and no client is
- * writing. It also appends one when it stops.
+ * writing. The leader also appends such an entry when it shuts down.
  *
  * Followers learn the cluster time from heartbeats, but only log entries survive a restart. These
  * entries ensure that a crash of all nodes extends leases by at most this interval.
@@ -78,13 +78,14 @@ type StoreOptions = {
    */
   readonly watchBytesMax?: number;
   /**
-   * Number of keys per slice of a large command, and per part of a large revision sent to a
-   * watcher. The simulator uses a small value.
+   * Number of keys that a large command changes in one slice (keys/slices.ts). It is also the
+   * number of changes per part when a large revision is sent to a watcher. The simulator uses a
+   * small value.
    */
   readonly sliceKeys?: number | undefined;
   /**
-   * Returns how much state this node currently has space for. If it is omitted or returns null,
-   * there is no limit.
+   * Returns the amount of state that this node can currently hold. If this option is omitted or the
+   * function returns null, there is no limit.
    */
   readonly capacity?: () => Capacity | null;
   /**
@@ -103,8 +104,8 @@ type StoreOptions = {
    */
   readonly unixMs?: () => number;
   /**
-   * Called with the size of each command other than a plain put, and with the size of each snapshot
-   * block that is written or loaded.
+   * Reports the number of bytes processed, so that the node can schedule garbage collection. Called
+   * for each command other than a plain put, and for each snapshot block that is written or loaded.
    */
   readonly onWork?: (bytes: number) => void;
 };
@@ -154,8 +155,8 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
 export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, Reply> {
   readonly store: Store;
   /**
-   * Summary of the store before the current command. The status reports it while that command is
-   * still being applied in slices.
+   * Summary of the store as it was before the current command. The node's status reports this
+   * summary while a large command is only partly applied.
    */
   #summaryBefore: Summary | null = null;
   readonly access: StoreAccess;
@@ -209,8 +210,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (decoded.kind === "client-urls" || decoded.kind === "store-id") return null;
     if (decoded.kind === "time") return null;
     const level = levelOfCommand(decoded, this.#levels);
-    // Registering a session counts as upkeep, because a new client needs a session before it can
-    // delete anything.
+    // Registering a session is marked as upkeep, which exempts it from write throttling. A new
+    // client could not delete anything without a session.
     if (decoded.kind === "register") {
       // Session IDs are derived from the store ID, so registration waits until the store has one.
       const waitsAtLevel = this.store.identity.id === noStore ? identityLevel : undefined;
@@ -248,7 +249,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     this.#onWork?.(bytes.length);
     const command = decoded ?? decodeCommand(bytes);
     if (command === null) return null;
-    // The check is skipped at the highest level, which supports every command that can be decoded.
+    // The command's level does not need to be checked if the store is at the highest level, which
+    // supports every command that can be decoded.
     const { level } = this.store;
     if (level < this.#levels.limits.length && levelOfCommand(command, this.#levels) > level)
       return null;
@@ -320,9 +322,9 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   }
 
   /**
-   * The timer with which the leader assigns the store its ID, expires leases, and drops the
-   * payloads of completed jobs. The store rechecks each deadline when it applies the entry
-   * (leases.ts).
+   * The leader's timer. It proposes the commands that assign the store its ID, expire leases, and
+   * drop the payloads of completed jobs. The store rechecks each lease's deadline when it applies
+   * the command (leases.ts).
    */
   readonly timer: MachineTimer = {
     dueAt: () => {
@@ -330,8 +332,9 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       const { keys, leases, time, clock } = this.store;
       const { ttls } = leases;
       const ttlDueAt = ttls.isEmpty ? noDeadline : clusterTimeOf(clock, ttls.firstDeadline);
-      // The versions removed by a large delete stay in the history until the next log entry, which
-      // an idle cluster would otherwise never write.
+      // After a large delete, the old versions stay in the history until the next log entry
+      // triggers compaction. An idle cluster would never write that entry, so the timer proposes
+      // one.
       const hasLargeHistory = keys.historyBytes > 2 * keys.limits.historyBytesMax;
       if (leases.byId.size === 0 && !hasLargeHistory) return ttlDueAt;
       return minTime(
@@ -397,8 +400,9 @@ type Summary = Readonly<Record<"revision" | "keys" | "sessions" | "hash" | "leas
 const leaseItemBytes = 32;
 
 /**
- * Nominal reply size per key for a paged count. A count returns no keys but still takes time, so it
- * is charged against the read budget of a replica turn, like a list.
+ * Number of bytes charged for each key that a paged count scans. A count returns no keys, but the
+ * scan still takes time. It therefore counts toward the limit on bytes read per replica turn, as a
+ * list does.
  */
 const countedKeyBytes = 16;
 const measuredKeyBytes = 128;

@@ -27,8 +27,8 @@ type Recovery = {
  * Returns the entries to append to a recovered log. They raise the feature level to the latest,
  * assign a new store ID, register a session, and perform the revision jump.
  *
- * If the cluster has had named keys, a final entry revokes all of them, because the lost entries
- * may have revoked any of them.
+ * If the cluster has ever had named keys, a final entry revokes all of them. The lost log entries
+ * may have included revocations, and there is no way to tell which keys were affected.
  */
 export function recoveryJumpEntries(
   entries: readonly Entry[],
@@ -39,8 +39,8 @@ export function recoveryJumpEntries(
     (max, entry) => Math.max(max, jumpTarget(entry)),
     snapshotRevision,
   );
-  // The bound covers both lease IDs, which are derived from the log index, and revisions, which
-  // each entry may have raised by one.
+  // `knownRevision` must be an upper bound for both lease IDs and revisions. Lease IDs are derived
+  // from the log index, and each entry may have raised the revision by one.
   const knownRevision = Math.max(snapshotLeaseOffset + index, highest + entries.length);
   const jump = { ...chooseJump({ unixMs, knownRevision }), compactsAlways: true };
   const id = randomStoreId(random);

@@ -13,13 +13,14 @@
  * `position` orders the keys created by one transaction. "take" changes only the `due` part of a
  * stamp.
  *
- * At feature level 3 and above, a `due` of at least `realTimeMin` is in real time (time/clock.ts).
- * One prefix can hold keys on both time scales.
+ * At feature level 3 and above, a `due` of at least `realTimeMin` is on the real-time scale, which
+ * includes downtime (time/clock.ts). One prefix can hold keys on both time scales.
  *
- * A lower `due` is on the scale of the clock key, which advances with cluster time. If there is no
- * clock key, it is plain cluster time. Only level 2 steps create a clock key. Its purpose is to
- * survive a restore into a cluster with a different cluster time. After a restore, the key's
- * revision differs from the one in its value, so the clock resumes from `now`.
+ * A lower `due` is measured by the *clock key*, a key that stores a clock and advances with cluster
+ * time. If there is no clock key, `due` is plain cluster time. Only level 2 steps create a clock
+ * key. It keeps due times valid after a restore into a cluster with a different cluster time. A
+ * restore is detected because the key's revision no longer matches the revision in its value, and
+ * the clock then resumes from the stored `now`.
  */
 
 import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
@@ -58,7 +59,10 @@ type Schedule = Extract<TimedStep, { kind: "schedule" }>;
 export type Take = Extract<TimedStep, { kind: "take" }>;
 export type Item = { readonly key: string; readonly value: Uint8Array | null };
 export type Outcome = Omit<Extract<TimedReply, { kind: "scheduled" }>, "kind" | "revision">;
-/** The current time on both scales. `cluster` is the time according to the clock key. */
+/**
+ * The current time on the two scales that due times can use. `cluster` is read from the clock key
+ * and excludes downtime, whereas `real` includes downtime.
+ */
 export type Now = { readonly cluster: number; readonly real: number; readonly clock: StoreClock };
 /** A scheduled key and its value. `stamp` is the part of the key that starts with its due time. */
 export type Scheduled = {
@@ -74,8 +78,8 @@ const labelledPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}~/;
 const rankPattern = /-([0-9a-f]{8})$/;
 const rankBytes = 9;
 /**
- * Retry delay for a blocked level 2 worker. Such workers do not notice deleted keys, so they have
- * to poll.
+ * Retry delay for a worker that uses feature level 2 steps and is blocked by a pause or a
+ * concurrency limit. Such workers do not notice when keys are deleted, so they have to poll.
  */
 const blockedRetryMs = 1000;
 
@@ -161,7 +165,8 @@ export function take(view: WritableView, step: Take, now: Now): Outcome {
   const { prefix, into, ranked, limit } = step;
   if (view.level >= 3 && view.peek(prefix + pauseMark) !== undefined)
     return { items: [], nextMs: retryMsOfBlocked(step) };
-  // No key can be taken until all due keys have been sorted by rank.
+  // No key can be claimed until all due ranked keys have been moved to `ready/`, where they are
+  // sorted by rank.
   const isSorted = ranked === undefined || limit === 0 || sortDue(view, ranked, now);
   const candidates =
     ranked === undefined ? dueBelow(view, prefix, now) : byRank(view, { prefix, ranked }, now);
@@ -170,7 +175,7 @@ export function take(view: WritableView, step: Take, now: Now): Outcome {
   return { items, nextMs: nextDueMs(view, step, now) };
 }
 
-/** Takes one key by moving it under the step's `into` prefix with a new due time. */
+/** Claims one key by moving it under the step's `into` prefix with a new due time. */
 export function moveInto(view: WritableView, step: Take, entry: Scheduled, now: Now): Item {
   const { into } = step;
   const { value } = entry;
@@ -198,8 +203,8 @@ export function nextDueMs(
 }
 
 /**
- * Returns the suffix that follows the new due time in a taken key, or undefined if a new arrival
- * should be generated.
+ * Returns the suffix that follows the new due time in a claimed key. Returns undefined if the old
+ * suffix cannot be kept and a new one must be generated.
  */
 function arrivalAfter(
   { label, prefix, into }: Take,
@@ -209,8 +214,8 @@ function arrivalAfter(
   const arrival = stamp.slice(digits);
   if (arrivalPattern.test(arrival))
     return label ? `${arrival}~${formatDue(due)}~${label}` : arrival;
-  // A longer suffix is allowed so that a grouped job keeps its group when a worker takes it in
-  // order to requeue it after its lease has expired.
+  // A worker claims a job with an expired lease in order to requeue it. A longer suffix is allowed
+  // in that case, so that a grouped job keeps the name of its group.
   const bytesMax =
     level >= queueLimitsLevel && prefix === into ? groupedArrivalBytesMax : arrivalBytesMax;
   const isKept = label !== undefined && labelledPattern.test(arrival) && arrival.length <= bytesMax;

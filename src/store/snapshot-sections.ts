@@ -4,7 +4,8 @@
  * The store is written as a series of sections, in the order of the `sections` list. A section
  * consists of any number of non-empty blocks of its kind. Block boundaries depend only on the
  * contents, so equal stores produce identical bytes on every node. A block is valid if its items
- * fill it exactly and the conditions below hold. "Level" refers to the minimum feature level.
+ * fill it exactly and the conditions below hold. Where a level is given, it is the minimum feature
+ * level for that block.
  *
  * STORE BLOCK (kind 19): exactly one, which comes first.
  *
@@ -148,8 +149,8 @@ type SnapshotSection = {
   readonly name: string;
   /**
    * Captures the section's current state and returns it as blocks of about `blockBytes` each. A
-   * block is valid only until the next one is requested. Empty blocks are not written, and serve
-   * only to bound the time spent in one call.
+   * block is valid only until the next one is requested. The iterator may return an empty block to
+   * keep a single call short. Empty blocks are not written to the snapshot.
    */
   readonly serialize: (
     store: Store,
@@ -177,8 +178,8 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   const compactRevision = toRevision(readU48(block, 6));
   const revision = toRevision(readU48(block, 12));
   if (compactRevision < emptyRevision || revision < compactRevision) return false;
-  // No real store reaches such a high revision, and this one would soon run out of 48-bit
-  // revisions.
+  // A revision this high is rejected. No real store gets there, and a store loaded with it would
+  // soon overflow the 48-bit revision.
   if (revision > 2 ** 48 - 2 ** 32) return false;
   store.keys.beginRestore(compactRevision, revision, createRestoreListener(store));
   return true;
@@ -678,8 +679,8 @@ export type SectionVisitor = {
 /**
  * Returns a function that feeds one snapshot block at a time to `visitor`, without building a
  * store. The function returns false if a block is malformed, and skips sections for which the
- * visitor has no callback. If a version's TTL still exists, the version is reported with the TTL's
- * current `expiresAt`.
+ * visitor has no callback. If a key version has a TTL that has not ended, its `expiresAt` is
+ * reported as the TTL's current expiry time.
  */
 export function visitSections(visitor: SectionVisitor): (block: SectionBlock) => boolean {
   const expiries = new PendingExpiries();

@@ -324,8 +324,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       }
       const value = encodeInteger(result.value);
       const expiry = ownExpiryOf(operation);
-      // Lease limits are not checked for an existing key, because a lease imported from format 1
-      // may already exceed them.
+      // Incrementing an existing key does not check the lease limits, because a lease converted
+      // from file format 1 may already exceed them.
       const lease =
         stored === undefined
           ? leaseForPut(store, context, { key, value, expiry })
@@ -387,8 +387,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
 }
 
 /**
- * Returns true if deleting this key must update a queue's bookkeeping. This ensures that an
- * operator who deletes job keys directly also frees their slots.
+ * Returns true if deleting this key must also update a queue's bookkeeping. As a result, a job's
+ * concurrency slot is freed even when an operator deletes the job's key directly.
  */
 const needsIndexUpdate = (store: Store, key: string): boolean =>
   store.level >= queueLimitsLevel && affectsPlaces(key);
@@ -435,8 +435,8 @@ const expiryOf = (lease: LeaseId): KeyExpiry | null =>
   lease === noLease ? null : { kind: "lease", lease };
 
 /**
- * Applies an "update" operation. As in etcd, an unknown lease is reported in preference to a
- * missing key.
+ * Applies an "update" operation. If both the lease and the key are missing, the reply reports the
+ * missing lease, as etcd does.
  */
 function applyUpdate(store: Store, context: EntryContext, operation: UpdateOperation): Reply {
   const { key, condition, expiry } = operation;

@@ -106,7 +106,8 @@ export function applyTransaction(
   if (view.hasOversizedWrite) return { kind: "range-too-large" };
   const attached = view.hasLease ? attachedKeys(view.writes) : noAttachedKeys;
   for (const [id, keys] of attached) {
-    // Only existing leases are checked, because a new lease can hold the keys of any transaction.
+    // Only existing leases are checked against the per-lease key limits. A new lease starts out
+    // empty, and no single transaction is large enough to exceed those limits.
     const lease = store.leases.byId.get(id);
     if (lease !== undefined && !hasRoomForKeys(store.leases, lease, keys))
       return { kind: "lease-limit", of: "keys" };
@@ -147,10 +148,10 @@ class TransactionView implements QueueView {
   groupCaps: GroupCaps | null = null;
   hasIndexWork = false;
   /**
-   * Whether the transaction has written a key or value that exceeds the size limit. Validating the
-   * request is not enough, because queue steps derive keys and values from stored data that any
-   * client can write. The key table asserts on key length, so an oversized key would crash every
-   * replica.
+   * True if the transaction has written a key or value that exceeds the size limit. Validating the
+   * request does not catch this, because queue steps derive new keys and values from stored data,
+   * which any client can write. An oversized key would fail an assertion in the key table and crash
+   * every replica.
    */
   hasOversizedWrite = false;
   roomBytes = Number.POSITIVE_INFINITY;
@@ -373,8 +374,9 @@ function runOperation(
     case "schedule":
       if (view.level >= queueIndexLevel && operation.group !== undefined) {
         view.groupCaps ??= new GroupCaps(view);
-        // A full group is reported as "out-of-range" because already released clients can decode
-        // that reason. It is unambiguous, since no other "schedule" step fails with it.
+        // A group that has reached its `waitingPerGroup` limit is reported as "out-of-range",
+        // because clients of earlier releases can decode that reason. The reason is unambiguous,
+        // since a "schedule" step never fails with it otherwise.
         if (!view.groupCaps.admit(operation)) return "out-of-range";
       }
       return applyScheduleStep(view, operation, leases);
@@ -423,15 +425,16 @@ function listWithinReply(view: TransactionView, operation: ListOperation): TxnOp
 }
 
 /**
- * Size above which an unbounded transaction's reply is cached without its lists. A session's cache
- * can hold a full window of replies of this size.
+ * If an unbounded transaction's reply is larger than this, the results of its list operations are
+ * left out of the cached copy. At this size, a session can cache a reply for each of its
+ * `sessionWindow` requests.
  */
 const cachedReplyBytesMax = 2048;
 
 /**
- * Returns the version of a reply to cache for retries. A large reply to an unbounded transaction is
- * cached without its lists, which the client can read again. A retry then gets a partial reply
- * instead of none at all.
+ * Returns the form of a reply to cache for retries. If an unbounded transaction has a large reply,
+ * the results of its list operations are left out, because the client can read them again. A retry
+ * then gets a partial reply instead of none at all.
  */
 export function replyToCache(operation: Operation, reply: Reply): Reply {
   const isUnbounded = operation.kind === "txn" && operation.isUnbounded === true;
@@ -496,15 +499,17 @@ function isCompareTrue(view: TransactionView, compare: Compare): boolean {
       return holdsSlot(view, compare.keys) ?? !valuesIn(view, compare.keys).next().done;
     case "number": {
       const { field, relation, operand } = compare;
-      // The usual condition needs no copy of the value. Conditions are evaluated before any write.
+      // Comparing one key's revision is the most common condition, so this fast path avoids copying
+      // the value. It can read the committed keys, because conditions are evaluated before any
+      // write.
       if (field === "revision" && typeof compare.keys === "string")
         return satisfies(view.committed.revisionOf(compare.keys) - operand, relation);
       if (field === "count")
         return satisfies([...valuesIn(view, compare.keys)].length - operand, relation);
       const orderOf = (stored: KeyMetadata): number =>
         field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
-      // A bounded transaction must visit all keys even after a mismatch, because their number
-      // determines whether it is too large.
+      // Unless the transaction is unbounded, the loop must continue after a mismatch. The number of
+      // keys visited determines whether the transaction is rejected as too large.
       let isEmpty = true;
       let isTrue = true;
       for (const stored of valuesIn(view, compare.keys)) {
@@ -542,8 +547,8 @@ const noKey: KeyMetadata = {
 };
 
 /**
- * Compares a key's lease with the operand. Leases with the same internal ID are equal, and others
- * are ordered by their 64-bit IDs in etcd's API.
+ * Compares a key's lease with the operand. Two leases are equal if their internal 48-bit IDs match.
+ * Otherwise, they are ordered by the 64-bit IDs that etcd clients see.
  */
 function compareLeases(
   stored: KeyMetadata,

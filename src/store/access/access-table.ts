@@ -1,6 +1,6 @@
 /**
- * The replicated table of principals (see access-commands.ts). The table holds nothing that would
- * let a reader authenticate with a named key.
+ * The replicated table of principals (see access-commands.ts). The table's contents are not enough
+ * to authenticate with a named key.
  *
  * In a snapshot, an ACCESS BLOCK is an array of `itemSchema`. All authors come first, ordered by
  * author number, followed by the principals.

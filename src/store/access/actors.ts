@@ -17,9 +17,9 @@ import type { UserRights } from "./user-table.ts";
 export const isDenial = (found: Actor | Denial): found is Denial => "kind" in found;
 
 /**
- * Returns true if no principal's rights restrict the caller, so that only its role key matters.
- * This includes etcd clients while authentication is disabled, because they then have the rights of
- * their gateway.
+ * Returns true if the caller has the full rights of its role key and is not limited to a
+ * principal's rights. This includes etcd clients while authentication is disabled, because they
+ * then have the rights of their gateway.
  */
 export const isUnrestricted = ({ users }: AccessTable, caller: Caller): boolean =>
   caller.role !== "named" &&
@@ -49,9 +49,9 @@ export function actorOfCaller(
 }
 
 /**
- * Returns the actor named in a command's author header, or a denial. Expiry is not checked here,
- * because the nodes' clocks differ and `apply` must be deterministic. The leader checked it before
- * proposing the command.
+ * Returns the actor named in a command's author header, or a denial. The leader checked the key's
+ * expiry before it proposed the command. That check is not repeated here, because the nodes' clocks
+ * differ and `apply` must be deterministic.
  */
 export const actorOfAuthor = (table: AccessTable, author: Author): Actor | Denial =>
   actorOf(withRoles(table, table.bySerial.get(author.serial)), author.name, author.child);
@@ -77,7 +77,7 @@ function unlessExpired(actor: Actor | Denial, unixMs: number): Actor | Denial {
   return { kind: "expired", name: actor.name };
 }
 
-/** Recently used child keys, by parent. This is only a cache that avoids decoding them again. */
+/** Cache of recently decoded child keys, grouped by parent. It only saves decoding them again. */
 const children = new WeakMap<Principal, Map<string, Actor | Denial>>();
 const childrenMax = 1024;
 

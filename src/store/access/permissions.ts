@@ -8,8 +8,8 @@
  * must cover a range in full, and both branches of a transaction are checked.
  *
  * Leases are the one exception. A principal may use the leases that it created, and any other lease
- * if it may write all of that lease's keys. The lease ID of a key's TTL (key-ttls.ts) has no
- * creator.
+ * if it may write all of that lease's keys. A key's TTL (key-ttls.ts) records no creator, so only
+ * the second rule applies to it.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -95,10 +95,11 @@ export function authorize(check: Check, operation: Operation): Denial | null {
         findDenial(operation.failure, (step) => authorize(check, step))
       );
     case "lease-grant":
-      // etcd clients may choose their own lease IDs. The operator is responsible for those IDs.
+      // A request made on a principal's behalf may choose its lease ID, because etcd clients rely
+      // on this. The operator that forwards the request is responsible for the ID.
       if (check.isOnBehalf) return null;
-      // A named key may not choose the lease ID. By reusing the ID of a lease that has just
-      // expired, it could make the previous owner believe that it still holds a lock.
+      // A named key may not choose the lease ID. Otherwise it could reuse the ID of a lease that
+      // has just expired, and the previous owner would believe that it still holds a lock.
       if (operation.lease !== noLease)
         return needsRole(actor, "choose the id of a lease", "client");
       return actor.rights.write.length > 0 ? null : needsRole(actor, "create a lease", "client");
@@ -194,8 +195,8 @@ function checkLease(check: Check, id: LeaseId): Denial | null {
   if (!hasLease(leases, id) || actor.user?.isRoot === true || check.usable?.has(id)) return null;
   const lease = leases.byId.get(id);
   const isOwn = lease !== undefined && lease.owner === actor.owner;
-  // Owning the lease is enough only for a named key. An etcd user's roles can change, so the user
-  // may have lost access to the keys of its own lease.
+  // A named key may always use its own lease. An etcd user must also pass the check below, because
+  // its roles can change and it may have lost access to the lease's keys.
   if (isOwn && actor.user === undefined) return null;
   if ((lease?.keys.size === 0 && !isOwn) || !coversKeys(actor, "write", keysOfLease(leases, id)))
     return { kind: "lease", name: actor.name, lease: id };

@@ -48,13 +48,15 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
     decoded: StoreCommand | null,
   ): Uint8Array | Denial | "wait" {
     const isMarked = this.#store.identity.restoreMark !== null;
-    // `decoded` is null for a plain put, which always touches a key.
+    // `decoded` is null for a plain put. A put always accesses a key, so it needs no `needsKeys`
+    // check.
     if (
       isMarked !== isRestorer(caller) &&
       (decoded === null || (decoded.kind === "request" && needsKeys(decoded.operation)))
     )
-      // During a restore, other callers wait. After it, late batches from a second restorer are
-      // rejected, because they could bring back a key that an application has since deleted.
+      // While a restore is in progress, all callers except the restorer must wait. Once the restore
+      // has ended, late writes from a second restoring client are rejected. They could bring back a
+      // key that an application has since deleted.
       return isMarked ? "wait" : { kind: "restore-ended", name: "" };
     const { access, leases } = this.#store;
     const actor = actorOfCaller(access, caller, unixMs);
@@ -112,9 +114,9 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
 }
 
 /**
- * Returns true if the caller is running a restore. All other callers wait until the restore
- * finishes, because a half-restored store is in a state that never existed, and applications would
- * act on it.
+ * Returns true if the caller is running a restore. All other callers must wait until the restore
+ * finishes. Otherwise, applications would act on a half-restored store, whose state never existed
+ * in the original.
  */
 const isRestorer = (caller: Caller): boolean =>
   caller.role !== "named" && caller.onBehalfOf === restoringCaller;
@@ -132,8 +134,9 @@ function needsKeys(operation: Operation): boolean {
   // Listing an empty range or an empty history only reads the current revision.
   if (operation.kind === "list") return operation.to === "" || operation.from < operation.to;
   if (operation.kind === "history") return operation.before !== 1;
-  // Clients of every release read the key "\0" to confirm a leader. Until that read succeeds, they
-  // send no writes, not even lease renewals.
+  // Clients of every release read the key "\0" to confirm that a node is the leader. This read must
+  // be allowed during a restore, because clients send no writes until it succeeds, not even lease
+  // renewals.
   if (operation.kind === "get") return operation.key !== "\0";
   return !kindsWithoutKeys.has(operation.kind);
 }

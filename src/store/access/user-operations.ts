@@ -2,8 +2,8 @@
  * Updates, queries and serializes the etcd users and roles (user-table.ts). The checks are the same
  * as etcd's and run in the same order.
  *
- * In a snapshot, a USERS BLOCK is an array of `itemSchema`. The state comes first, then each role
- * followed by its permissions, and then the users.
+ * In a snapshot, a USERS BLOCK is an array of `itemSchema`. The authentication state comes first,
+ * then each role followed by its permissions, and then the users.
  */
 import { unreachable } from "../../base/assert.ts";
 import type { LogIndex } from "../../base/ids.ts";

@@ -2,10 +2,10 @@
  * The users and roles of etcd's Auth API. A user is a principal (access-table.ts) that has no key
  * and gets its rights from its roles.
  *
- * A gateway sends every request from an etcd client on behalf of an *etcd caller*, even if the
- * client has no credentials. The node therefore decides whether credentials are required, and a
- * gateway cannot miss that authentication has been enabled. While authentication is disabled, the
- * gateway's own rights apply.
+ * A gateway labels every request from an etcd client with an *etcd caller*, even if the client has
+ * no credentials. The node, not the gateway, then decides whether credentials are required.
+ * Enabling authentication therefore takes effect even if a gateway has not noticed the change.
+ * While authentication is disabled, the gateway's own rights apply.
  *
  * An etcd caller is a string in one of these forms:
  *
@@ -21,8 +21,8 @@ import { type Grant, keyInterval, type Rights, rightsOf } from "../operations/ri
 import { type Permission, userLimits } from "../operations/user-commands.ts";
 
 /**
- * Name of the user and of the role that have all permissions. The role can be granted even if it
- * was never added.
+ * Name of the superuser, and also of the role that has all permissions. This role can be granted
+ * even if it was never added.
  */
 export const root = "root";
 
@@ -53,7 +53,7 @@ export const bytesOfPermissions = (permissions: readonly Permission[]): number =
 
 export class UserTable {
   readonly byName = new Map<string, User>();
-  /** The permissions of each role, sorted by their keys. */
+  /** The permissions of each role, by role name. A role's permissions are sorted by key. */
   readonly roles = new Map<string, readonly Permission[]>();
   isEnabled = false;
   revision = 1;
@@ -61,8 +61,8 @@ export class UserTable {
   disabledIndex = 0;
   permissionBytes = 0;
   /**
-   * Cache of each user's rights. It is filled lazily, so that changing a role does not cost time
-   * for every user who has that role.
+   * Cache of each user's rights. It is filled lazily, so that changing a role does not have to
+   * recompute the rights of every user with that role.
    */
   readonly #rights = new Map<string, UserRights>();
   readonly #digests = new Map<string, string>();

@@ -4,9 +4,9 @@
  * majority. The rules differ because a member with a full disk only falls behind, whereas a member
  * that runs out of memory crashes.
  *
- * If a member stops reporting, its last memory size still applies, because the member must be able
- * to restart. Its disk size applies only for a limited time. Otherwise, one stopped node could
- * prevent the whole cluster from growing.
+ * If a member stops reporting, its last memory size keeps limiting the quota, because the member
+ * must be able to restart. Its last disk size is ignored after a while, so that one stopped node's
+ * disk cannot keep the whole store from growing.
  */
 import { addMs, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
@@ -27,8 +27,8 @@ export const diskSilenceMsMax = 10_000;
 const diskTolerance = 1 / 16;
 
 /**
- * Creates the member fact that announces this node's capacity and, on the leader, proposes the
- * quota. `ownCapacity` returns null if this node has no limit.
+ * Creates the capacity `Fact`, which announces this node's capacity to the other members. On the
+ * leader, it also proposes the store's quota. `ownCapacity` returns null if this node has no limit.
  */
 export function capacityFact(
   host: FactHost<{ readonly store: Store }>,
@@ -45,8 +45,8 @@ export function capacityFact(
     beginRound: () => true,
     command(heard, now) {
       const current = host.machine()?.store.quota ?? null;
-      // If this process has not heard from a member yet, it assumes that the member's capacity
-      // equals the current quota, because that member may be the one that limits it.
+      // A member that has not reported to this process yet might be the one that limits the quota.
+      // Its capacity is therefore assumed to equal the current quota.
       const unheard = current === null ? [] : [{ ...current, at: host.startedAt }];
       const reportsOf = (ids: readonly NodeId[]) =>
         ids.flatMap((id) => {

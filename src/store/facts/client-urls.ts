@@ -1,7 +1,7 @@
 /**
  * Distributes each member's etcd client URLs to all other members. At feature level 2 and above,
- * the URLs are also written to the log, so that a starting node knows the URLs of members that are
- * down. If no member has such URLs, nothing is sent or written.
+ * the URLs are also written to the log, so that a node knows the URLs of unreachable members when
+ * it starts. If no member has client URLs, nothing is sent or written.
  */
 import { featureLevel } from "../../base/ids.ts";
 import { list, tagged } from "../../base/sexpr.ts";
@@ -15,7 +15,7 @@ import type { Store } from "../store.ts";
 
 type Message = Extract<Announcement, { kind: "client-urls" }>;
 
-/** Creates the member fact that announces `urls`, which are this node's etcd client URLs. */
+/** Creates the `Fact` that announces this node's etcd client URLs (`urls`) to the other members. */
 export function clientUrlsFact(
   host: FactHost<{ readonly store: Store }>,
   urls: readonly string[],
@@ -34,7 +34,8 @@ export function clientUrlsFact(
   return {
     kind: "client-urls",
     levels: { announced: firstLevel, proposed: featureLevel(2) },
-    // The fact is urgent because clients need a complete list of URLs quickly.
+    // After startup or a membership change, members that have not answered yet are polled more
+    // often, because clients need the complete list of URLs quickly.
     isUrgent: true,
     announcement: (wantsAnswer) => ({ kind: "client-urls", urls, wantsAnswer }),
     beginRound: (heard) => known(heard).length > 0 || replicated().length > 0,

@@ -28,8 +28,8 @@ import { largestGroup, largestQueues } from "../queues/queries.ts";
 import type { Store } from "../store.ts";
 
 /**
- * Only sessions used within this period count toward the reported usage. A client that exits leaves
- * its session behind, and evicting such a session is harmless.
+ * Only sessions used within this period count toward the reported usage. Older sessions have
+ * usually been left behind by clients that exited, so evicting them is harmless.
  */
 const recentSessionMs = 60 * 60 * 1000;
 
@@ -41,8 +41,8 @@ const nameOfPrefix = (prefix: string): string =>
     : `prefix ${formatSexp(stringOrBytes(fromBinaryString(prefix.slice(0, shownPrefixBytesMax))))}`;
 
 /**
- * A queue is blamed for filling a named key's quota only if it holds at least this fraction of the
- * bytes in use.
+ * A queue is reported as the cause of a named key's full quota only if it accounts for at least
+ * this fraction of the used bytes.
  */
 const fillingShareMin = 0.1;
 
@@ -141,8 +141,8 @@ export class StoreUses {
     const uses: MeasuredUse[] = [
       { limit: "bytes", used, max, findTop: () => this.#allKeys.advance(store) },
     ];
-    // The quota reflects the disks of a majority, so a node with a smaller disk reports its disk
-    // usage separately.
+    // The quota is based on the disks of a majority, so this node's disk may be too small for it.
+    // In that case, the node reports its disk as a separate limit.
     if (capacity !== null && scarceResource(capacity) === "disk" && capacity.diskBytes < 0.9 * max)
       uses.push({ limit: "disk", used, max: capacity.diskBytes, findTop: () => null });
     const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);

@@ -3,10 +3,11 @@
  * voters, at feature level 3 and above.
  *
  * The leader polls the other nodes' clocks. Each response yields an interval, because the clock was
- * read at some point during the round trip. If a majority of the clocks are correct, the true time
- * is no earlier than the latest time that a majority has reached, and no later than the earliest
- * time that a majority has not passed. The leader moves the store's time into that range by the
- * smallest possible step, so a single wrong clock has no effect.
+ * read at some point during the round trip. Assuming that a majority of the clocks are correct, the
+ * readings give a range for the true time. The lower bound is the latest time that a majority of
+ * the clocks have reached. The upper bound is the earliest time that a majority have not yet
+ * passed. The leader moves the store's time into that range by the smallest possible step, so a
+ * single wrong clock has no effect.
  *
  * Cluster time falls behind during an election and when the leader stalls. Requests wait until a
  * "time" command has compensated for the lost time.
@@ -24,22 +25,25 @@ import { setClock, timeOfDay } from "../time/clock.ts";
 
 export const clockLimits = {
   /**
-   * Differences up to this size between the store's time and the nodes' clocks are tolerated. They
-   * cause no log entry and do not count as a clock jump.
+   * Maximum tolerated difference between the store's time and the nodes' clocks. A smaller
+   * difference causes no log entry and does not count as a clock jump.
    */
   driftMsMax: 100,
-  /** If cluster time loses more than this during a leader stall, the leader logs a correction. */
+  /**
+   * Maximum time by which cluster time may fall behind while the leader is stalled. Beyond this,
+   * the leader proposes a "time" command to compensate.
+   */
   lostMsMax: 2,
   /**
-   * Responses to clock polls older than this are ignored, unless client requests are waiting for
-   * them.
+   * Maximum age of a clock poll whose responses are still used. The limit does not apply while
+   * client requests are waiting for the responses.
    */
   answerAgeMsMax: 2000,
   /** Interval at which the leader repeats its clock poll while client requests are waiting. */
   askMs: 50,
   /**
-   * Longest time that client requests wait for more clock responses when the clocks differ by more
-   * than `skewMsMax`.
+   * Maximum time that client requests wait for more clock readings when the readings so far differ
+   * by more than `skewMsMax`.
    */
   waitMsMax: 500,
   skewMsMax: 1000,
@@ -58,8 +62,8 @@ type Skew = { readonly min: number; readonly max: number };
 const unbounded: Skew = { min: Number.NEGATIVE_INFINITY, max: Number.POSITIVE_INFINITY };
 
 /**
- * The time that the leader last wrote to the log. The offsets are relative to the leader's
- * monotonic clock.
+ * The contents of the leader's most recent "time" command. Wall-clock time and cluster time are
+ * stored as offsets from the leader's monotonic clock.
  */
 type LoggedTime = {
   readonly term: Term;
@@ -69,7 +73,7 @@ type LoggedTime = {
 };
 
 /**
- * Creates the member fact that polls the nodes' clocks and proposes "time" commands. `ownClock`
+ * Creates the `Fact` that polls the other nodes' clocks and proposes "time" commands. `ownClock`
  * returns this machine's wall-clock time.
  */
 export function timeOfDayFact(
@@ -79,8 +83,8 @@ export function timeOfDayFact(
   const readClock = (): number =>
     Math.min(Math.max(0, Math.floor(ownClock())), clockLimits.unixMsMax);
   /**
-   * The term in which this node is polling, and the offset of its wall clock from its monotonic
-   * clock.
+   * The term in which this node is polling as the leader, and the difference between its wall clock
+   * and its monotonic clock.
    */
   let own: { readonly term: Term; readonly offset: number } | null = null;
   /**
@@ -102,8 +106,8 @@ export function timeOfDayFact(
     );
     for (const [id, { message, at }] of heard) {
       if (own === null || message.wantsAnswer || message.askedAt < oldest) continue;
-      // If the poll's timestamp is later than the response's arrival, the poll was sent before this
-      // node restarted.
+      // A poll that appears to have been sent after its response arrived must date from before this
+      // node restarted, so the response is ignored.
       if (message.askedAt > at) continue;
       const ahead = message.unixMs - own.offset;
       // The interval is widened by 1 ms on each side because both clock readings were rounded down.
@@ -152,8 +156,8 @@ export function timeOfDayFact(
         if (term === undefined) return;
         const offset = readClock() - now;
         if (own?.term === term && Math.abs(offset - own.offset) <= clockLimits.driftMsMax) return;
-        // The wait is not restarted within a term. Otherwise, a clock that keeps jumping would
-        // block requests forever.
+        // If the leader is already waiting for responses in this term, its timeout is not
+        // restarted. Otherwise, a local clock that keeps jumping would block requests forever.
         if (own?.term !== term || !isWaiting) {
           validFrom = now;
           askedAt = distantPast;
@@ -197,8 +201,8 @@ export function timeOfDayFact(
       const stepMs = Math.round(unixMs - current);
       const undoneMs = clock.setBackMs - setClock(clock, clusterTime, command).setBackMs;
       const isCorrection = undoneMs > clockLimits.skewMsMax;
-      // At the start of a term, a forward step that is not a correction just reflects the time
-      // spent without a leader.
+      // At the start of a term, a forward step normally just reflects the time spent without a
+      // leader. It is reported as a clock jump only if it undoes an earlier backward jump.
       const isDowntime = last === null && stepMs > 0 && !isCorrection;
       if (Math.abs(stepMs) > clockLimits.skewMsMax && !isDowntime) {
         jump = { stepMs, isCorrection, at: now };
@@ -207,9 +211,10 @@ export function timeOfDayFact(
       return encodeCommand(command);
     },
     /**
-     * Describes the clocks for the node's status. `(clock-jump -3600000 5000 0)` gives the size of
-     * the last jump, its age, and 1 if it was a correction. The leader also reports how many
-     * milliseconds each node's clock is ahead of the store's: `(clocks (1 0) (2 -3500))`.
+     * Describes the clocks for the node's status. In `(clock-jump -3600000 5000 0)`, the numbers
+     * are the size of the last jump, its age, and a flag that is 1 if the jump was a correction.
+     * The leader also reports, for each node, how many milliseconds its clock is ahead of the
+     * store's time: `(clocks (1 0) (2 -3500))`.
      */
     describe(heard) {
       const jumps =
@@ -239,8 +244,8 @@ export function timeOfDayFact(
  * the clocks are known.
  *
  * Every majority includes a correct clock, so the true time lies between the slowest and the
- * fastest clock of each majority. The leader's own clock has no measurement error, so it is used in
- * place of any reading that confirms it.
+ * fastest clock of each majority. A reading that agrees with the leader's clock is replaced by the
+ * leader's own reading, which has no measurement error.
  */
 function majorityRange(skews: readonly Skew[], majority: number): Skew {
   if (skews.length < majority) return unbounded;
@@ -250,8 +255,9 @@ function majorityRange(skews: readonly Skew[], majority: number): Skew {
 }
 
 /**
- * Returns true if a reading agrees with the leader's own clock. The interval must also be narrow,
- * because a slow response could otherwise confirm a clock that is off by seconds.
+ * Returns true if another node's clock reading agrees with the leader's clock. The reading's error
+ * interval must also be narrow. Otherwise, a slow response could appear to confirm a clock that is
+ * off by seconds.
  */
 const confirmsOwn = ({ min, max }: Skew): boolean =>
   min <= 0 && max >= 0 && max - min <= clockLimits.skewMsMax;

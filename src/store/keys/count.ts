@@ -9,8 +9,8 @@ import type { KeyTable } from "./key-table.ts";
 import { firstKey, type KeyView } from "./keyspace.ts";
 
 /**
- * Approximate number of overwrites in the history that can be skipped in the time it takes to look
- * up one key.
+ * Relative cost of a key lookup. Skipping over this many overwrites in the history takes about as
+ * long as looking up one key.
  */
 const changesPerKey = 32;
 

@@ -44,9 +44,9 @@ export class HashIndex {
   }
 
   /**
-   * Hashes a key with FNV-1a and then mixes the bits. Without the mixing, keys that are binary
-   * counters would fill all shards at exactly the same rate, and all shards would grow in the same
-   * replica turn.
+   * Hashes a key with FNV-1a and then mixes the bits. Without the mixing, sequential binary keys
+   * would fill all shards at exactly the same rate, so all shards would be resized at the same
+   * time.
    */
   bucketHash({ bytes, from, to }: ByteRange): number {
     let hash = this.#seed;

@@ -1,15 +1,16 @@
 /**
- * Stores the keys and their versions in byte arrays. Each JavaScript object holds kilobytes of
- * data, so millions of keys put little load on the garbage collector, and a put touches few cache
- * lines. See version-layout.ts for the memory layout of a version.
+ * Stores the keys and their versions in byte arrays. Each array holds kilobytes of data, so
+ * millions of keys put little load on the garbage collector, and a put touches few cache lines. See
+ * version-layout.ts for the memory layout of a version.
  *
  * Every write creates a version that links to the previous one. A deletion creates a version
  * without a value (a tombstone). The table can therefore be read at any revision since
  * `compactRevision`.
  *
  * A version is freed once it has been replaced at or before `compactRevision`. Each write frees a
- * few such versions, and `reclaim` frees the rest. The next version is left with a dangling
- * pointer. This is safe because readers stop at the first version at or below `compactRevision`.
+ * few such versions, and `reclaim` frees the rest. Freeing a version leaves a dangling pointer in
+ * the version that replaced it. This is safe because readers stop at the first version at or below
+ * `compactRevision`.
  *
  * When a small version is replaced by one of similar size, the old version is copied elsewhere
  * (`SlabAllocator.append`) and the new one is written in its place. This keeps the newest versions
@@ -126,8 +127,8 @@ export type VersionScan = {
 };
 
 /**
- * Callbacks that tell the table's owner which keys exist while a snapshot is being loaded.
- * Short-lived versions may be skipped.
+ * Callbacks that tell the table's owner which keys exist while a snapshot is being loaded. A
+ * version that is replaced soon afterward in the snapshot may not be reported.
  */
 export type RestoreListener = {
   onKeyAdded(key: string, lease: LeaseId): void;
@@ -146,13 +147,14 @@ export type RestoreListener = {
 export type AuthoredVersion = KeyVersion & { readonly authorNumber?: number };
 
 /**
- * Maximum number of keys visited per snapshot slice. A byte limit alone would not bound the time,
- * because keys that have changed since `compactRevision` are visited without being returned.
+ * Maximum number of keys that one `readScan` call visits. A byte limit alone would not bound the
+ * call's duration, because keys that have changed since `compactRevision` are visited but not
+ * returned.
  */
 const scanKeysMax = 250;
 /**
- * Number of compacted versions freed on each write. It is greater than one so that a backlog
- * shrinks.
+ * Number of compacted versions that each write frees. A write adds only one version, so any backlog
+ * of unfreed versions shrinks over time.
  */
 const releasesPerWrite = 3;
 /**
@@ -162,17 +164,18 @@ const releasesPerWrite = 3;
 const releasesPerReclaim = 1000;
 const movedSlabsPerReclaim = 4;
 /**
- * Number of changes loaded from a snapshot that one call of `reclaim` indexes into `#deletedKeys`.
+ * Number of changes that one `reclaim` call examines while it rebuilds `#deletedKeys` after a
+ * snapshot is loaded.
  */
 const indexedPerReclaim = 500;
 /**
- * A version is not moved if its key has more than this many newer versions, because each of them
- * must be checked for links to it.
+ * Defragmentation skips a version if its key has more than this many newer versions. Moving the
+ * version would require checking all of the newer ones for links to it.
  */
 const newerVersionsMax = 16;
 /**
- * Largest record that is overwritten in place. Readers receive copies of values this small, so
- * overwriting never corrupts a view.
+ * Maximum size of a record that is overwritten in place. Values this small are copied when they are
+ * read, so overwriting the record cannot corrupt a reader's value.
  */
 const copiedBytesMax = viewBytesMin;
 /** Number of keys whose versions are prefetched into the CPU cache in one batch. */
@@ -204,8 +207,8 @@ export class KeyTable {
   liveBytes = 0;
   readonly sizes = new RangeSizes();
   /**
-   * Size of the compacted versions that are retained for a scan, measured the same way as for the
-   * quota. It can differ between replicas.
+   * Size of the compacted versions that are retained for a snapshot scan, measured the same way as
+   * for the quota. This number can differ between replicas.
    */
   heldBytes = 0;
   limits: StoreLimits;
@@ -231,9 +234,9 @@ export class KeyTable {
   /** Keys that are currently deleted but still exist at an earlier readable revision. */
   readonly #deletedKeys = new OrderedKeys();
   /**
-   * Deletions before this position in `#changes` were loaded from a snapshot and are not in
-   * `#deletedKeys` yet. Sorting them would take longer than the rest of the load, so they are added
-   * later, by `reclaim` or by the first list operation that needs them.
+   * Position in `#changes` before which deletions have not been added to `#deletedKeys` yet. These
+   * deletions were loaded from a snapshot, and sorting them would take longer than the rest of the
+   * load. They are added later, by `reclaim` or by the first list operation that needs them.
    */
   #unindexedEnd = 0;
   #loader: VersionLoader | null = null;
@@ -271,8 +274,8 @@ export class KeyTable {
   }
 
   /**
-   * Advances the current revision. A log entry that changed keys must advance it even if its
-   * changes cancel each other out.
+   * Advances the current revision. A log entry that changed keys must advance the revision even if
+   * its changes cancel each other out.
    */
   advanceTo(revision: Revision): void {
     assert(revision >= this.#revision, "the revision does not decrease");
@@ -312,8 +315,9 @@ export class KeyTable {
   }
 
   /**
-   * Unlike `peek`, this never copies a short value. The next write can overwrite the result, even a
-   * write of the same entry.
+   * Returns a view of the key's current value, or undefined if the key does not exist. Unlike
+   * `peek`, this does not copy short values. The next write can therefore overwrite the returned
+   * bytes, even if that write belongs to the same log entry.
    */
   valueViewOf(key: string): Uint8Array | undefined {
     const record = this.#findLive(key);
@@ -391,8 +395,9 @@ export class KeyTable {
   }
 
   /**
-   * Filters out deleted keys that are compacted but not freed yet. They must be hidden because
-   * replicas free them at different times.
+   * Filters out keys whose deletion has been compacted but whose tombstone has not been freed yet.
+   * Replicas free tombstones at different times, so including these keys would give different
+   * results on different replicas.
    */
   *#readable(deletedKeys: Iterable<string>): Generator<string, undefined> {
     for (const key of deletedKeys) {
@@ -547,9 +552,9 @@ export class KeyTable {
   }
 
   /**
-   * Prefetches the newest versions of keys that are about to be written into the CPU cache. In a
-   * tight loop, the CPU overlaps the cache misses, whereas each write would otherwise stall on its
-   * own miss. `hashes` are the results of `bucketHash` for those keys.
+   * Loads the newest version of each key into the CPU cache before the keys are written. In this
+   * tight loop, the CPU can overlap the cache misses. Without it, each write would stall on its own
+   * miss. `hashes` contains the `bucketHash` of each key.
    */
   prefetchKeys(hashes: readonly number[]): void {
     const count = Math.min(prefetchCount, hashes.length);
@@ -678,8 +683,8 @@ export class KeyTable {
         this.heldBytes += this.#itemBytesOf(replaced);
         return this.#held.push([replaced]);
       }
-      // The freed version must be unlinked, because the scan still walks the chain from the newest
-      // version back to the one that it needs.
+      // The version is unlinked from its key's chain before it is freed, because the running scan
+      // may still follow that chain to an older version.
       const written = this.#changes.get(position, columns.written);
       this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
     }
@@ -725,8 +730,9 @@ export class KeyTable {
 
   /**
    * Frees some of the memory that no readable revision needs: first compacted versions, then
-   * sparsely used slabs. After a snapshot is loaded, it also fills in `#deletedKeys`. Reads return
-   * the same results afterward, but existing views become invalid.
+   * sparsely used slabs. After a snapshot is loaded, this also rebuilds `#deletedKeys` a little at
+   * a time. The call does not change the results of reads, but it invalidates existing views of
+   * values.
    */
   reclaim(): void {
     this.#indexDeletedKeys(indexedPerReclaim);
@@ -783,8 +789,8 @@ export class KeyTable {
   // Snapshots
   //
   // A scan first returns the keys that have not changed since `compactRevision`, in sorted order.
-  // It then returns every change since that revision, each preceded by the version that it
-  // replaced, unless that version was already returned.
+  // It then returns every change since that revision. Each change is preceded by the version that
+  // it replaced, unless the scan has already returned that version.
 
   /**
    * Starts a scan of all currently readable versions. The table may be modified while the scan
@@ -807,8 +813,8 @@ export class KeyTable {
 
   /**
    * Passes the scan's next versions to `visit` until their keys and values total at least
-   * `bytesMin` bytes. A call examines at most `scanKeysMax` keys, so it may deliver less than that,
-   * or nothing, even though the scan is not complete (see `isScanComplete`).
+   * `bytesMin` bytes. A call also stops after examining `scanKeysMax` keys, so it may deliver fewer
+   * bytes or none at all. Use `isScanComplete` to find out whether the scan has finished.
    */
   readScan(scan: VersionScan, bytesMin: number, visit: (version: VersionView) => void): void {
     let bytes = 0;
@@ -968,8 +974,8 @@ export class KeyTable {
     let record = newest;
     let replaced = newest;
     const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
-    // A version that the scan needs is not copied, because retaining the copy would keep its whole
-    // append slab in memory.
+    // A version that the running scan needs stays where it is. A copy would have to be retained
+    // until the scan ends, which would keep the copy's whole append slab in memory.
     if (fits && !this.#existedAtScanStart(newest)) {
       replaced = this.#slabs.append(oldBytes);
       this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });
@@ -1144,8 +1150,8 @@ export class KeyTable {
 
   /** Returns the version that is visible at `revision`, which may be a tombstone. */
   #versionAt(newest: SlabPointer, revision: Revision): SlabPointer {
-    // The search must not jump to a milestone at or before `compactRevision`, because that version
-    // may have been freed.
+    // The search must not follow a skip pointer (a milestone) to a version at or before
+    // `compactRevision`, because that version may have been freed.
     const skippedTo = maxRevision(revision, this.#compactRevision);
     let record = newest;
     while (record !== noRecord && this.#revisionOf(record) > revision) {

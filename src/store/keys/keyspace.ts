@@ -1,6 +1,6 @@
 /**
- * The keys together with their leases, and the views through which they are read. All changes to
- * keys go through the functions in this file.
+ * Combines the key table with the leases, and defines the views through which keys are read. All
+ * changes to keys go through the functions in this file.
  */
 
 import { ownSlice } from "../../base/bytes.ts";
@@ -82,8 +82,8 @@ export function deleteKeys(store: Keyspace, keys: readonly string[], revision: R
 }
 
 /**
- * The keys as a read sees them: either at one revision, or inside a transaction with the
- * transaction's changes so far.
+ * A read-only view of the keys. It shows either the keys at one revision, or the keys inside a
+ * transaction, including the transaction's changes so far.
  */
 export type KeyView = {
   readonly limits: StoreLimits;
@@ -126,8 +126,9 @@ export function listKeys(
   operation: ListOperation,
 ): Extract<Reply, { kind: "listed" }> {
   const first = maxKey(operation.after, firstKey(operation));
-  // A single-key range goes straight to the hash table, which is faster than searching the sorted
-  // keys. In etcd's API, every get is such a range.
+  // A range that covers a single key is looked up directly in the hash table, which is faster than
+  // searching the sorted keys. This case is common, because etcd's API expresses every get as a
+  // range.
   return fillPage(view, operation, operation.to === `${first}\0` ? [first] : view.keysFrom(first));
 }
 
@@ -175,7 +176,8 @@ function fillPage(
 }
 
 /**
- * Returns the keys in a range, or null if there are more than one log entry is allowed to delete.
+ * Returns the keys in a range. Returns null if the range contains more keys than a single log entry
+ * may delete.
  */
 export function keysToDelete(
   view: KeyView,

@@ -115,7 +115,8 @@ export class OrderedKeys {
     let high = this.#blocks.length - 1;
     let sharedBelow = 0;
     let sharedAbove = 0;
-    // The search probes the last block first, because a snapshot is loaded in key order.
+    // The search probes the last block first. A snapshot is loaded in key order, so each of its
+    // keys belongs in the last block.
     for (let middle = high; low < high; middle = (low + high + 1) >>> 1) {
       const order = this.#blocks[middle]!.compare(0, Math.min(sharedBelow, sharedAbove));
       if (order === 0) return middle;
@@ -154,8 +155,8 @@ class KeyBlock {
    * is less, 0 if they are equal, and positive otherwise. The magnitude of a nonzero result is the
    * length of their common prefix plus one.
    *
-   * The first `sharedBytes` bytes are known to match. This lets a binary search skip the prefix
-   * that the sought key shares with both of its bounds.
+   * The first `sharedBytes` bytes are known to match. A binary search uses this to skip the prefix
+   * that the sought key shares with both the lower and the upper bound of the search.
    *
    * `~n` computes `-n - 1` without ever producing a negative zero, which would make the runtime use
    * floating-point indexes.

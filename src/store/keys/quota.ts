@@ -1,6 +1,7 @@
 /**
  * Computes the size of the store and rejects writes that would grow it beyond a quota. The size is
- * logical. It depends only on the keys and leases, so all replicas reject the same writes.
+ * calculated from the keys and leases alone and not from actual memory use, so all replicas reject
+ * the same writes.
  *
  * The size formula is part of feature level 2. Level 3 adds the reserve (reserve.ts), quotas for
  * named keys, and a cap on the share used by rate limits.
@@ -33,7 +34,8 @@ import {
 } from "./reserve.ts";
 
 /**
- * A named key's storage quota: at most `bytes` in `intervals`, the key ranges that it may write.
+ * A named key's storage quota. `intervals` are the key ranges that the named key may write, and
+ * their contents may total at most `bytes`.
  */
 export type KeyQuota = { readonly bytes: number; readonly intervals: Intervals };
 
@@ -48,8 +50,9 @@ export type SizedKeys = {
   /** The store's quota, or null if no log entry has set one. */
   quota: Capacity | null;
   /**
-   * The store size at which the reserve starts, as of its last use. This is the quota, or a larger
-   * size if the quota was lowered below the store's size. Null if the reserve has never been used.
+   * The store size from which the reserve (reserve.ts) is measured, recorded whenever a write uses
+   * the reserve. It normally equals the quota, but it is larger if the quota was lowered below the
+   * store's size. Null if the reserve has never been used.
    */
   reserveBase: number | null;
   /**
@@ -60,8 +63,9 @@ export type SizedKeys = {
 };
 
 /**
- * Returns the logical size of the store in bytes. `KeyTable.liveBytes` already includes each key
- * once and 64 bytes of its overhead, so only the remainder is added here.
+ * Returns the size of the store in bytes, as the quota counts it. The quota counts each key's name
+ * twice, plus `keyOverheadBytes`. `KeyTable.liveBytes` already includes the name once and 64 bytes
+ * of the overhead, so only the remainder is added here.
  */
 export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
   keys.liveBytes +
@@ -73,7 +77,8 @@ export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
 export type StoreFull = Extract<Reply, { kind: "store-full" }>;
 
 export function changeQuota(store: SizedKeys, quota: Capacity): void {
-  // The store may have grown up to the old quota since the reserve was last used.
+  // Since `reserveBase` was recorded, ordinary writes may have filled the store up to the old
+  // quota, so the reserve must start no lower than that quota.
   if (store.reserveBase !== null && store.quota !== null)
     store.reserveBase = Math.max(store.reserveBase, quotaBytesOf(store.quota));
   store.quota = quota;
@@ -126,12 +131,12 @@ type Excess = {
 };
 
 /**
- * Returns true if the writes may exceed a named key's quota.
+ * Returns true if the writes are allowed to exceed a named key's quota.
  *
- * A named key has one reserve for its locks and, at feature level 4 and above, another for its
- * jobs. Job results and errors may fill only half of the job reserve, so that a queue can still be
- * paused. Moving jobs between states is always allowed, because a different named key may have
- * filled the queue.
+ * A named key has one reserve for its locks. At feature level 4 and above, it has a second reserve
+ * for its jobs. Job results and errors may fill only half of the job reserve, which leaves enough
+ * space to pause a queue. Moving jobs between states is always allowed, because a different named
+ * key may have filled the queue.
  */
 function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Excess): boolean {
   const { keys, keyQuota, level } = store;
@@ -147,14 +152,14 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
 }
 
 /**
- * Returns true if the writes fit even if they free no space. This check does not need to look up
- * any keys.
+ * Returns true if the writes fit in the quotas even without counting any space that they free. This
+ * quick check does not need to look up any keys.
  */
 function fitsInAnyCase(store: SizedKeys, writes: KeyWrites): boolean {
   let bytes = 0;
   for (const [key, write] of writes) {
-    // `refuseWrites` counts at most one TTL or lease for the old version and one for the new
-    // version.
+    // Two leases per key is an upper bound. `refuseWrites` counts at most one TTL or lease for the
+    // key's old version and one for its new version.
     bytes += 2 * Math.max(leaseBytes, ttlBytes);
     if (write !== null) bytes += itemBytes(key.length, write.value.length);
   }
@@ -183,8 +188,8 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
     add(write, 1);
   }
   let growthBytes = keyGrowthBytes + addedTtls * ttlBytes;
-  // Both new and emptied leases are counted, because a put that renews its key's TTL replaces one
-  // lease with another.
+  // The size of new leases is added, and the size of leases that lose their last key is subtracted.
+  // Both are needed, because a put that renews its key's TTL replaces one lease with another.
   for (const [id, count] of addedKeys) {
     const lease = store.leases.byId.get(id);
     if (lease === undefined) growthBytes += leaseBytes;
@@ -204,9 +209,9 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
 }
 
 /**
- * Checks the writes of an "admit" step against the share of the quota that rate limits may use. New
- * rate limit names are rejected at a lower threshold, so that existing ones still have space to
- * keep counting.
+ * Checks the writes of an "admit" step against the share of the quota that rate limits may use.
+ * Creating a new rate limit is rejected at a lower threshold, so that existing rate limits still
+ * have space to record requests.
  */
 export function refuseAdmissions(store: SizedKeys, writes: KeyWrites): StoreFull | null {
   const { keys, quota, level } = store;

@@ -17,8 +17,8 @@ type Segment = {
    */
   bytes: number;
   /**
-   * Number of tracked intervals that contain this segment. `bounds` is the number that start or end
-   * at `from`.
+   * Number of tracked intervals that contain this segment. `bounds` is the number of tracked
+   * intervals that start or end at `from`.
    */
   covers: number;
   bounds: number;

@@ -1,7 +1,8 @@
 /**
  * Decides which writes a full store still accepts, at feature level 3 and above. These writes use a
- * reserve above the quota. Each kind of write may fill the reserve only up to its own share, so the
- * kinds with larger shares always have space that the others cannot use up.
+ * reserve of extra space above the quota. Each kind of write has a share, and is rejected once that
+ * fraction of the reserve is full. A kind with a larger share therefore always has space that kinds
+ * with smaller shares cannot use up.
  */
 
 import { type LeaseId, noLease } from "../operations/command.ts";
@@ -18,16 +19,16 @@ import {
 } from "../operations/queue-keys.ts";
 
 export const reserveShares = {
-  /** Completing a job, including the writes made by its handler. */
+  /** Share of the reserve for completing a job, including the writes made by the job's handler. */
   "job-result": 1 / 4,
   /**
-   * Claiming, renewing, retrying, completing or failing a job, pausing a queue, or counting a job
-   * start toward the queue's `limit`.
+   * Share of the reserve for claiming, renewing, retrying, completing or failing a job. It also
+   * covers pausing a queue and counting a job start toward the queue's `limit`.
    */
   job: 2 / 4,
   /**
-   * Granting a lease, and writing small keys attached to it. etcd clients use these for sessions,
-   * locks and elections.
+   * Share of the reserve for granting a lease and for writing small keys attached to a granted
+   * lease. etcd clients use these writes for sessions, locks and elections.
    */
   session: 3 / 4,
   lock: 1,
@@ -38,8 +39,8 @@ export type ReserveUse = keyof typeof reserveShares;
 const lockItemBytesMax = 16 << 10;
 const sessionItemBytesMax = 1 << 10;
 /**
- * Maximum size of a queue control key that may use the reserve. It is large enough for a rate
- * window with all its admissions (rate-window.ts).
+ * Maximum size of a queue control key (see `isControlKey`) that may use the reserve. The size is
+ * enough for a rate limit window with the maximum number of entries (rate-window.ts).
  */
 const controlItemBytesMax = 8 << 10;
 /**
@@ -119,12 +120,13 @@ const storedIndexKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
 
 /**
  * The kinds of bookkeeping keys that a queue writes when a job changes state, at feature level 5
- * and above. A queue has only one key of each kind, so moving jobs cannot grow it without bound.
+ * and above. A queue has only one key of each kind, so these writes cannot make the queue grow
+ * without bound.
  */
 const singleKeyKinds: readonly QueueKeyKind[] = ["clock", "signal", "wake", "totals"];
 /**
- * Maximum number of rate window keys per queue that count as bookkeeping. The windows belong to the
- * queue's `rate` and to its workers' `limit`.
+ * Maximum number of rate limit window keys per queue that are treated as bookkeeping (see
+ * `bookkeepingAt`). These keys track the queue's `rate` and its workers' `limit` options.
  */
 const windowKeysMax = 8;
 

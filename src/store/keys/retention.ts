@@ -1,7 +1,8 @@
 /**
- * Retains the revisions of the last few minutes, even beyond the normal history limits. etcd
- * clients compact by time and expect that nothing else compacts. The extra revisions use whatever
- * part of the quota the keys leave free, and are compacted when the keys need that space.
+ * Retains the revisions of the last few minutes, even beyond the normal history limits. This is for
+ * etcd clients, which compact on their own schedule and do not expect the store to compact
+ * automatically. The extra revisions use the free part of the quota, and are compacted when live
+ * keys need that space.
  */
 import type { Millis, Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
@@ -12,15 +13,19 @@ export type RevisionMark = { readonly time: Millis; readonly revision: Revision 
 
 export type Retention = {
   readonly durationMs: number;
-  /** The marks, oldest first. Only the first mark can be older than `durationMs`. */
+  /**
+   * Periodic samples of the store's revision, oldest first. Only the first sample can be older than
+   * `durationMs`.
+   */
   readonly marks: RevisionMark[];
 };
 
 export type RetainingStore = SizedKeys & { time: Millis; retention: Retention | null };
 
 /**
- * Number of marks recorded per retention period. A revision can be retained for up to
- * `durationMs / marksPerDuration` longer than requested.
+ * Number of times that the store's revision is sampled per retention period. Because of this
+ * granularity, a revision can be retained for up to `durationMs / marksPerDuration` longer than
+ * requested.
  */
 const marksPerDuration = 32;
 
@@ -40,8 +45,8 @@ export function limitHistory(store: RetainingStore): void {
   while (marks.length > 1 && marks[1]!.time + durationMs <= time) marks.shift();
   const first = marks[0]!;
   if (first.time + durationMs <= time) keys.limitHistory(first.revision);
-  // The space that a delete frees becomes available for its old versions, so watches and `prev_kv`
-  // can still read them.
+  // The history may use the free part of the quota. Deleting keys therefore makes space for their
+  // old versions, so watches and `prev_kv` can still read them.
   const freeBytes = quota === null ? Infinity : Math.max(0, quotaBytesOf(quota) - usedBytes(store));
   const { historyBytesMax, retainedBytesMax } = keys.limits;
   keys.limitHistoryBytes(Math.min(retainedBytesMax, historyBytesMax + freeBytes));

@@ -30,8 +30,8 @@ const sharedSlabRecordBytesMax = slabBytes / 8;
 const spareSlabsMax = 512;
 const noSlot = -1;
 /**
- * Defragmentation starts when the used bytes have dropped from their peak by this fraction of the
- * total slab size, and by at least `freedBytesMin`.
+ * Defragmentation starts when enough memory has been freed. The used bytes must be below their peak
+ * by more than `max(freedShareMax * total slab size, freedBytesMin)`.
  */
 const freedShareMax = 1 / 16;
 const freedBytesMin = 4 * slabBytes;
@@ -185,7 +185,7 @@ export class SlabAllocator {
     const usedSlots = (slab: number): number => this.#slabInfo[slab]!.usedSlots;
     const sparse: (readonly number[])[] = [];
     for (const [slotBytes, partial] of this.#partialSlabs) {
-      // Sorting puts the fullest slab last, which is the one that `allocate` uses.
+      // The sort puts the fullest slab last, because `allocate` uses the last slab in the list.
       partial.sort((a, b) => usedSlots(a) - usedSlots(b));
       const records = partial.reduce((sum, slab) => sum + usedSlots(slab), 0);
       const slabsNeeded = Math.ceil(records / Math.max(1, Math.floor(slabBytes / slotBytes)));
@@ -216,8 +216,9 @@ export class SlabAllocator {
   }
 
   #releaseSlab(slab: number): void {
-    // Each overwrite of a large value releases a slab. If it is freed at once, the next write reuses
-    // its memory. Otherwise it stays until a full garbage collection.
+    // Every overwrite of a large value releases a slab. Freeing the slab's buffer explicitly lets
+    // the next write reuse the memory. Otherwise, the buffer would stay allocated until the next
+    // full garbage collection.
     if (this.#slabInfo[slab]!.slotBytes > sharedSlabRecordBytesMax) freeBytes(this.bytes[slab]!);
     this.bytes[slab] = new Uint8Array(0);
     this.words[slab] = new Int32Array(0);
@@ -256,8 +257,8 @@ export class SlabAllocator {
 
 /**
  * Returns the slot size for a record. There are four size classes per power of two, so that a small
- * value often fits in the slot of the value that it replaces. From 512 bytes up there are sixteen,
- * so that at most 6% of a slot is wasted.
+ * value often fits in the slot of the value that it replaces. For records of 512 bytes or more,
+ * there are sixteen classes per power of two, so that at most 6% of a slot is wasted.
  */
 export function sizeClass(bytes: number): number {
   const step = 1 << Math.max(4, (bytes < 512 ? 29 : 27) - Math.clz32(bytes));

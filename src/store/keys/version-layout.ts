@@ -1,9 +1,10 @@
 /**
  * Defines the in-memory layout of the versions and changes in the key table (key-table.ts).
  *
- * Each version is a RECORD in a slab (slab-allocator.ts). A number is a 48-bit value stored in two
- * words, low word first. The top 16 bits of the numbers at offsets 8, 32 and 56 together hold
- * `expiresAt` at the time of the write, or 0 if the key has no TTL.
+ * Each version is a RECORD in a slab (slab-allocator.ts). In the layout below, a word is 32 bits,
+ * and a number is a 48-bit value stored in two words, low word first. The top 16 bits of the
+ * numbers at offsets 8, 32 and 56 together hold `expiresAt` at the time of the write, or 0 if the
+ * key has no TTL.
  *
  * ```
  *  0  word    key hash, the seed of the item hash (content-hash.ts). Needed only for the current
@@ -97,8 +98,8 @@ export const atAuthor = 17;
 export const expiryWords = [atRevision + 1, atCreated + 1, atMilestoneRevision + 1] as const;
 
 /**
- * The columns of `KeyTable.#changes`, in the order in which `#recordChange` writes them. They
- * contain everything that compaction needs, so it never has to read the version records.
+ * The columns of `KeyTable.#changes`, in the order in which `#recordChange` writes them. Compaction
+ * uses only these columns and never has to read the version records.
  */
 export const columns = {
   revisionLow: 0,
@@ -123,7 +124,7 @@ export const uint32Range = 2 ** 32;
 export const milestoneDistance = 1024;
 
 /**
- * Bytes that `historyBytes` counts per version in addition to its key and value. The value must
+ * Bytes that `historyBytes` counts per version in addition to its key and value. This constant must
  * never change, because it determines which revisions are compacted.
  */
 export const versionOverheadBytes = 64;

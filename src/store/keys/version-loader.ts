@@ -6,9 +6,9 @@
  * arrays and allocates no objects.
  *
  * Most of the cost of a live key comes from hashing it and inserting it into the sorted keys, yet
- * most versions in the history are soon replaced. Each version therefore starts out *pending*. It
- * is *activated* only if it has not been replaced after the next `pendingVersionsMax` versions, or
- * when the snapshot ends.
+ * most versions in the history are soon replaced. Each version therefore starts out *pending*. A
+ * pending version is *activated* after `pendingVersionsMax` more versions have been loaded, or when
+ * the snapshot ends. A version that is replaced before then is never activated.
  */
 import { type ByteRange, copyRange, emptyBytes } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
@@ -43,8 +43,8 @@ import {
 } from "./version-layout.ts";
 
 /**
- * Maximum number of pending versions. This bounds the work of `finish`, during which a running node
- * handles no messages.
+ * Maximum number of pending versions, which are loaded but not yet added to the live keys. This
+ * bounds the duration of `finish`, during which a running node cannot handle messages.
  */
 export const pendingVersionsMax = 16_384;
 
@@ -71,8 +71,7 @@ export class VersionLoader {
   historyBytes = 0;
   readonly #target: Target;
   /**
-   * The pending versions, oldest first. A version that has been replaced is overwritten with
-   * `noRecord`.
+   * The pending versions, oldest first. When a version is replaced, its entry is set to `noRecord`.
    */
   readonly #pending = new RowQueue(1);
   /** Revision of the most recently loaded change. */
@@ -176,8 +175,8 @@ export class VersionLoader {
     const { slabs } = this.#target;
     const { bytes, from } = this.#key;
     const keyAt = byteOffset(record) + headerBytes;
-    // The loop copies whole words, so it may overrun by up to 3 bytes. The slot has space for them,
-    // but the source may not.
+    // The loop below copies whole words, so it may read and write up to 3 extra bytes. The
+    // destination slot always has space for them, but the source may end too soon.
     if (length > loopBytesMax || from + length + 3 > bytes.length)
       return copyRange({ bytes, from, to: from + length }, slabs.bytes[slabIndex(record)]!, keyAt);
     const words = slabs.words[slabIndex(record)]!;
@@ -187,8 +186,9 @@ export class VersionLoader {
   }
 
   /**
-   * Stores a value outside the table. The record will not contain the value, so the version is
-   * activated immediately, while the value is still available.
+   * Stores a version's value outside the table. Activating a version requires its value, which the
+   * record will not contain. The version is therefore activated immediately, while the value is
+   * still available.
    */
   #addExternalValue(record: SlabPointer, version: VersionView, values: ExternalValues): void {
     const { bytes, to } = this.#key;
@@ -212,9 +212,12 @@ export class VersionLoader {
   }
 
   /**
-   * Drops a replaced version from the pending queue, or deactivates it if it was already activated.
-   * In an activated record, `position` is really the key hash. If that hash happens to be a valid
-   * position, the queue holds a different record there.
+   * Removes a replaced version from the pending queue, or deactivates the version if it was already
+   * activated.
+   *
+   * A record stores its queue position in the word that holds the key hash after activation.
+   * `position` may therefore be a hash that only looks like a valid position. This case is detected
+   * because the queue holds a different record at that position.
    */
   #retire(record: SlabPointer, position: number): void {
     const pending = this.#pending;

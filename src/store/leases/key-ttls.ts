@@ -1,7 +1,10 @@
 /**
- * Implements key TTLs, which clients see as leases that run on real time (time/clock.ts) and are
- * unlimited in number. They are stored in ttl-table.ts. A lock entry also has a TTL, but it gets an
- * ordinary lease because its holder keeps renewing it.
+ * Implements key TTLs, which are stored in ttl-table.ts. To clients, a TTL looks like a lease.
+ * Unlike a lease, a TTL keeps counting down while the cluster is stopped (see "real time" in
+ * time/clock.ts), and the number of TTLs is not limited.
+ *
+ * A lock entry that is written with a TTL gets an ordinary lease instead, because the lock holder
+ * keeps renewing it.
  */
 import type { FeatureLevel, Millis } from "../../base/ids.ts";
 import { momentsLevel } from "../../machine/feature-level.ts";
@@ -13,7 +16,10 @@ import { clusterTimeOf, deadlineAt, realTime, type StoreClock } from "../time/cl
 import { hasLease, type Lease, type Leases, listLeases } from "./leases.ts";
 import type { Ttl } from "./ttl-table.ts";
 
-/** A point in cluster time, together with the clock that converts it to real time. */
+/**
+ * A point in cluster time, together with the clock that converts it to the real-time scale used for
+ * TTLs (time/clock.ts).
+ */
 export type Instant = { readonly clock: StoreClock; readonly time: Millis };
 
 /**
@@ -77,8 +83,8 @@ export function listLeasesAndTtls(
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const { after, limit } = page;
   const { leases, clock } = store;
-  // A client looks up a single lease by listing one item after the preceding ID. This case is
-  // detected to avoid scanning all the TTLs that the reader cannot see.
+  // To look up lease N, a client lists one lease after ID N - 1. Detecting this case avoids a scan
+  // over all the TTLs that the caller is not allowed to see.
   const isLookup = limit === 1 && reader !== null && hasLease(leases, after + 1);
   const readable = reader?.readable;
   const ordinary = listLeases(leases, page, reader?.isVisible);
@@ -94,8 +100,8 @@ export function listLeasesAndTtls(
 }
 
 /**
- * After skipping this many consecutive TTLs that a reader may not see, it is faster to scan the
- * reader's own keys instead.
+ * Maximum number of consecutive TTLs that a listing skips because the caller may not see them.
+ * Beyond this, it is faster to scan the keys that the caller may read.
  */
 const hiddenTtlsMax = 10_000;
 

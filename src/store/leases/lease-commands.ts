@@ -32,7 +32,7 @@ export type EntryContext = {
   readonly index: LogIndex;
   /** The entry's cluster time. */
   readonly time: Millis;
-  /** The clock that converts cluster time to real time. */
+  /** The store's clock, which converts cluster time to the real-time scale used for TTLs. */
   readonly clock: StoreClock;
   readonly level: FeatureLevel;
   /** The revision assigned to any keys that the entry changes. */
@@ -143,12 +143,13 @@ export function leaseForPut(
 }
 
 /**
- * Expires the leases that the leader has proposed, and deletes their keys. A lease is skipped if it
- * was renewed earlier in the log and so has not expired at the time of this entry.
+ * Expires the leases that the leader has proposed, and deletes their keys. A lease is skipped if an
+ * earlier log entry has renewed it in the meantime.
  *
- * If the leases have too many keys for one entry (`storeLimits`), only some of them expire, and the
- * leader proposes the rest again. The limit is checked here because earlier entries may have
- * attached keys that the leader did not know about.
+ * One entry may delete only a limited number of keys (`storeLimits`). If the leases have more keys
+ * than that, only some of the leases expire, and the leader proposes the rest again. The limit has
+ * to be checked here, because earlier entries may have attached more keys after the leader made its
+ * proposal.
  */
 export function expireLeases(
   store: Keyspace,
@@ -179,8 +180,8 @@ export function expireLeases(
 }
 
 /**
- * Removes a lease once the deletion of its keys has finished, unless it was already removed along
- * with its last key.
+ * Removes a lease after all of its keys have been deleted. Does nothing if deleting the last key
+ * has already removed the lease.
  */
 function removeWhenEmpty({ leases, slices }: Keyspace, id: LeaseId): void {
   slices.add(1, () => {

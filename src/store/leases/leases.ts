@@ -1,7 +1,7 @@
 /**
- * The lease table. The keys attached to a lease are deleted unless a client keeps renewing it. A
- * lease ends only through a log entry: either a client revokes it, or the leader proposes its
- * expiry once the TTL has elapsed.
+ * The lease table. A client must keep renewing a lease, or else the keys attached to the lease are
+ * deleted. A lease ends only through a log entry: either a client revokes it, or the leader
+ * proposes its expiry once the TTL has elapsed.
  *
  * Leases run on cluster time, which is recorded in log entries, so no replica uses its own clock.
  * Whether a lease has expired is decided when the expiry entry is applied. A renewal earlier in the
@@ -85,15 +85,16 @@ export function hasRoomForLease(leases: Leases, { usesReserve } = { usesReserve:
 }
 
 /**
- * Step added to a lease ID that is already in use. It is far larger than any log index, so no later
- * entry derives the same ID. It is odd, so that the search can reach every ID.
+ * Increment used to find a free lease ID when the derived ID is already in use. The increment is
+ * far larger than any log index, so the result cannot collide with an ID that a later entry
+ * derives. It is also odd, so that repeated increments can reach every ID.
  */
 const leaseIdStep = 2 ** 40 + 1;
 
 /**
- * Returns the ID for a new lease. This is the log index plus `idOffset`, unless a client has
- * already chosen that ID for its own lease. If the entry creates several leases, `previous` is the
- * ID that it allocated last.
+ * Returns the ID for a new lease. The ID is normally the log index plus `idOffset`. If a client has
+ * already chosen that ID for its own lease, another free ID is returned. When one log entry creates
+ * several leases, `previous` is the last ID allocated for that entry.
  */
 export function unusedLeaseId(leases: Leases, index: LogIndex, previous?: LeaseId): LeaseId {
   let id: LeaseId =
@@ -181,7 +182,7 @@ export function removeLease(leases: Leases, lease: Lease): void {
 }
 
 function noteEnded(leases: Leases, id: LeaseId, ttlMs: number): void {
-  // The store remembers as many ended leases as the history can hold changes.
+  // The number of ended leases to remember equals the maximum number of changes in the history.
   const { historyChangesMax, historyBytesMax, changeHeaderBytes } = leases.limits;
   const countMax = Math.min(historyChangesMax, historyBytesMax / changeHeaderBytes);
   leases.ended.add(id, ttlMs, countMax);
@@ -218,8 +219,8 @@ export function listLeases(
   isVisible?: (lease: Lease) => boolean,
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const later: LeaseId[] = [];
-  // A client looks up a single lease by listing after the preceding ID. In that case there is no
-  // need to sort all leases, and finding one more ID is enough to set `hasMore`.
+  // To look up lease N, a client lists one lease after ID N - 1. Such a lookup does not need to
+  // sort all leases, and finding one more ID is enough to set `hasMore`.
   const next = limit === 1 ? leases.byId.get(after + 1) : undefined;
   const isLookup = next !== undefined && isVisible?.(next) !== false;
   if (isLookup) later.push(after + 1);

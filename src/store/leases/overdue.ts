@@ -3,9 +3,9 @@
  *
  * A key whose TTL has expired still exists until a log entry deletes it. That normally takes one
  * round of replication, but can take seconds after a long downtime. No request may see the key in
- * the meantime. Hiding it would give one revision two different contents, so the deletion goes
- * first instead: a read waits for it, and a write follows it in the log. Requests for other keys do
- * not wait.
+ * the meantime. Simply hiding the key would make two reads at the same revision return different
+ * results. Instead, a read waits until the key has been deleted, and a write is appended to the log
+ * after the deletion. Requests for other keys do not wait.
  */
 import { noRevision } from "../../base/ids.ts";
 import { firstKey, type Keyspace } from "../keys/keyspace.ts";
@@ -24,15 +24,18 @@ import { keysOfTimedStep } from "../operations/timed-command.ts";
 import { operandsOf } from "../operations/validation.ts";
 
 /**
- * Limits for checking key ranges. The check scans the overdue keys if there are at most
- * `dueKeysMax`, and otherwise up to `rangeKeysMax` keys in the ranges, which takes about 5 ms.
+ * Limits for finding the expired keys in an operation's ranges. If the store has at most
+ * `dueKeysMax` expired keys, each of them is tested against the ranges. Otherwise, the ranges are
+ * scanned, provided that they contain at most `rangeKeysMax` keys. Such a scan takes up to about
+ * 5 ms.
  */
 const dueKeysMax = 1000;
 const rangeKeysMax = 10_000;
 
 /**
- * Returns the TTLs that have expired at real time `now` and have keys that the operation could see.
- * Returns "many" if there are too many to check or to expire in one entry.
+ * Returns the IDs of the expired TTLs whose keys the operation could see. `now` is on the real-time
+ * scale (time/clock.ts). Returns "many" if there are too many keys to check, or too many TTLs to
+ * expire in one log entry.
  */
 export function overdueTtls(
   store: Keyspace,
@@ -87,8 +90,9 @@ function dueKeys({ leases: { ttls } }: Keyspace, now: number, countMax: number):
 }
 
 /**
- * Yields the keys and ranges whose current state affects the operation's result. Rate limit windows
- * are left out, because a window records its own age.
+ * Yields the keys and ranges whose current state affects the operation's result. Rate limit keys
+ * are left out. Their values record the age of each request, so an expired key does not change the
+ * result.
  */
 function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
   switch (operation.kind) {

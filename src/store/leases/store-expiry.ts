@@ -15,7 +15,10 @@ import { overdueTtls } from "./overdue.ts";
 export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
   timeSetAt: LogIndex | null = null;
   readonly #store: Store;
-  /** Expired TTLs that reads are waiting on. They are expired ahead of the others. */
+  /**
+   * IDs of overdue TTLs that are blocking reads. The next "expire" command includes them ahead of
+   * other overdue TTLs.
+   */
   readonly #awaited = new Set<LeaseId>();
 
   constructor(store: Store) {

@@ -80,11 +80,12 @@ export class TransactionLeases {
   }
 
   /**
-   * Prepares the leases for the commit. Creates each new lease that has at least one key, and keeps
-   * all the leases alive until their keys are written. This is necessary because a lease created by
-   * a put ends when its last key is detached.
+   * Prepares the leases before the transaction commits. Each new lease with at least one key is
+   * created. Every lease in `attached` is also protected from removal until its new keys are
+   * written. Without this protection, a lease created by a put would be removed as soon as its last
+   * old key is detached.
    *
-   * If the new leases would exceed the limit, changes nothing and returns false.
+   * If the new leases would exceed the lease limit, changes nothing and returns false.
    */
   prepare(attached: ReadonlyMap<LeaseId, readonly string[]>): boolean {
     const leases = this.#leases;

@@ -51,8 +51,8 @@ export const readTtls = (block: Uint8Array, add: (ttl: IdentifiedTtl) => boolean
   });
 
 /**
- * Loads a TTLs block, and returns false if it is invalid. Each TTL is held until its keys are
- * loaded from a later block.
+ * Loads a block of TTLs, and returns false if it is invalid. The keys arrive in a later block, so
+ * each TTL gets a placeholder row until then (see `TtlTable.hold`).
  */
 export const deserializeTtls = ({ leases }: { leases: Leases }, block: Uint8Array): boolean =>
   readTtls(block, (ttl) => {

@@ -3,9 +3,9 @@
  * several keys can share. Internally it is one row per key, kept in sorted blocks of numbers. A row
  * takes about 32 bytes and adds no work for the garbage collector.
  *
- * A ROW consists of the lease ID, the key's `KeyTable.bucketHash`, the deadline in real time
- * (time/clock.ts), and the result of `packLength`. Rows are sorted by the first two columns. The
- * hashes and the block boundaries differ between nodes, but no result depends on them.
+ * A ROW consists of the lease ID, the key's `KeyTable.bucketHash`, the deadline on the real-time
+ * scale (time/clock.ts), and the result of `packLength`. Rows are sorted by the first two columns.
+ * The hashes and the block boundaries differ between nodes, but no result depends on them.
  */
 import { assert, must } from "../../base/assert.ts";
 import { idLimits } from "../../base/ids.ts";
@@ -14,8 +14,8 @@ import type { LeaseId } from "../operations/command.ts";
 import { realTimeMin } from "../operations/time.ts";
 
 /**
- * A key's TTL. It expires at `deadline` (in real time), and a renewal extends it to `ttlMs` from
- * then on.
+ * A key's TTL. `deadline` is the expiry time on the real-time scale (time/clock.ts). A renewal
+ * moves the deadline to `ttlMs` after the time of the renewal.
  */
 export type Ttl = {
   readonly deadline: number;
@@ -126,8 +126,8 @@ export class TtlTable {
   }
 
   /**
-   * Adds a placeholder row that keeps the TTL alive until the next `attach`, even if it has no
-   * keys. This creates the TTL if it does not exist.
+   * Adds a placeholder row, which lets a TTL exist without keys until the next `attach`. Creates
+   * the TTL if it does not exist.
    */
   hold(lease: LeaseId, ttl: Ttl): void {
     if (this.has(lease) && this.#cell(atHash) === noKey) return;
@@ -154,8 +154,8 @@ export class TtlTable {
   }
 
   /**
-   * Removes one of the key's rows. If that was the TTL's last row, the TTL ends and is returned.
-   * Otherwise returns null.
+   * Detaches a key from a TTL by removing one of the key's rows. If the TTL has no rows left, it is
+   * removed and returned. Otherwise, returns null.
    */
   detach(lease: LeaseId, key: string): Ttl | null {
     const hash = this.#keys.hashOf(key);
@@ -244,8 +244,8 @@ export class TtlTable {
   }
 
   /**
-   * Iterates over the IDs of the TTLs that have expired at real time `now`, in ascending order. The
-   * table must not change during the iteration.
+   * Iterates over the IDs of the expired TTLs in ascending order. `now` is on the same scale as the
+   * deadlines. The table must not change during the iteration.
    */
   *due(now: number): Generator<LeaseId, undefined> {
     if (this.firstDeadline > now) return;
@@ -290,8 +290,8 @@ export class TtlTable {
     const last = blocks.at(-1);
     this.#blockAt = Math.max(0, blocks.length - 1);
     this.#rowAt = last?.count ?? 0;
-    // IDs are mostly ascending, so checking the last row first usually avoids the search for a new
-    // ID.
+    // A new lease ID is usually higher than all existing IDs, so checking the last row first often
+    // avoids the binary search.
     if (last === undefined || isLess(last.rows, last.count - 1, lease, hash)) return false;
     let low = 0;
     for (let high = blocks.length - 1, middle = high - 1; low < high; middle = (low + high) >>> 1) {
@@ -404,8 +404,9 @@ const blockOf = (rows: Float64Array): Block => ({
 });
 
 /**
- * Returns the capacity to allocate for `count` rows. It uses half of the allowed slack, so that
- * adding and removing a row does not resize the block every time.
+ * Returns the capacity to allocate for `count` rows. The capacity is halfway between `count` and
+ * the maximum that `slackMax` allows, so that adding and removing a row does not resize the block
+ * every time.
  */
 const roomFor = (count: number): number => Math.floor((count * (1 + slackMax)) / 2) + 1;
 

@@ -54,8 +54,9 @@ const grant: Schema<Grant> = struct({
 const grants = array(grant, Number.POSITIVE_INFINITY);
 
 /**
- * Returns true if a grant starts with an incomplete form of one of the `namePrefixes`. Such grants
- * are rejected because, for example, a grant on "q" would cover all queues.
+ * Returns true if a grant's start key is only the beginning of one of the `namePrefixes`, such as
+ * "q" for "queue/". Such grants are rejected, because a grant on the prefix "q" would also cover
+ * every queue.
  */
 const isStartOfNamePrefix = ({ from }: Grant): boolean =>
   from !== "" && namePrefixes.some((prefix) => prefix !== from && prefix.startsWith(from));
@@ -109,7 +110,8 @@ export const accessChangeSchema = union({
   /** Revokes a named key. The answer is "changed" or "missing". */
   "revoke-key": [1, { name }],
   /**
-   * Records that the key was derived again from a new secret. The answer is "changed" or "missing".
+   * Records that a named key has been derived again from a new cluster secret. The answer is
+   * "changed" or "missing".
    */
   "reissue-key": [2, { id: keyId, secret: uint32 }],
   "revoke-all-keys": [3, {}],
@@ -118,7 +120,9 @@ export const accessChangeSchema = union({
    * "missing". Requires feature level 3.
    */
   "set-key-quota": [4, { name, quotaBytes }],
-  /** Changes etcd users and roles. Besides operators, users with the "root" role may send this. */
+  /**
+   * Changes etcd users and roles. Operators and users with the "root" role may send this change.
+   */
   users: [20, { change: userChangeSchema }],
 });
 export type AccessChange = ValueOf<typeof accessChangeSchema>;
@@ -147,8 +151,8 @@ export const accessAnswerSchema = union({
   /** The table already contains `principalsMax` principals. */
   full: [3, {}],
   /**
-   * The caller's identity and rights. A role key has no name, and a single grant that covers all
-   * keys.
+   * The caller's identity and rights. For a role key, the answer has no name and contains a single
+   * grant that covers all keys.
    */
   self: [
     4,

@@ -45,14 +45,14 @@ export type LeaseTag = { readonly leaseTag?: number | undefined };
 
 /**
  * Option that lifts the limits on how many keys a request may scan and change. All of the changes
- * still share one revision, which watchers from the first releases may be unable to read. In nested
- * transactions, only the flag on the outermost one applies.
+ * still share one revision, and that revision may be too large for watchers from the first releases
+ * to read. In nested transactions, only the outermost transaction's flag applies.
  */
 type Unbounded = { readonly isUnbounded?: true | undefined };
 
 /**
- * An expiry for which the write creates a new, renewable lease for its key. At feature level 3 and
- * above, that lease is a TTL (leases/key-ttls.ts).
+ * An expiry that belongs to the written key itself. The write creates a new, renewable lease for
+ * the key. At feature level 3 and above, that lease is stored as a TTL (leases/key-ttls.ts).
  */
 export type OwnExpiry =
   /** The key expires after `ttlMs` milliseconds. */
@@ -180,8 +180,9 @@ export type Operation =
    * of nested transactions, are evaluated before the first operation runs. A batch is a transaction
    * whose condition is an empty "and".
    *
-   * In an `isUnbounded` transaction, a list that does not fit in the reply, or in the reply cached
-   * for retries, is returned empty with `continueAfter` set to "".
+   * In an `isUnbounded` transaction, the result of a list may be too large for the reply. The list
+   * is then returned empty, with `continueAfter` set to "". The same happens if it is too large for
+   * the copy of the reply that is cached for retries.
    */
   | ({
       readonly kind: "txn";
@@ -288,8 +289,8 @@ export const canChangeStore = (operation: Operation): boolean =>
     : !isReadOperation(operation) && operation.kind !== "abort";
 
 /**
- * Returns true for renewals, revocations, deletes and access changes, and for transactions that
- * write nothing else. Small upkeep operations are exempt from write throttling.
+ * Returns true for renewals, revocations, deletes and access changes, and for transactions whose
+ * only writes are of these kinds. Small upkeep operations are exempt from write throttling.
  */
 export function isUpkeep(operation: Operation): boolean {
   if (operation.kind === "sweep") return operation.action !== "retry";
@@ -463,8 +464,8 @@ export type StoreCommand =
       readonly author?: Author;
     }
   /**
-   * Expires those of the listed leases whose deadline has passed at the time of this entry. With an
-   * empty list, the entry only advances cluster time. Only the leader proposes this command.
+   * Expires each listed lease whose deadline has passed at the time of this entry. With an empty
+   * list, the entry only advances cluster time. Only the leader proposes this command.
    */
   | { readonly kind: "expire"; readonly leases: readonly LeaseId[] }
   /**
@@ -478,9 +479,9 @@ export type StoreCommand =
   | StoreIdCommand;
 
 /**
- * How a lease was created. A "grant" lease was requested explicitly, and ends only when it expires
- * or is revoked. A "put" lease was created by a put with a TTL, and also ends when it has no keys
- * left.
+ * The way in which a lease was created. A "grant" lease was requested explicitly, and lasts until
+ * it expires or is revoked. A "put" lease was created by a put with a TTL, and is also removed when
+ * it has no keys left.
  */
 export type LeaseOrigin = "grant" | "put";
 
@@ -501,8 +502,8 @@ export type ListedLease = LeaseTag & {
  */
 export type KeyTimes = {
   /**
-   * When the key's TTL expires. For a version in the history or in a watch event, this is the time
-   * as of the write and ignores later renewals.
+   * The time at which the key's TTL expires. In the history and in watch events, this is the expiry
+   * time that applied when the version was written, regardless of later renewals.
    */
   readonly expiresAt?: number | undefined;
   /**
@@ -659,8 +660,9 @@ export type Reply =
    */
   | { readonly kind: "lease-limit"; readonly of: "leases" | "keys" }
   /**
-   * The write would exceed the store's quota, which is set by node memory or disk space, or the
-   * smaller quota for a named key or for rate limits. Nothing was changed.
+   * The write would exceed a quota, so nothing was changed. This is either the store's quota, which
+   * depends on the nodes' memory or disk space, or the smaller quota for a named key or for rate
+   * limits.
    */
   | {
       readonly kind: "store-full";

@@ -5,8 +5,8 @@ import { byteString, oneOf, text, uint, union, type ValueOf } from "../../protoc
 import type { KeyInterval, Rights } from "./rights.ts";
 
 /**
- * Maximum length of the range bounds reported in a denial. It is larger than the longest prefix
- * that a subscription can have.
+ * Maximum length of the range bounds reported in a denial. Any prefix that a watch subscription can
+ * have fits within this limit.
  */
 export const deniedBytesMax = 1100;
 
@@ -20,7 +20,8 @@ export const denialSchema = union({
   expired: [1, { name: text }],
   keys: [2, missingRight],
   /**
-   * A child key claims this right, but its parent lacks it. Such a child key has no rights at all.
+   * A child key claims a right that its parent lacks, and the fields describe that right. Such a
+   * child key is denied all access.
    */
   child: [6, missingRight],
   lease: [3, { name: text, lease: uint }],

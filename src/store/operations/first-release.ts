@@ -1,7 +1,7 @@
 /**
  * Adapts responses for clients of the first releases. Those clients would drop a response that they
- * cannot decode, and then time out with no explanation. They see a tagged lease under its 48-bit
- * store-internal ID, and they do not see authors.
+ * cannot decode, and then time out with no explanation. The adapted responses omit authors and
+ * lease tags, so a lease with a 64-bit ID appears under its internal 48-bit ID.
  */
 
 import { transferLimits } from "../../protocol/reliable-transfer.ts";
@@ -73,9 +73,10 @@ export function mayNeedLaterRelease(outcome: OutcomeOf<Reply, Denial>): boolean 
 /**
  * Converts an outcome to a form that clients of the first releases can decode.
  *
- * If the reply is too large for them, a read is rejected, which they report as "client and node
- * versions probably differ". A transaction that has written something must not be reported as
- * rejected, so the client is told that the reply was lost instead.
+ * If the reply to a read is too large for such a client, the read is rejected, and the client
+ * reports "client and node versions probably differ". A transaction that has written something must
+ * not be reported as rejected. If its reply is too large, the client is told that the reply was
+ * lost.
  */
 export function outcomeForFirstRelease(
   outcome: OutcomeOf<Reply, Denial>,

@@ -48,7 +48,8 @@ export const noIdentity: StoreIdentity = {
 export type StoreTag = Pick<StoreIdentity, "id" | "unnamedUntil">;
 
 /**
- * The new store that a restore creates. `revision` is the target of its revision jump (jump.ts).
+ * The identity of the new store that a restore creates. `revision` is the revision that the new
+ * store jumps to (jump.ts).
  */
 export type Successor = Pick<StoreIdentity, "id" | "parent"> & { readonly revision: Revision };
 
@@ -57,9 +58,9 @@ export type IdentityOperation =
   /**
    * Starts a restore by setting the restore mark. Does nothing if the store already has this mark.
    *
-   * If `successor` is given, the store must have no keys. It takes on the successor's identity and
-   * drops its history, its leases and all other sessions. Without `successor`, the store must
-   * either have no mark or have the mark `replaces`.
+   * If `successor` is given, the store must have no keys. The store then adopts the successor's
+   * identity, and drops its history, its leases and every session except the sender's. Without
+   * `successor`, the store must either have no mark or have the mark `replaces`.
    */
   | {
       readonly kind: "restore-begin";
@@ -68,9 +69,10 @@ export type IdentityOperation =
       readonly replaces?: string | undefined;
     }
   /**
-   * Finishes a restore by removing its mark. Fails if the store has a different mark. If `parent`
-   * is given (feature level 4) and the store has this mark, the store keeps its ID and records
-   * `parent` as the store that it succeeds.
+   * Finishes a restore by removing the restore mark. Fails if the store has a different mark.
+   *
+   * `parent` (feature level 4) is the ID of the store that was backed up. If the mark matches, the
+   * store records this ID as its parent and keeps its own ID.
    */
   | { readonly kind: "restore-end"; readonly mark: string; readonly parent?: StoreId | undefined };
 
@@ -96,15 +98,16 @@ export type StoreIdCommand = {
 };
 
 /**
- * The range of store IDs. A session ID is the store ID plus a log index, so this range keeps
- * session IDs within 48 bits and above the session IDs of any store without an ID.
+ * The range of store IDs. A session ID is the store ID plus a log index. The upper bound keeps
+ * session IDs within 48 bits. The lower bound keeps them from colliding with the session IDs issued
+ * by a store that has no ID.
  */
 export const storeIdRange = { min: 2 ** 44, max: 2 ** 47 - 1 } as const;
 
 /**
  * The `Request.onBehalfOf` value of a client that knows a restore is in progress. Such a client has
- * the rights of its role key, and can access keys while the restore mark is set. No named key or
- * etcd caller can start with "!".
+ * the rights of its role key, and can access keys while the restore mark is set. The value cannot
+ * collide with the name of a named key or an etcd caller, because those never start with "!".
  */
 export const restoringCaller = "!restore";
 

@@ -1,8 +1,8 @@
 /**
  * Reads and edits a job's value, which is a JSON object written by the library
  * (library/recipes/queue/jobs.ts). The store looks only at top-level fields and never parses the
- * user's data. That data can be a megabyte in size, and runtimes differ in how much nesting they
- * accept.
+ * user's data. Parsing it would be slow, because it can be a megabyte in size. It could also give
+ * different results on different nodes, because runtimes differ in how much nesting they accept.
  */
 import {
   concat,
@@ -181,7 +181,7 @@ export class RecordFields {
  */
 export const isCompletedRecord = (value: Uint8Array): boolean => value[0] === openBrace;
 
-/** The fields of a job's record that determine which key the job waits under. */
+/** The fields of a job's record that determine the key under which the waiting job is stored. */
 export type JobPlacement = {
   readonly priority?: number | undefined;
   readonly attempts?: number | undefined;
@@ -198,9 +198,11 @@ export function groupOf({ group, schedule = "", overlap }: JobPlacement): string
 }
 
 /**
- * Returns the rank for a job's key, or undefined for a plain job, which waits under `waiting/`. A
- * job with options that level 2 workers would ignore always gets a rank, because those workers
- * never claim ranked jobs.
+ * Returns the rank (the encoded priority) to put in a job's key. Returns undefined for a plain job,
+ * which is stored under `waiting/` without a rank.
+ *
+ * Workers built for feature level 2 ignore newer options such as `attempts`, but they never claim
+ * ranked jobs. A job with such an option therefore always gets a rank, even if it has no priority.
  */
 export function rankOf(record: JobPlacement): number | undefined {
   const { priority, attempts, keepFailedMs, group, overlap } = record;

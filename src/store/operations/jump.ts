@@ -2,10 +2,10 @@
  * Chooses revision jumps. After a restore or recovery, revisions and lease IDs must jump past
  * anything that the old cluster could have issued.
  *
- * The backup cannot tell how far that is, because the old cluster kept running after the backup,
- * and the same backup may have been restored before. The target is therefore derived from
- * wall-clock time, which all of these clusters share. The target grows faster than any cluster can
- * write, so no cluster overtakes it.
+ * The backup does not show how high those numbers got. The old cluster kept running after the
+ * backup, and the same backup may already have been restored into another cluster. The revision to
+ * jump to (the *target*) is therefore derived from wall-clock time, which all clusters share. The
+ * target grows faster than any cluster can write, so no cluster's revision overtakes it.
  */
 
 import { type StoreId, revision as toRevision } from "../../base/ids.ts";
@@ -16,35 +16,38 @@ import { type StoreIdCommand, type Successor, storeIdRange } from "./identity.ts
 export type JumpOperation = Extract<Operation, { readonly kind: "jump" }>;
 
 /**
- * The epoch for jump targets, 2025-01-01T00:00:00Z. At `revisionsPerMs`, targets reach
- * `storeLimits.jumpRevisionMax` in 2066.
+ * The epoch for revision jumps, 2025-01-01T00:00:00Z. A jump goes to revision
+ * `(now - originMs) * revisionsPerMs`, which reaches `storeLimits.jumpRevisionMax` in 2066.
  */
 const originMs = 1_735_689_600_000;
 /**
- * Rate at which the jump target grows. A cluster's average write rate, measured from its start or
- * its last jump, must stay below this.
+ * Number of revisions per millisecond in the formula that derives a revision jump from the clock. A
+ * cluster's average write rate, measured from its start or its last jump, must stay below this
+ * rate.
  */
 const revisionsPerMs = 200;
 /**
- * How far to jump past the known revision when the clock-based target is not above it. That happens
- * if the clock is wrong or the data comes from etcd.
+ * Number of revisions to jump past the backup's highest revision when the revision derived from the
+ * clock is too low. That happens if the clock is wrong or the data comes from etcd.
  */
 const fallbackDistance = 2 ** 32;
 /**
- * Threshold above which a revision most likely results from a jump. Through writes alone, a new
- * store would need hours at the maximum rate to reach it.
+ * A revision above this threshold most likely results from a revision jump. To reach it through
+ * writes alone, a new store would have to write at the maximum rate for hours.
  */
 export const jumpedRevisionMin = fallbackDistance;
 
 /**
- * If a revision is ahead of the clock-based target by more than this time, corrupt data is a more
- * likely cause than a wrong clock.
+ * The largest clock error that is considered plausible. Jumps derive revisions from the clock, so a
+ * revision corresponds to a time. If that time is further in the future than this, corrupt data is
+ * a more likely cause than a wrong clock.
  */
 const plausibleAheadMs = 30 * 24 * 60 * 60 * 1000;
 
 /**
- * Returns true if a revision is not implausibly far ahead of the clock. A jump cannot be undone, so
- * any revision that is not protected by a checksum must pass this check.
+ * Returns true if `knownRevision` is plausible. It must not exceed the revision that a jump would
+ * derive from the current time plus `plausibleAheadMs`. A jump cannot be undone, so any revision
+ * that is not protected by a checksum must pass this check.
  */
 export const isPlausibleRevision = (source: {
   readonly unixMs: number;
@@ -54,11 +57,11 @@ export const isPlausibleRevision = (source: {
   (Math.max(0, source.unixMs - originMs) + plausibleAheadMs) * revisionsPerMs;
 
 /**
- * Returns the jump operation for a restore. Send it once before the first key, whether or not the
- * store is empty. Sending it again is harmless.
+ * Returns the jump operation for a restore. Send the operation once before writing the first key,
+ * whether or not the store is empty. Sending it again is harmless.
  *
- * A cluster at feature level 1 rejects it with `level-too-low`. In that case, restore without the
- * jump and warn that fencing tokens may decrease.
+ * A cluster at feature level 1 rejects the operation with `level-too-low`. In that case, restore
+ * without the jump and warn that fencing tokens may decrease.
  */
 export function chooseJump(source: {
   /** The current wall-clock time, as returned by `Date.now()`. */
@@ -77,8 +80,8 @@ export const randomStoreId = (random: Random): StoreId => between(random, storeI
 /** Returns the command that assigns a random ID to a store that has none. */
 export function chooseStoreId(random: Random, unixMs: number): StoreIdCommand {
   const id = randomStoreId(random);
-  // If the clock is wrong, the random `knownRevision` still keeps the lease IDs of two stores
-  // apart.
+  // A random `knownRevision` is passed so that two stores get different lease IDs even if the clock
+  // is wrong.
   const leasesAbove = chooseJump({ unixMs, knownRevision: id % 2 ** 40 }).revision;
   return { kind: "store-id", id, leasesAbove, isRecovery: false };
 }

@@ -14,8 +14,9 @@ export type KeyFilter = {
 };
 
 /**
- * Truncates a filter that is too long for a subscription, which must fit in a datagram and be
- * decodable by every release. The shortened filter matches a prefix of the original key.
+ * Truncates a filter that is too long for a subscription. A subscription must fit in a datagram,
+ * and every release must be able to decode it. The truncated filter is a prefix filter, so it
+ * matches every key that the original matches.
  */
 export const toShortFilter = (filter: KeyFilter): KeyFilter =>
   filter.prefix.length <= firstLevelLimits.keyBytesMax
@@ -32,8 +33,8 @@ export const filterBytesOf = (
   "bytes" in filters ? filters.bytes : filters.reduce((sum, { prefix }) => sum + prefix.length, 0);
 
 /**
- * The items registered for one filter. A single item is stored directly, because most filters have
- * only one and a set would use more memory than the filter itself.
+ * The items registered for one filter. Most filters have only one item, which is stored without a
+ * set, because the set would use more memory than the filter itself.
  */
 type Group<Item> = Item | Set<Item>;
 

@@ -35,8 +35,8 @@ export function joinLeaseId({ lease, leaseTag = 0 }: TaggedLease): bigint {
 }
 
 /**
- * Adds `leaseTag` to a copy of the item if the tag is nonzero. Tags are rare, and untagged items
- * are returned as is so that their object shape stays the same.
+ * Returns a copy of the item with `leaseTag` added, if the tag is nonzero. Otherwise, returns the
+ * item itself, so that the common untagged items all keep the same object shape.
  */
 export const withLeaseTag = <Item extends object>(
   item: Item,

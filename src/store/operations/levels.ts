@@ -9,7 +9,7 @@
  * 3. The store ID, from which session IDs are derived, and the restore mark (identity.ts). Ranks,
  *    labels, pauses and the value of `unique` in "schedule" and "take". The "sizes" read. The
  *    reserve, the cap on rate limit storage, and quotas for named keys (keys/quota.ts). Wall-clock
- *    time (time.ts). TTLs in real time, and expiry at a fixed time (leases/key-ttls.ts).
+ *    time (time.ts). TTLs that include downtime, and expiry at a fixed time (leases/key-ttls.ts).
  * 4. Queue limits and groups (queues/), fixed-time deadlines that follow a clock correction, and
  *    `parent` in "restore-end".
  * 5. The in-memory index of groups, "sweep", "queue-query", suspect jobs in "take", paused groups,
@@ -120,8 +120,8 @@ export const levelOfOperation = (operation: Operation): FeatureLevel =>
   featureLevel(levelIn(levelTable, operation));
 
 /**
- * Implements `levelOfOperation` for a given table. The size is not checked against the highest
- * level, which accepts everything that can be decoded.
+ * Implements `levelOfOperation` for a given table. The operation's size is not checked against the
+ * highest level's limits, because that level accepts everything that can be decoded.
  */
 function levelIn(table: LevelTable, operation: Operation): number {
   let level = levelOfParts(table, operation);

@@ -1,7 +1,7 @@
 /**
  * The store's limits at each feature level. The limits of a released level never change, because
- * logs are replayed with them. A level that changes a limit needs its own object, which becomes the
- * new `storeLimits` and is listed in levels.ts.
+ * logs are replayed with them. To change a limit at a new level, add a new limits object, assign it
+ * to `storeLimits`, and list it in levels.ts.
  */
 
 export const secondLevelLimits = {
@@ -18,9 +18,11 @@ export const secondLevelLimits = {
   /** Maximum total size of the keys and values in one page of a list. */
   listBytesMax: 1 << 20,
   /**
-   * Maximum number of keys that one page skips because they do not exist at the requested revision.
-   * Skipping this many takes about 10 ms. The limit is higher than the number of keys that a
-   * transaction can delete, so lists inside a transaction are complete.
+   * Maximum number of keys that one page of a list may skip. A key is skipped if it does not exist
+   * at the requested revision. Skipping this many keys takes about 10 ms.
+   *
+   * The limit is higher than the number of keys that a transaction can delete, so it never cuts
+   * short a list inside a transaction.
    */
   listSkippedKeysMax: 25_000,
   /**
@@ -35,8 +37,8 @@ export const secondLevelLimits = {
   rangeKeysMax: 10_000,
   deletedKeyBytesMax: 512 << 10,
   /**
-   * Maximum size of a transaction's changes, unless it is `isUnbounded`. Each change counts its
-   * key, its value and `changeHeaderBytes`.
+   * Maximum size of a transaction's changes, unless it is `isUnbounded`. A change's size is the
+   * length of its key and value plus `changeHeaderBytes`.
    */
   changeBytesMax: (3 << 20) + 640_000,
   changeHeaderBytes: 64,
@@ -51,8 +53,8 @@ export const secondLevelLimits = {
   /** Maximum total number of keys in a transaction's ranges, unless it is `isUnbounded`. */
   txnRangeKeysMax: 20_000,
   /**
-   * Maximum total number of keys that the comparisons of an unbounded transaction scan. This many
-   * take about 300 ms.
+   * Maximum total number of keys that the comparisons of an unbounded transaction may scan.
+   * Scanning this many keys takes about 300 ms.
    */
   comparedKeysMax: 200_000,
   /** Maximum nesting depth of transactions. */
@@ -62,7 +64,7 @@ export const secondLevelLimits = {
    * read a value of the maximum size.
    */
   txnReplyBytesMax: 9 << 18,
-  /** Maximum absolute amount of one `incr`. */
+  /** Maximum absolute value of `by` in an `incr` operation. */
   incrementMax: 2 ** 48 - 1,
   /**
    * Highest revision that a jump may target. It leaves 2^44 revisions and lease IDs for later use.
@@ -100,8 +102,8 @@ export const secondLevelLimits = {
   leaseMsMin: 100,
   leaseMsMax: 9e12,
   /**
-   * Maximum number of leases that one log entry expires, and of keys that it deletes. The remaining
-   * leases expire in later entries.
+   * Maximum number of leases that one log entry may expire. `expiryKeysMax` is the maximum number
+   * of keys that the entry may delete. The remaining leases expire in later entries.
    */
   expiryLeasesMax: 256,
   expiryKeysMax: 10_000,
@@ -156,8 +158,8 @@ export const firstLevelLimits: StoreLimits = {
 export const storeLimits = secondLevelLimits;
 
 /**
- * Approximate memory overhead of a key, on top of its contents. `leaseBytes` is the same for a
- * lease.
+ * Approximate memory overhead of a key, on top of its contents. `leaseBytes` is the approximate
+ * memory used by a lease.
  */
 export const keyOverheadBytes = 160;
 export const leaseBytes = 512;
@@ -167,8 +169,9 @@ export const leaseBytes = 512;
  */
 export const ttlBytes = 40;
 /**
- * Maximum number of TTLs that one log entry expires, in addition to `expiryLeasesMax` leases.
- * Deleting that many keys takes more than one slice.
+ * Maximum number of TTLs that one log entry expires, in addition to `expiryLeasesMax` leases. A
+ * full entry deletes too many keys for a single slice (keys/slices.ts), so it is applied in several
+ * steps.
  */
 export const expiryTtlsMax = 4000;
 /**
@@ -185,20 +188,23 @@ export const itemBytes = (keyLength: number, valueLength: number): number =>
   keyOverheadBytes + 2 * keyLength + valueLength;
 
 /**
- * The feature level at which a full store gains a reserve and rate limits are capped at a share of
- * the quota (keys/quota.ts).
+ * The feature level that introduces the reserve for a full store, and caps rate limit keys at a
+ * share of the quota (keys/quota.ts).
  */
 export const reserveLevel = 3;
 
 export const reserveBytesOf = (quotaBytes: number): number =>
   Math.min(16 << 20, Math.max(256 << 10, Math.floor(quotaBytes / 16)));
 
-/** Fraction of `leasesMax` by which locks may exceed that limit. */
+/**
+ * The number of extra leases that locks may create beyond `leasesMax`, as a fraction of
+ * `leasesMax`.
+ */
 export const lockLeasesShare = 1 / 10;
 
 /**
- * Fractions of the quota that rate limits may use. `all` is the overall cap, and above `newNames`
- * no new rate limit names are accepted.
+ * Fractions of the quota that rate limit keys may use. `all` is the overall cap. Once usage exceeds
+ * `newNames`, no new rate limits can be created.
  */
 export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
 

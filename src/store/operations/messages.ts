@@ -1,7 +1,7 @@
 /**
  * Encodes the store's requests and responses (protocol/requests.ts). The most frequent messages
- * have short forms with a faster encoder. Lists are among them, because the etcd gateway turns
- * every read into a list.
+ * have short forms with a faster encoder. List requests also have a short form, because the etcd
+ * gateway turns every read into a list.
  *
  * ```
  * request    id, 1, key                        linearizable get
@@ -22,12 +22,13 @@
  * If the store has an ID, each batch of responses ends with the store tag: 0, the store ID, and
  * `unnamedUntil`. To older clients, this looks like a response to a request that they never sent.
  *
- * Any write can get a "store-full" reply, which first-release clients cannot decode. It is
+ * Any write can get a "store-full" reply, which first-release clients cannot decode. The reply is
  * therefore sent as a "stale-read" outcome with a "lease-limit" reply. That combination occurs
- * nowhere else, and those clients report it as a write that was rejected by a limit. `of` is
- * "leases" for memory and "keys" for disk, and `ageMs` carries the quota in bytes. A named key's
- * quota and the rate limit share use the same two forms with term 0, so that every release reports
- * a full store.
+ * nowhere else, and first-release clients report it as a write that was rejected by a limit. In
+ * this encoding, `of` is "leases" if memory is full and "keys" if the disk is full, and `ageMs`
+ * carries the quota in bytes. Exceeding a named key's quota or the quota for rate limits is encoded
+ * with the same two `of` values, but with term 0. Every release therefore reports these cases as a
+ * full store.
  */
 
 import {
@@ -279,8 +280,8 @@ function writeResponse({ id, outcome }: ClientResponse): boolean {
 }
 
 /**
- * Writes a list page by hand, producing the same bytes as the general encoder. That encoder would
- * take twice as long as reading the page from the store.
+ * Encodes one page of a list with specialized code that produces the same bytes as the general
+ * encoder. The general encoder would take twice as long as reading the page from the store.
  */
 function writePage(
   id: number,

@@ -87,7 +87,7 @@ const sharedView: EncodedPut = {
 
 /**
  * A plain put, represented as offsets into its encoded command. Nearly all writes are plain puts,
- * and this form avoids allocating an object for each part.
+ * and this form avoids allocating separate objects for the key, the value and the operation.
  */
 export type EncodedPut = {
   session: SessionId;

@@ -2,8 +2,9 @@
  * Defines the format of a queue's keys.
  *
  * Every key starts with `queue/NAME/:`. A name cannot contain `/:`, so one queue's keys never fall
- * into another queue's ranges. A STAMP is `DUE-REVISION-POSITION` (store/schedule.ts), and its part
- * after DUE is called the arrival. All numbers except WINDOW are fixed-width hexadecimal.
+ * into another queue's ranges. A STAMP is `DUE-REVISION-POSITION` (store/schedule.ts). The
+ * `REVISION-POSITION` part is called the *arrival*. All numbers except WINDOW are fixed-width
+ * hexadecimal.
  *
  * ```
  * clock                            the time base for job leases and, below level 3, for delays
@@ -32,9 +33,9 @@
  * ```
  *
  * Feature level 4 adds the keys below. Workers from earlier releases do not read them, so they
- * never claim or requeue a job that belongs to a group. The last five are written by the store, and
- * only at level 4 (store/queues/level-4/). At level 5 and above, the store keeps that index in
- * memory.
+ * never claim or requeue a job that belongs to a group. The last five keys form an index of the
+ * groups, which the store writes only at level 4 (store/queues/level-4/). At level 5 and above, the
+ * store keeps that index in memory.
  *
  * ```
  * limits                                  the queue's limits (throttling/queue-limits.ts)
@@ -134,7 +135,10 @@ export type QueueKeys = Readonly<
 
 const allPaths = Object.entries({ ...paths, ...coveringPaths });
 
-/** Validating and applying one transaction asks for the keys of the same queue many times. */
+/**
+ * Caches the last result of `queueKeysOf`, which is called many times for the same queue while a
+ * transaction is validated and applied.
+ */
 let lastKeys: QueueKeys | null = null;
 
 export function queueKeysOf(name: string): QueueKeys {
@@ -177,8 +181,8 @@ export function queueNameOf(key: string): string | undefined {
 }
 
 /**
- * Returns the name of the queue whose jobs a "take" step starts, or undefined if the step does not
- * move keys from a queue's `waiting/` to its `running/`.
+ * Returns the name of the queue from which a "take" step claims jobs. Returns undefined unless the
+ * step moves keys from a queue's `waiting/` prefix to its `running/` prefix.
  */
 export function queueOfTake({
   prefix,
@@ -228,8 +232,8 @@ const controlPatterns = {
 const runningPattern = /^queue\/.*\/:running(?:_grouped)?\//s;
 
 /**
- * Returns whether a key holds a running job or a job in another state. Returns null if it does not
- * hold a job.
+ * Classifies a key as holding a "running" job or a job in any "other" state. Returns null if the
+ * key does not hold a job.
  */
 export function jobStateOfKey(key: string, level: number): "running" | "other" | null {
   const path = jobPatterns[level < queueLimitsLevel ? "third" : "fourth"].exec(key)?.[1];
@@ -253,8 +257,8 @@ export const isRunningKey = (key: string): boolean => runningPattern.test(key);
 const placesPattern = /^queue\/.+?\/:(?:running|waiting_grouped|waiting$)/s;
 
 /**
- * Returns true if changing this key, or keys with this prefix, can occupy or free a concurrency
- * slot of a queue or group.
+ * Returns true if a change to `key` can occupy or free a concurrency slot of a queue or group.
+ * `key` may also be a prefix, which stands for all keys under it.
  */
 export const affectsPlaces = (key: string): boolean => placesPattern.test(key);
 
@@ -291,7 +295,7 @@ export const isGroupOfSchedule = (group: string): boolean => group.startsWith(sc
 export const readyPrefix = (keys: QueueKeys, group: string): string =>
   `${keys.grouped}${rankedReady}${group}~`;
 
-/** Returns the key prefix of the slots that a group's jobs occupy. */
+/** Returns the prefix of the keys that record a group's occupied concurrency slots. */
 export const placePrefix = (keys: QueueKeys, group: string): string => `${keys.place}${group}~`;
 
 /** The inverse of `placePrefix`. Returns null for any other prefix. */
@@ -316,8 +320,8 @@ export const turnPrefix = (keys: QueueKeys, state: GroupTurn["state"]): string =
   `${keys.turns}${state}/`;
 
 /**
- * Returns the part of a group's turn key that follows `keys.turns`. Its length is the same in both
- * states.
+ * Returns the part of a group's round-robin index key that follows the prefix `keys.turns`. The
+ * result has the same length for "open" and "full" groups.
  */
 export const formatTurn = ({ state, order, turn, group }: GroupTurn): string =>
   `${state}/${formatRank(order)}-${formatDue(turn)}-${group}`;
@@ -343,7 +347,10 @@ export type JobPosition = {
 
 const hex = (text: string): number => Number.parseInt(text, 16);
 
-/** Returns the time at the start of a stamp, or 0 if it cannot be parsed. */
+/**
+ * Returns the due time at the start of a `DUE-REVISION-POSITION` stamp, or 0 if the time cannot be
+ * parsed.
+ */
 export const timeOfStamp = (stamp: string): number => hex(stamp.slice(0, digits)) || 0;
 
 export const arrivalOfStamp = (stamp: string): string => stamp.slice(digits);
@@ -419,8 +426,8 @@ export const prefixOfRank = (keys: QueueKeys, key: string): string =>
 export type RunningKey = {
   readonly arrival: string;
   /**
-   * When the job was due before it started. Undefined for a key without a label, which contains
-   * only the arrival.
+   * The job's original due time, from when it was waiting. Undefined if the job's key has no label,
+   * because only labeled keys record this time.
    */
   readonly due: string | undefined;
   readonly group: string | undefined;
@@ -430,7 +437,10 @@ export type RunningKey = {
 const runningPrefix = (keys: QueueKeys, key: string): string =>
   key.startsWith(keys.groupedRunning) ? keys.groupedRunning : keys.running;
 
-/** Returns a running job's stamp. Its time is when the job's lease expires. */
+/**
+ * Returns the `DUE-REVISION-POSITION` stamp in a running job's key. For a running job, `DUE` is the
+ * time at which its lease expires.
+ */
 export const stampOfRunning = (keys: QueueKeys, key: string): string =>
   key.slice(runningPrefix(keys, key).length).split("~")[0]!;
 
@@ -438,7 +448,10 @@ export const stampOfRunning = (keys: QueueKeys, key: string): string =>
 export const runOfKey = (keys: QueueKeys, key: string): string =>
   key.slice(runningPrefix(keys, key).length + digits);
 
-/** Runs several times for every job, so it avoids `split`, which takes five times as long. */
+/**
+ * Parses the key of a running job. This runs several times for every job, so it avoids `split`,
+ * which takes five times as long.
+ */
 export function parseRunning(keys: QueueKeys, key: string): RunningKey {
   const isGrouped = key.startsWith(keys.groupedRunning);
   let at = (isGrouped ? keys.groupedRunning : keys.running).length + digits;
@@ -479,8 +492,8 @@ export function renewalOf(
 }
 
 /**
- * Returns the position that a running job had while it was waiting. If its key has no label, the
- * due time is 0, which is the front of the queue.
+ * Returns the position that a running job had while it was waiting. A key without a label does not
+ * record the original due time, so 0 is used, which puts the job at the front of the queue.
  */
 export function positionOfRunning(keys: QueueKeys, key: string): JobPosition {
   const { arrival, due = formatDue(0), group } = parseRunning(keys, key);
@@ -516,13 +529,13 @@ export const windowOfKey = (keys: QueueKeys, key: string): number =>
   Number(key.slice(keys.limit.length));
 
 /**
- * Returns the key that holds the window for the queue's `rate`. It uses window length 0, which no
- * worker's `limit` can have.
+ * Returns the key that tracks the queue's `rate` limit. Such keys are named after the window's
+ * duration. This key uses a duration of 0, which no worker's `limit` can have.
  */
 export const rateKey = (keys: QueueKeys): string => limitKey(keys, 0);
 
 /**
- * A stamped key split around its timestamps. The full key is
+ * A queue key split into its timestamps and the text around them. The full key is
  * `head + due + middle + earlierDue + tail`.
  */
 export type KeyTimes = {
@@ -530,8 +543,8 @@ export type KeyTimes = {
   readonly due: string;
   readonly middle: string;
   /**
-   * When a running job was originally due. Empty unless the key belongs to a running job and has a
-   * label.
+   * A running job's original due time. Empty for all other keys, and for a running job's key that
+   * has no label.
    */
   readonly earlierDue: string;
   readonly tail: string;

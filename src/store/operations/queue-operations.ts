@@ -28,8 +28,9 @@ export type SweepStep = {
    */
   readonly olderThanMs?: number | undefined;
   /**
-   * Skips unfinished jobs that were added after this revision, and other jobs that finished after
-   * it. This keeps a sweep from chasing an active producer forever.
+   * Restricts the sweep to jobs that were added by this revision or, for failed and completed jobs,
+   * that finished by this revision. Without this limit, a sweep might never finish while a producer
+   * keeps adding jobs.
    */
   readonly untilRevision?: number | undefined;
 };
@@ -82,13 +83,14 @@ export type GroupsReply = {
   readonly kind: "groups-listed";
   readonly items: readonly GroupCounts[];
   /**
-   * Number of groups that have a due job and may start it. `full` and `paused` count the groups
-   * that have a due job but are at their limit or paused.
+   * Number of groups that have a due job and are allowed to start it. `full` counts the groups
+   * whose due jobs are blocked by the concurrency limit, and `paused` counts the paused groups that
+   * have a due job.
    */
   readonly open: number;
   readonly full: number;
   readonly paused: number;
-  /** The longest time for which any group's next job has been due. */
+  /** The longest time that any group's next job has been waiting since it became due. */
   readonly oldestWaitingMs: number;
 };
 

@@ -70,8 +70,8 @@ type Field<Value = unknown> = {
   /** Parses the field's value. `where` identifies the enclosing option in error messages. */
   parse(value: Sexp | undefined, where: string): Value;
   /**
-   * Formats the field's value. Returns null to omit the option, because the value belongs to a
-   * different variant.
+   * Formats the field's value. Returns null if the option should be omitted, which happens when the
+   * value is a different variant of a union than the option describes.
    */
   format(value: Value): readonly SexpInput[] | null;
 };
@@ -411,16 +411,16 @@ const transactionUsage = {
 const otherNames: Readonly<Record<string, string>> = { set: "put", del: "delete", ls: "list" };
 
 /**
- * Thrown by the parsing functions. The message completes a sentence that starts with the
- * expression, for example "lacks a condition".
+ * Thrown by the parsing functions. The message is a phrase to print after the invalid expression,
+ * such as "lacks a condition".
  */
 class CommandSyntaxError extends Error {}
 
 type ParsedOperation =
   | { readonly kind: "parsed"; readonly operation: Operation }
   /**
-   * The expression is invalid. `problem` completes a sentence that starts with the expression, and
-   * `usage` shows the correct syntax.
+   * The expression is invalid. `problem` is a phrase to print after the expression, such as "lacks
+   * a condition". `usage` shows the correct syntax.
    */
   | { readonly kind: "refused"; readonly problem: string; readonly usage: string };
 
@@ -688,8 +688,9 @@ function transactionToSexp({ isUnbounded, ...transaction }: Transaction): Sexp {
 
 function branchToSexp(operations: readonly TxnOperation[]): Sexp {
   const [only] = operations;
-  // A lone nested transaction stays wrapped, because its `(do …)` would otherwise be parsed as the
-  // branch's own list of operations.
+  // A branch with one operation normally omits the enclosing `(do …)`. If that operation is a
+  // transaction, the wrapper is kept. Otherwise, the transaction's own `(do …)` would be parsed as
+  // the branch's list of operations.
   if (only !== undefined && operations.length === 1 && only.kind !== "txn")
     return operationToSexp(only);
   return tagged("do", ...operations.map(operationToSexp));

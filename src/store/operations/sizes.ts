@@ -4,8 +4,8 @@
  */
 
 /**
- * Requests one page of sizes. It is paginated like a list, except that each page is read at the
- * then-current revision.
+ * Requests one page of sizes. Pagination works as for a list, except that each page is read at the
+ * latest revision instead of a fixed one.
  */
 export type SizesOperation = {
   readonly kind: "sizes";
@@ -66,7 +66,8 @@ export class LargestPrefixes {
   add(item: PrefixSize): void {
     const { prefix } = item;
     // A group's keys are contiguous, so when a new group starts, all earlier groups are complete
-    // and can be pruned. The exception is the group for the prefix itself.
+    // and the small ones can be dropped. The exception is the group of keys directly under the
+    // prefix, which are not contiguous.
     const isNew = prefix !== this.total.prefix && !this.#sizes.has(prefix);
     if (isNew && this.#sizes.size > 2 * this.#count + 100) {
       const own = this.#sizes.get(this.total.prefix);

@@ -5,8 +5,9 @@
 import { formatRoughly } from "../../base/duration.ts";
 
 /**
- * Lower bound of real time (November 2004). Cluster time never gets this high, so a timestamp's
- * magnitude shows which scale it is on.
+ * The lowest value on the real-time scale (store/time/clock.ts), which corresponds to
+ * November 2004. Cluster time never gets this high, so a timestamp's magnitude shows which of the
+ * two scales it uses.
  */
 export const realTimeMin = 2 ** 40;
 
@@ -32,8 +33,9 @@ export type TimeReply = {
   readonly unixMs: number;
   readonly realTime: number;
   /**
-   * A running total that increases whenever fixed-time deadlines are shifted (store/time/clock.ts).
-   * Present only if `withShifts` was set.
+   * A running total of the shifts applied to deadlines that are fixed wall-clock times. Such
+   * deadlines shift when the clock is set back or corrected (store/time/clock.ts). Present only if
+   * `withShifts` was set.
    */
   readonly shiftedMs?: number | undefined;
 };

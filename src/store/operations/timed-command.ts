@@ -13,9 +13,10 @@ import type { Revision } from "../../base/ids.ts";
 import { idLimits } from "../../base/ids.ts";
 
 /**
- * The time scale for the due times of the keys that a step creates (feature level 3). Real time
- * includes cluster downtime. Cluster time does not, so it suits keys that a process has to renew. A
- * step that specifies a scale creates no clock key, and its `clock` may be "".
+ * The time scale for the due times of the keys that a step creates (feature level 3). "real"
+ * includes cluster downtime. "cluster" excludes it, which suits keys that a process has to renew. A
+ * step that specifies a scale does not create a clock key (schedule.ts), so its `clock` field may
+ * be "".
  */
 export type TimeScale = "real" | "cluster";
 
@@ -23,9 +24,10 @@ export type TimedStep =
   /**
    * Creates a key under `prefix` that becomes due after `delayMs` (schedule.ts).
    *
-   * If `unique` is not "", that key is created as well, and the step does nothing if it already
-   * exists. At level 3 and above, the `unique` key's value is the new key's stamp, so that the new
-   * key can be looked up.
+   * `unique` names a second key that prevents duplicates, or is "" for none. If the `unique` key
+   * already exists, the step does nothing. Otherwise, the step creates both keys. At level 3 and
+   * above, the `unique` key's value is the scheduled key's stamp, so that the scheduled key can be
+   * looked up.
    */
   | {
       readonly kind: "schedule";
@@ -40,8 +42,8 @@ export type TimedStep =
        */
       readonly rank?: number | undefined;
       /**
-       * Suffix to put after the key's due time, instead of generating a new arrival. Requires
-       * level 3.
+       * Suffix to put after the due time in the new key. By default, the suffix is generated from
+       * the transaction's revision and the key's position in the transaction. Requires level 3.
        */
       readonly arrival?: string | undefined;
       readonly time?: TimeScale | undefined;
@@ -53,10 +55,10 @@ export type TimedStep =
       readonly group?: string | undefined;
     }
   /**
-   * Deletes the first `limit` due keys under `prefix` and schedules their values under `into`.
-   * `limit` may be 0.
+   * Claims due keys by moving them. The step deletes the first `limit` due keys under `prefix` and
+   * schedules their values under `into`. `limit` may be 0.
    *
-   * At level 3 and above, nothing is taken while the key `prefix + pauseMark` exists. At level 4
+   * At level 3 and above, no keys are moved while the key `prefix + pauseMark` exists. At level 4
    * and above, the step also enforces the queue's limits (queues/take-jobs.ts).
    */
   | {
@@ -67,24 +69,25 @@ export type TimedStep =
       readonly delayMs: number;
       readonly limit: number;
       /**
-       * Prefix of ranked keys to take as well. The keys under `prefix` are treated as having
-       * `plainRank`. Requires level 3.
+       * A second prefix to claim keys from, whose keys include a rank (a priority). The keys under
+       * `prefix` are treated as having `plainRank`. Requires level 3.
        */
       readonly ranked?: string | undefined;
       /**
-       * Label for taken keys that do not have one yet, or "" to add none. If this is set, keys that
-       * already have a label keep it. Requires level 3.
+       * Label to append to each claimed key that has no label yet, or "" to append nothing.
+       * Existing labels are preserved only if this field is present. Requires level 3.
        */
       readonly label?: string | undefined;
       readonly time?: TimeScale | undefined;
       /**
-       * Also takes jobs that belong to groups, when `prefix` holds a queue's waiting jobs. The
-       * reply includes `blockedBy` and `rateRoom` only if this is set. Requires level 4.
+       * Also claims jobs that belong to groups. This applies when `prefix` holds a queue's waiting
+       * jobs. The reply includes `blockedBy` and `rateRoom` only if this flag is set. Requires
+       * level 4.
        */
       readonly withGroups?: true | undefined;
       /**
-       * Maximum number of jobs to start per `rateWindowMs`, shared by all steps that use the same
-       * window length. Requires `withGroups`.
+       * Maximum number of jobs to start per `rateWindowMs`. All steps with the same `rateWindowMs`
+       * count toward the same limit. Requires `withGroups`.
        */
       readonly rateJobs?: number | undefined;
       readonly rateWindowMs?: number | undefined;
@@ -96,8 +99,8 @@ export type TimedStep =
       readonly suspectsMax?: number | undefined;
     }
   /**
-   * Records `cost` in a rate limit's key, unless the total over the last `windowMs` would then
-   * exceed `limit` (rate-window.ts).
+   * Checks a request against a rate limit (rate-window.ts). The step records `cost` in the rate
+   * limit's key, provided that the total cost over the last `windowMs` stays within `limit`.
    */
   | {
       readonly kind: "admit";
@@ -156,7 +159,10 @@ export type TimedReply =
 export const isTimedStep = (step: { readonly kind: string }): step is TimedStep =>
   step.kind === "schedule" || step.kind === "take" || step.kind === "admit";
 
-/** Bytes of the maximum key length that a prefix must leave free for a scheduled key's stamp. */
+/**
+ * Maximum length of the stamp (due time, revision and position) that is appended to a prefix to
+ * form a scheduled key. A prefix must be at least this much shorter than the maximum key length.
+ */
 export const stampBytesMax = 32;
 
 /** Returns true if the step uses a field that requires feature level 3. */
@@ -167,8 +173,9 @@ export const hasThirdLevelField = (step: { readonly kind: string }): boolean =>
     : step.kind === "take" && (step.ranked ?? step.label ?? step.time) !== undefined);
 
 /**
- * Returns true if the step uses a field that requires feature level 4. A long `arrival` counts too,
- * because renewing a grouped job puts the group name in it.
+ * Returns true if the step uses a field that requires feature level 4. An `arrival` longer than
+ * `arrivalBytesMax` also requires that level. It occurs when a grouped job is renewed, because the
+ * `arrival` then includes the group's name.
  */
 export const hasFourthLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
@@ -184,7 +191,10 @@ export const hasFifthLevelField = (step: { readonly kind: string }): boolean =>
   (step.suspectCrashes ?? step.suspectsMax) !== undefined;
 
 export const labelBytesMax = 200;
-/** Maximum length of an arrival, including the original due time and a label. */
+/**
+ * Maximum length of the `arrival` suffix that follows a key's due time. The suffix can include the
+ * original due time and a label.
+ */
 export const arrivalBytesMax = 18 + 14 + labelBytesMax;
 export const groupBytesMax = 256;
 export const groupedArrivalBytesMax = arrivalBytesMax + groupBytesMax + 1;
@@ -192,12 +202,16 @@ export const rankMax = 2 ** 32 - 1;
 export const plainRank = 2 ** 31;
 export const formatRank = (rank: number): string => formatHex(rank, 8);
 /**
- * The two subprefixes for ranked keys. They have the same length, so that moving a key between them
- * works even in a full store.
+ * The subprefixes for ranked keys that are not yet due ("later/") and that are due ("ready/"). Both
+ * have the same length, so moving a key between them uses no extra space and works even in a full
+ * store.
  */
 export const rankedLater = "later/";
 export const rankedReady = "ready/";
-/** Suffix of the key that pauses a prefix. It sorts before every stamp. */
+/**
+ * Suffix of the marker key that pauses "take" steps on a prefix. The marker sorts before all
+ * scheduled keys under that prefix.
+ */
 export const pauseMark = "!paused";
 
 const clockKeys = ({ clock, time }: Exclude<TimedStep, { kind: "admit" }>): readonly string[] =>
@@ -212,8 +226,8 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
     }
     case "take": {
       const ranked = step.ranked === undefined ? [] : [step.ranked];
-      // A take with groups can touch any key of the queue, and all of those keys share the
-      // `queue/NAME/:` part of the step's prefix.
+      // A "take" step with `withGroups` can access any key of the queue. All of those keys start
+      // with `queue/NAME/:`, which is extracted from the step's prefix.
       const queue = step.withGroups ? [step.prefix.slice(0, step.prefix.lastIndexOf(":") + 1)] : [];
       return { keys: clockKeys(step), prefixes: [step.prefix, step.into, ...ranked, ...queue] };
     }
@@ -225,8 +239,9 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
 }
 
 /**
- * While keys are waiting, a "take" rewrites the clock key once it is this old. This bounds the
- * error after a restore, which delays the keys by the age of their clock.
+ * Age at which a "take" step rewrites the clock key, as long as keys are waiting. After a restore,
+ * the clock resumes from its last written value, so waiting keys are delayed by the clock key's
+ * age. This limit bounds that delay.
  */
 export const clockAgeMsMax = 30_000;
 
@@ -240,8 +255,8 @@ const lowDigits = 6;
 const lowRange = 16 ** lowDigits;
 
 /**
- * Runtimes format small integers several times faster than other numbers, so a large one is
- * formatted in two parts.
+ * Formats a number as zero-padded hexadecimal. Runtimes format small integers several times faster
+ * than other numbers, so a large integer is formatted in two parts.
  */
 function formatHex(number: number, length: number): string {
   if (number < lowRange || !Number.isInteger(number))
@@ -254,8 +269,8 @@ function formatHex(number: number, length: number): string {
 type ClockReading = { readonly now: number; readonly ageMs: number };
 
 /**
- * Returns the current time according to a clock key, and the key's age. A missing or malformed
- * clock starts at the cluster time.
+ * Returns the current time according to a clock key, and the key's age. If the key is missing or
+ * malformed, the current time is `clusterTime`.
  */
 export function readClock(
   stored: { readonly value: Uint8Array; readonly revision: Revision } | undefined,

@@ -1,6 +1,6 @@
 /**
- * Adds and strips key timestamps, which were introduced in feature level 3. A client that has not
- * announced support for them (`PeerFeatures.knowsTimes`) cannot decode them.
+ * Adds and strips key timestamps, which were introduced in feature level 3. A client can decode
+ * these timestamps only if it has announced `PeerFeatures.knowsTimes`.
  */
 import type { KeyTimes, Reply } from "./command.ts";
 
@@ -14,8 +14,8 @@ export function withoutTimes<Item extends KeyTimes>(item: Item): Item {
 }
 
 /**
- * Adds `expiresAt` to a copy of the item if it is defined. Few keys expire, and the others are
- * returned as is so that their object shape stays the same.
+ * Returns a copy of the item with `expiresAt` added, if `expiresAt` is defined. Otherwise, returns
+ * the item itself, so that the common non-expiring items all keep the same object shape.
  */
 export const withExpiry = <Item extends object>(
   item: Item,

@@ -24,7 +24,7 @@ export const userLimits = {
   boundBytesMax: 4096,
   /**
    * Maximum size of one role's permissions. `permissionBytesMax` is the limit for all roles
-   * together. Each permission counts its bounds plus `permissionHeaderBytes`.
+   * together. A permission's size is the length of its range bounds plus `permissionHeaderBytes`.
    */
   roleBytesMax: 256 << 10,
   permissionBytesMax: 16 << 20,

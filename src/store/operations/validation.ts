@@ -83,8 +83,8 @@ export function validateOperation(
   operation: Operation,
   limits: StoreLimits = storeLimits,
 ): InvalidOperationReason | null {
-  // Nearly all requests are plain puts and gets. A client that sends only those never has to run or
-  // compile the large function below.
+  // Plain puts and gets are handled first, because they make up nearly all requests. A client that
+  // sends nothing else never has to compile or run the large `validateOtherOperation`.
   if (operation.kind === "get")
     return validateKey(operation.key, limits) ?? validateNumber(operation.revision);
   if (
@@ -260,8 +260,8 @@ function validateSelection(
   limits: StoreLimits,
 ): InvalidOperationReason | null {
   const { prefix, after, group = "" } = selection;
-  // The prefix may use only half of the key length, because a sweep writes keys that consist of the
-  // prefix plus either part of another key or a position.
+  // The prefix may use only half of the maximum key length. A sweep builds new keys by appending a
+  // position or part of another key to the prefix, and those keys must also fit.
   if (Math.max(2 * prefix.length, after.length) > limits.keyBytesMax) return "key-too-long";
   const queue = queueNameOf(prefix);
   const isOfQueue = queue !== undefined && queueKeysOf(queue).all === prefix;
@@ -307,7 +307,8 @@ function validateTransaction(
   if (step !== null && isTimedStep(step)) return validateTimedStep(step, limits);
   const comparisons: Compare[] = [];
   const operations: TxnOperation[] = [];
-  // Both functions stop at the depth limit, so deeply nested input cannot overflow the stack.
+  // `addCompare` and `addTransaction` stop at their depth limits, so deeply nested input cannot
+  // overflow the stack.
   const addCompare = (compare: Compare, depth: number): boolean =>
     depth <= limits.compareDepthMax &&
     comparisons.push(compare) <= limits.compareNodesMax &&

@@ -135,8 +135,8 @@ export const watcherLimits = {
   watchersMax: 8192,
   filtersMax: 200_000,
   /**
-   * Limit on the total length of all filter keys. If the budget for retained compacted changes is
-   * larger, that budget is the limit instead.
+   * Lower bound for the limit on the total length of all filter keys. The effective limit is
+   * `max(filterBytesMin, keptBytesMax)`.
    */
   filterBytesMin: 12 << 20,
   /** Maximum number of unacknowledged revisions queued per watcher. */
@@ -148,15 +148,15 @@ export const watcherLimits = {
   batchBytesMax: 8 << 10,
   /**
    * A revision with more than this many changes, or more than `partBytesMax` bytes, is sent in
-   * parts. About `windowBytesMax` bytes of parts are in the stream at a time.
+   * parts. At any time, the parts in flight total at most about `windowBytesMax` bytes.
    */
   partChangesMax: 4096,
   partBytesMax: 128 << 10,
   /** Maximum size of the compacted changes that are retained for watchers. */
   keptBytesMax: 64 << 20,
   /**
-   * Work limit for each scan in one replica turn. A step is reading one change or offering it to
-   * one watcher.
+   * Maximum number of steps that each scan of the changes performs in one replica turn. Reading one
+   * change is a step, and so is offering it to one watcher.
    */
   scanStepsPerTurn: 4096,
   nearlyCurrentRevisions: 256,
@@ -168,9 +168,9 @@ export const watcherLimits = {
   bytesPerTurn: 64 << 10,
   batchesPerTurn: 32,
   /**
-   * After a replica turn that hit a limit, watchers pause for this multiple of the turn's duration.
-   * Even on a slow machine, lagging watchers thus leave three quarters of the time for requests and
-   * heartbeats.
+   * Length of the pause in serving watchers after a replica turn has hit one of the limits above,
+   * as a multiple of that turn's duration. Even on a slow machine, lagging watchers therefore leave
+   * three quarters of the time for requests and heartbeats.
    */
   pauseTurns: 3,
   pauseMsMax: 50,
@@ -190,10 +190,7 @@ export const watcherLimits = {
   /** Minimum and maximum interval between checks of all watchers for timeouts. */
   checkMsMin: 50,
   checkMsMax: 1_000,
-  /**
-   * Interval at which the node refreshes its measure of the store's staleness while it has
-   * watchers.
-   */
+  /** Interval at which a node with watchers checks how stale its store is. */
   ageRefreshMs: 400,
 } as const;
 
@@ -204,8 +201,8 @@ export const versionsWithLeases = {
 } as const;
 
 /**
- * A page with all changes from the requested revision through `to`. If a large revision is split
- * across pages, `to` is the preceding revision on every page but the last.
+ * A page with all changes from the requested revision through `to`. If a large revision R is split
+ * across several pages, `to` is R - 1 on all of those pages except the last.
  */
 export const changePageSchema = struct({ to: revision, ...versionsWithLeases });
 export type ChangePage = ValueOf<typeof changePageSchema>;

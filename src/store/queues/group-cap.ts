@@ -32,16 +32,16 @@ export class GroupCaps {
         decodeLimits(view.peek(queueKeysOf(queue).limits)?.value).waitingPerGroup,
       );
     const cap = this.#caps.get(queue);
-    // A job whose ID already exists is not new. It is a duplicate, a retry after a failed attempt,
-    // or a rescheduled job.
+    // A job whose ID already exists does not count toward the limit, because it is not new. It is a
+    // duplicate, a retry after a failed attempt, or a rescheduled job.
     if (cap === undefined || view.committed.has(unique) || view.peek(unique) !== undefined)
       return true;
     const name = queuesPrefix + queue + nameEnd + group;
     const added = this.#added.get(name) ?? 0;
     const { ready = 0, later = 0 } = view.queues.indexOf(queue)?.groups.get(group) ?? {};
     this.#added.set(name, added + 1);
-    // Jobs from schedules are exempt, because they are added by a worker, which has no caller to
-    // report a rejection to.
+    // Jobs created by a schedule are exempt from the limit. A worker adds them in the background,
+    // so there is no caller to report a rejection to.
     return ready + later + added < cap || new RecordFields(value).lengthOf("schedule") > 0;
   }
 }

@@ -7,8 +7,8 @@
  * jobs becoming due depends on the number of lanes and not on the number of jobs.
  *
  * The index is derived from the keys, except for `Turns`, which is stored in snapshots. The result
- * of "take" depends on nothing else. In particular, the order of the open groups is only a cache,
- * so it does not matter when `refresh` runs.
+ * of "take" depends only on the keys and `Turns`. In particular, the sorted set of open groups is
+ * only a cache, so the timing of `refresh` calls does not affect the result.
  */
 import type { KeyTable } from "../keys/key-table.ts";
 import { mergeKeys, OrderedKeys } from "../keys/ordered-keys.ts";
@@ -33,8 +33,9 @@ export type Lane = { readonly group: string; readonly rank: string };
 export type IndexedJob = { readonly key: string; readonly rank: string; readonly stamp: string };
 
 /**
- * Whether a group can start a job. An "idle" group has no due job, and a group in any other state
- * has at least one.
+ * A group's ability to start a job. An "idle" group has no due job. The other states all have a due
+ * job: an "open" group can start it, a "full" group is at its concurrency limit, and a "paused"
+ * group has been paused.
  */
 type GroupState = "idle" | "open" | "full" | "paused";
 
@@ -49,7 +50,10 @@ export type Group = {
   running: number;
   failed: number;
   isPaused: boolean;
-  /** Stamp of the group's most recent job start, or "" if none of its jobs has started yet. */
+  /**
+   * The time of the group's most recent job start, formatted like a job's stamp
+   * (`TIME-REVISION-POSITION`). Empty if none of the group's jobs has started yet.
+   */
   lastStart: string;
   /**
    * Whether the group can start a job. This field and the following ones are valid only after
@@ -57,8 +61,8 @@ export type Group = {
    */
   state: GroupState;
   /**
-   * Its first due job; null if it has none, and undefined if its queued jobs have changed since the
-   * last lookup.
+   * The group's first due job, or null if it has no due job. Undefined if the group's queued jobs
+   * have changed and the first due job must be looked up again.
    */
   next: IndexedJob | null | undefined;
   /** The time at which the group's next job became due. */
@@ -84,15 +88,15 @@ const stampLength = 30;
 const afterStamps = "~";
 
 /**
- * Returns a group's position in the round robin. This is the later of its last job start and the
- * time when its next job became due.
+ * Returns a group's position in the round robin. The position is the time of the group's last job
+ * start or the due time of its next job, whichever is later.
  */
 export const turnOf = (lastStart: string, { stamp }: IndexedJob): string =>
   stamp > lastStart ? stamp : lastStart;
 
 /**
- * Formats a lane so that lanes sort in `list` order: by rank, and within a rank the ungrouped jobs
- * first, followed by the groups by name.
+ * Formats a lane as a string that sorts in the order used by `list`. Lanes sort by rank first.
+ * Within a rank, the ungrouped jobs come first, followed by the groups in name order.
  */
 export const formatListedLane = ({ rank, group }: Lane): string =>
   group === noGroup ? `${rank}-` : `${rank}g${group}~`;
@@ -139,8 +143,9 @@ export class JobIndex {
   /** One `GROUP~RANK-STAMP` entry for each key under `later/`. */
   readonly #later = new OrderedKeys();
   /**
-   * Lanes whose first key under `later/` is due, as `GROUP~RANK`. If that key is not due yet, the
-   * lane is in `#timers` instead, as its `STAMP` followed by `GROUP~RANK`.
+   * The lanes whose first key under `later/` is due, stored as `GROUP~RANK`. `#timers` holds the
+   * lanes whose first such key is not due yet, stored as that key's `STAMP` followed by
+   * `GROUP~RANK`.
    */
   readonly #dueLanes = new OrderedKeys();
   readonly #timers = new OrderedKeys();
@@ -163,8 +168,8 @@ export class JobIndex {
     this.keys = queueKeysOf(queue);
   }
 
-  // Updates for key changes. `by` is 1 for an added key and -1 for a deleted key. These methods do
-  // not read the key table.
+  // The methods below update the index when a key changes. `by` is 1 for an added key and -1 for a
+  // deleted key. They do not read the key table.
 
   countQueued(position: JobPosition, part: "ready" | "later", by: number): void {
     const lane = { group: position.group ?? noGroup, rank: formatRank(position.rank!) };
@@ -270,8 +275,8 @@ export class JobIndex {
   }
 
   /**
-   * Marks lanes as due if their first delayed job is due at `time`, earliest first. Returns false
-   * if it stopped early because it reached `lanesMax` lanes.
+   * Marks every lane whose first delayed job is due at `time` as due, starting with the earliest.
+   * Stops early and returns false after `lanesMax` lanes.
    */
   advance(time: string, lanesMax: number): boolean {
     return this.#advanceTo(time + afterStamps, lanesMax);
@@ -282,7 +287,8 @@ export class JobIndex {
     let until = stamp;
     for (const timer of this.#timers.keysFrom("")) {
       if (timer.slice(0, stampLength) > until) break;
-      // The limit is applied as a stamp, so that lanes with equal stamps become due together.
+      // When the limit is reached, the loop still finishes the current stamp, so that lanes with
+      // equal stamps become due together.
       if (passed.push(timer) === lanesMax) until = timer.slice(0, stampLength);
     }
     if (until > this.#dueUntil) this.#dueUntil = until;
@@ -296,7 +302,7 @@ export class JobIndex {
     return until === stamp;
   }
 
-  /** Yields the time and group of each lane that is not due yet, earliest first. */
+  /** Yields the due time and the group of each lane that is not due yet, earliest first. */
   *timers(): Generator<{ readonly at: number; readonly group: Group }, undefined> {
     for (const timer of this.#timers.keysFrom("")) {
       const group = this.groups.get(timer.slice(stampLength, -rankLength - 1))!;
@@ -375,8 +381,8 @@ export class JobIndex {
   /** Yields a group's due jobs in the order in which they should start. */
   *dueJobs(group: Group): Generator<IndexedJob, undefined> {
     const { name } = group;
-    // A schedule's run is still unfinished while it waits to be retried, so the next run must wait
-    // for it.
+    // A scheduled run that is waiting under `later/` for a retry has not finished yet, so the
+    // schedule's next run under `ready/` must not start.
     const skipsReady = group.ready === 0 || (group.later > 0 && isGroupOfSchedule(name));
     const prefix = this.#readyPrefix(name);
     const ready = skipsReady ? null : restsBelow(this.#table, prefix);

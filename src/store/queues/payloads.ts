@@ -30,8 +30,9 @@ export const mustDropPayloads = (store: Keyspace): boolean =>
   hasPayloads(store) && excessBytes(store) > 0;
 
 /**
- * Drops the data of completed jobs if the store is low on space. It always processes a full page,
- * so that not every write triggers another log entry.
+ * Drops the data of completed jobs if the store is low on space. It processes a full page of jobs
+ * even if fewer would free enough space. Otherwise, every subsequent write could trigger another
+ * log entry to drop more data.
  */
 export function dropPayloads(store: Keyspace, revision: Revision): void {
   if (!mustDropPayloads(store)) return;
@@ -55,8 +56,8 @@ export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
 function choose({ keys, queues }: Keyspace, intervals: Intervals, wantedBytes: number) {
   const chosen: { key: string; value: Uint8Array; lease: number }[] = [];
   let freedBytes = 0;
-  // The bytes read are limited too, because each job's result is rewritten and can be far larger
-  // than the dropped data.
+  // The number of bytes read is limited as well. Dropping a job's data rewrites the whole record,
+  // including its result, which can be far larger than the dropped data.
   let readBytes = 0;
   for (const { from, to } of intervals)
     for (const key of queues.payloads.keysFrom(from)) {

@@ -26,12 +26,14 @@ import { type Group, type JobIndex, noGroup } from "./job-index.ts";
 import { selectJobs } from "./select-jobs.ts";
 
 /**
- * Maximum number of positions scanned for one page of jobs. Scanning this many takes about 10 ms.
+ * Maximum number of entries scanned for one page of jobs, including entries that do not match the
+ * query. Scanning this many takes about 10 ms.
  */
 const passedMax = 5000;
 /**
- * Maximum number of lanes that have become due since the last "take" to include when counting
- * groups by state.
+ * A lane (the jobs with the same group and rank) is marked as due only by a "take" step. When a
+ * query counts groups by state, it also checks up to this many lanes that have become due since the
+ * last "take".
  */
 const sampledTimersMax = 100;
 
@@ -120,10 +122,12 @@ export const largestGroup = (index: JobIndex | null): Group | undefined =>
   index === null ? undefined : firstOf(namedGroups(index), 1, byBacklog)[0];
 
 /**
- * Emulates the `turn/open/` and `turn/full/` keys for clients of release 0.4.0, whose `summary`
- * finds the groups with due jobs by listing those keys at a revision, without values. At feature
- * level 5 and above the keys are not stored, so this answers from the index with the groups that
- * have waited longest. Returns null for any other list.
+ * Emulates the `turn/open/` and `turn/full/` keys, which are not stored at feature level 5 and
+ * above. In release 0.4.0, the client's `summary` lists these keys to find the groups with due
+ * jobs. It lists them at a given revision and without values.
+ *
+ * This function answers such a list from the index, with the groups that have waited longest. It
+ * returns null for any other list.
  */
 export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   const { prefix, from, to, after, limit, revision } = list;

@@ -29,7 +29,7 @@ export type Queue = Usage & {
   /** The prefix shared by all of the queue's keys. */
   readonly prefix: string;
   keyCount: number;
-  /** Number of keys that remain from the stored index of feature level 4. */
+  /** Number of leftover keys from the group index that feature level 4 stored as ordinary keys. */
   oldIndexKeys: number;
   /** The queue's job index, or null while it has no groups and no ranked jobs. */
   index: JobIndex | null;
@@ -44,8 +44,8 @@ const payloadBytesMin = 256;
 const otherFieldsBytesMin = 64;
 
 /**
- * The index is refreshed early once more than this many groups are stale, which bounds the work of
- * `JobIndex.refresh` in a single "take".
+ * Maximum number of changed groups that may wait for `JobIndex.refresh`. Beyond this, the index is
+ * refreshed immediately, so that a single "take" step never has too many groups to refresh.
  */
 const staleGroupsMax = 1000;
 

@@ -19,8 +19,8 @@ export type QueueView = WritableView & {
   /** Like `countBelow`, but counts the keys as they were before the transaction. */
   countCommitted(prefix: string): number;
   /**
-   * Lets the transaction exceed the normal request limits. Sweeps and takes with groups need this,
-   * and are bounded by their own page sizes instead.
+   * Lets the transaction exceed the normal request limits. "sweep" steps and "take" steps with
+   * groups need this. Their own page sizes limit them instead.
    */
   allowIndexWork(): void;
   /**

@@ -20,8 +20,9 @@ export type Selection = {
 };
 
 /**
- * One position visited by a selection. `key` is null if there is no matching job at that position.
- * Callers count those positions too, in order to bound their work.
+ * One position visited while selecting jobs. `key` is null if there is no matching job at that
+ * position. Such positions are still yielded, so that callers can limit how many positions they
+ * scan.
  */
 export type Selected = { readonly key: string | null; readonly position: string };
 
@@ -50,8 +51,8 @@ export function* keysAfter(
 }
 
 /**
- * Yields the running jobs in key order. A renewal only moves a key forward, so paging never misses
- * a job.
+ * Yields the running jobs in key order. Renewing a job can only move its key later in that order,
+ * so a paginated scan never misses a job.
  */
 function* runningJobs({ table, keys, group, after }: Selection): Generator<Selected> {
   for (const { key, position } of keysAfter(table, keys.anyRunning, after)) {
@@ -102,8 +103,9 @@ function* rankedJobs({ index, group, after, now }: Selection, isDue: boolean): G
 const plainLane = formatListedLane({ rank: formatRank(plainRank), group: noGroup });
 
 /**
- * Yields the due or not-yet-due jobs under `waiting/`. Each of the two time scales is scanned
- * separately, because due keys sort first within each.
+ * Yields the jobs under `waiting/` that are due, or those that are not yet due if `isDue` is false.
+ * The due times can be on two time scales (schedule.ts). Each scale is scanned as a separate range,
+ * because due keys sort first only within their own scale.
  */
 function* plainJobs(
   { table, keys, after, now }: Selection,

@@ -29,13 +29,14 @@ import type { QueueView } from "./queue-view.ts";
 import { runningChanges } from "./transaction-end.ts";
 
 /**
- * Maximum number of lanes that one step marks as due, which takes about 20 ms. If more remain, the
- * reply tells the worker to retry immediately.
+ * Maximum number of lanes (see job-index.ts) that one "take" step marks as due. Marking this many
+ * takes about 20 ms. If more remain, the reply tells the worker to retry immediately.
  */
 const advancedLanesMax = 4000;
 /**
- * Maximum number of suspect jobs (jobs that may crash their workers) that one step skips. Beyond
- * that, their groups wait until some of the suspects have run.
+ * Maximum number of suspect jobs that one "take" step skips. A job is suspect if it may be crashing
+ * its workers. Once the limit is reached, a group whose next job is suspect has to wait until some
+ * of the suspect jobs have run.
  */
 const passedSuspectsMax = 10_000;
 const plainRankText = formatRank(plainRank);
@@ -47,8 +48,8 @@ type Contender = {
   readonly order: string;
   readonly room: number;
   /**
-   * True if the group has only one slot. Its jobs then run strictly in order, so none of them may
-   * overtake a suspect job.
+   * True if the group can run only one job at a time. Its jobs must then run strictly in order, so
+   * a job that is suspected of crashing its workers cannot be skipped.
    */
   readonly keepsOrder: boolean;
   readonly next: IndexedJob;
@@ -90,8 +91,8 @@ export function startJobs(
   });
   if (index !== null && starts.length > 0)
     view.afterCommit(() => {
-      // The index is looked up again, because it is dropped when it has no groups and may have been
-      // recreated during the commit.
+      // The index is looked up again, because the commit may have replaced it. An index is dropped
+      // when it has no groups left, and is recreated when it is needed again.
       const current = view.queues.indexOf(queue);
       for (const { group, turn } of starts) current?.onStarted(group, turn);
       current?.refresh(limits);
@@ -103,9 +104,9 @@ export function startJobs(
 }
 
 /**
- * Whether a due job waits for a slot of its group after these starts. In a group that these starts
- * fill, only the jobs below `ready/` count. The result is a hint that saves the worker a round
- * trip.
+ * Returns true if, after the jobs in `starts` have started, some group has a due job but no free
+ * slot. For a group that becomes full through these starts, only jobs under `ready/` are
+ * considered. The result is only a hint, which saves the worker a round trip.
  */
 function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
   if (index.states.full > 0) return true;
@@ -172,8 +173,8 @@ function* inTurns(
 ): Generator<Start, undefined> {
   const stored = openGroups(view, index);
   let first = stored.next().value;
-  // This holds the ungrouped jobs and the groups already visited in this step, sorted so that the
-  // next one to serve is last.
+  // `visited` holds the groups that this step has already visited, plus one entry for the ungrouped
+  // jobs. It is sorted so that the next entry to serve is last.
   const visited: Contender[] = [];
   const line = (contender: Omit<Contender, "next" | "order">, lastStart: string): void => {
     const next = contender.others.next().value;
@@ -235,7 +236,10 @@ function* openGroups(view: QueueView, index: JobIndex): Generator<Contender, und
   }
 }
 
-/** Looks up nothing until a second job of the group is needed. */
+/**
+ * Yields a group's due jobs except the first. The generator is lazy, so no lookup happens unless a
+ * second job is needed.
+ */
 function* jobsAfterFirst(index: JobIndex, group: Group): Generator<IndexedJob, undefined> {
   const jobs = index.dueJobs(group);
   jobs.next();
@@ -266,7 +270,8 @@ function* jobsWithoutGroup(
 
 /**
  * Returns the time until the next delayed job is due, or null if there is none. Jobs that are
- * already due are ignored, because they are either suspects or waiting for a slot.
+ * already due are ignored, because they are either waiting for a slot or suspected of crashing
+ * their workers.
  */
 function nextDueMs(view: QueueView, index: JobIndex | null, step: Take, now: Now): number | null {
   const later = index === null ? [] : [index.keys.ranked, index.keys.grouped];

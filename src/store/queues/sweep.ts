@@ -122,9 +122,9 @@ class SweptPage {
   /**
    * Deletes one page of the queue's keys. Returns null if nothing remains.
    *
-   * Each step starts from the beginning, because workers and producers keep running between steps.
-   * The pause and the limits are deleted last, so that they stay in effect as long as any job
-   * remains.
+   * Each call starts again from the queue's first key, because workers and producers may add keys
+   * between calls. The pause marker and the limits are deleted last, so that they stay in effect as
+   * long as any job remains.
    */
   removeQueue(): string | null {
     const keys = this.#keys;
@@ -163,13 +163,13 @@ class SweptPage {
     const record = new RecordFields(stored.value);
     const id = state === "failed" ? key.slice(keys.failed.length) : record.text("id");
     const hasIdKey = id !== undefined && record.lengthOf("keepIdMs") > 0;
-    // The `id/ID` key shows when an unfinished job was added. The job's own key does not, because
-    // it is replaced on every start, renewal and backoff.
+    // For an unfinished job, the `id/ID` key's creation revision shows when the job was added. The
+    // job's own key cannot show this, because it is replaced on every start, renewal and backoff.
     const idKey = hasIdKey && state !== "failed" ? this.#view.peek(keys.id + id) : undefined;
     const since = idKey?.created ?? (state === "running" ? 0 : stored.revision);
     if (since > untilRevision || !this.#isOldEnough(record)) return;
-    // A value without `failures` was not written by the library. Editing it would truncate whatever
-    // cannot be parsed, so it is not retried.
+    // A value without a `failures` field was not written by the library, so the job is not retried.
+    // A retry edits the value, which would cut off any part that cannot be parsed.
     if (action === "retry" && record.number("failures") === undefined) return;
     this.jobs += 1;
     if (action === "count") return;
@@ -178,8 +178,8 @@ class SweptPage {
     if (state === "running" && id !== undefined) {
       const json = record.json("id")!;
       this.#cancelled.push(json);
-      // Counting the ID a second time keeps `signal` below half a page, which is small enough to
-      // fit in a value.
+      // The cancelled IDs are written to the `signal` key. Counting each ID a second time toward
+      // the page's size limit keeps their total below half of that limit, so they fit in one value.
       this.#bytes += json.length;
     }
     const finishedAt = state === "failed" ? finishedAtOf(record) : undefined;
@@ -190,8 +190,8 @@ class SweptPage {
   #isOldEnough(record: RecordFields): boolean {
     const { olderThanMs } = this.#step;
     if (olderThanMs === undefined) return true;
-    // A job with neither timestamp was written by an older release, so it is treated as older than
-    // every job that has one.
+    // A job with neither `finishedAt` nor `addedAt` was written by an older release, so it is
+    // treated as older than every job with a timestamp.
     const since = finishedAtOf(record) ?? record.number("addedAt") ?? 0;
     return since <= this.#times.unixMs - olderThanMs;
   }
@@ -217,11 +217,11 @@ class SweptPage {
       value,
       ...position,
       prefix: waitingPrefix(this.#keys, position),
-      // A run of a non-overlapping schedule gets a minimal delay, because only a delayed run keeps
-      // the next run from overtaking it.
+      // A retried run of a non-overlapping schedule is delayed by 1 ms. The schedule's next run
+      // waits only for delayed runs, so without the delay it could overtake the retried run.
       delayMs: placement.overlap === undefined ? 0 : 1,
-      // A job without an `id/ID` key must use the clock key's time scale, because lookups search
-      // only that scale for such jobs.
+      // A job without an `id/ID` key must get its due time from the queue's clock key, because
+      // lookups search for such jobs only on that time scale.
       time: unique === "" ? undefined : ("real" as const),
     };
     applyScheduleStep(this.#view, step, { time: this.#times.time, clock: this.#times.now.clock });
@@ -273,10 +273,10 @@ class SweptPage {
   }
 
   /**
-   * Writes the queue's `signal` key, which tells workers to abort the running jobs that it lists.
+   * Writes the queue's `signal` key, which lists the running jobs that workers must abort.
    *
-   * A cancellation writes the key even if no running job was cancelled. An import skips any queue
-   * that has keys, so this prevents an import from bringing the cancelled jobs back.
+   * Cancelling jobs writes this key even if none of them was running. The key prevents an import
+   * from bringing the cancelled jobs back, because an import skips any queue that already has keys.
    */
   signalWorkers(): void {
     const { action, state } = this.#step;

@@ -39,8 +39,8 @@ const deletedIndexKeysMax = 1000;
 
 export function takeJobs(context: QueueTake, step: Take, now: Now): Outcome {
   const outcome = takeWithinLimits(context, step, now);
-  // Without `withGroups`, the other fields are omitted, because earlier releases cannot decode
-  // them.
+  // A step without `withGroups` may come from a worker of an earlier release. Such a worker can
+  // decode only `items` and `nextMs`, so the other fields are omitted.
   return step.withGroups ? outcome : { items: outcome.items, nextMs: outcome.nextMs };
 }
 
@@ -71,8 +71,8 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
     return blockedBy === "running" || (hasStoredIndex && hasFullGroup(view, keys))
       ? { ...outcome, blockedBy: "running" }
       : outcome;
-  // Workers do not need to poll here, because they are woken when a running job finishes
-  // (transaction-end.ts).
+  // The queue has reached its concurrency limit. Workers do not need to poll, because they are
+  // woken when a running job finishes (transaction-end.ts).
   if (items.length >= runningRoom)
     return { ...outcome, nextMs: retryMsOfBlocked(step), blockedBy: "running" };
   if (rateLeft !== 0) return outcome;
@@ -81,8 +81,8 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
 }
 
 /**
- * Returns "admit" steps that check, without counting, the queue's rate limit and the worker's rate
- * limit.
+ * Returns one "admit" step for the queue's rate limit and one for the worker's, if those limits are
+ * set. The steps only check the limits and do not record a job start.
  */
 function windowsOf(
   keys: QueueKeys,

@@ -1,9 +1,9 @@
 /**
  * The wall-clock time in the replicated state (feature level 3).
  *
- * Log entries carry only cluster time, which pauses while there is no leader. An occasional "time"
- * command ties two more time scales to it. See facts/time-of-day.ts for when the leader proposes
- * one.
+ * Log entries carry only cluster time, which pauses while there is no leader. The leader
+ * occasionally proposes a "time" command (facts/time-of-day.ts), which maps cluster time to two
+ * more time scales:
  *
  * - Wall-clock time (`timeOfDay`) is Unix time in milliseconds, according to a majority of the
  *   nodes. It can be set back.
@@ -13,20 +13,23 @@
  * The deadline for a duration is `realTime(clock, now) + durationMs`. The deadline for a fixed
  * wall-clock time is `deadlineAt(clock, unixMs)`.
  *
- * Setting a clock back, or correcting it, shifts the two scales relative to each other. At feature
- * level 4 and above, the store then adjusts the TTLs that expire at a fixed time, and workers
- * adjust the jobs that run at a fixed time (library/recipes/queue/moments.ts).
+ * Setting the wall clock back, or correcting it, changes the difference between wall-clock time and
+ * real time. At feature level 4 and above, the store then adjusts the TTLs that expire at a fixed
+ * time, and workers adjust the jobs that run at a fixed time (library/recipes/queue/moments.ts).
  */
 import type { Millis } from "../../base/ids.ts";
 import { realTimeMin, type TimeCommand } from "../operations/time.ts";
 
 export type StoreClock = {
   /**
-   * False until the first "time" command, and therefore always false below feature level 3. Until
-   * then, both scales simply follow cluster time.
+   * False until the first "time" command, and therefore always false below feature level 3. While
+   * it is false, wall-clock time and real time simply follow cluster time.
    */
   readonly isSet: boolean;
-  /** Offset from cluster time to wall-clock time. `realOffset` is the offset to real time. */
+  /**
+   * Offset from cluster time to wall-clock time. `realOffset` is the offset from cluster time to
+   * the real-time scale used for deadlines.
+   */
   readonly unixOffset: number;
   readonly realOffset: number;
   /** Total amount by which wall-clock time has been set back and not yet corrected. */
@@ -39,8 +42,8 @@ export type StoreClock = {
   /** Whether a TTL or delay may have started while `doubtMs` was nonzero. */
   readonly isDoubtUsed: boolean;
   /**
-   * Sum of the absolute sizes of all shifts between the two scales. Tracked at feature level 4 and
-   * above.
+   * Running total of all changes in the difference between wall-clock time and real time, summed as
+   * absolute values. Tracked at feature level 4 and above.
    */
   readonly shiftedMs?: number | undefined;
 };
@@ -60,17 +63,17 @@ export const realTime = (clock: StoreClock, clusterTime: number): number =>
 export const timeOfDay = (clock: StoreClock, clusterTime: number): number =>
   Math.max(0, clusterTime + clock.unixOffset);
 
-/** Converts a wall-clock time to a deadline in real time. */
+/** Converts a wall-clock time to a deadline on the real-time scale. */
 export const deadlineAt = (clock: StoreClock, unixMs: number): number =>
   Math.max(realTimeMin, unixMs - clock.unixOffset + clock.realOffset);
 
-/** Converts a deadline in real time to wall-clock time. */
+/** Converts a deadline on the real-time scale to wall-clock time. */
 export const momentOf = (clock: StoreClock, deadline: number): number =>
   timeOfDay(clock, deadline - clock.realOffset);
 
 /**
- * Converts a deadline in real time to cluster time, for `MachineTimer.dueAt`. The result is valid
- * only until the next "time" command.
+ * Converts a deadline on the real-time scale to cluster time, for `MachineTimer.dueAt`. The result
+ * is valid only until the next "time" command.
  */
 export const clusterTimeOf = (clock: StoreClock, deadline: number): Millis =>
   Math.max(0, deadline - clock.realOffset) as Millis;
@@ -78,10 +81,12 @@ export const clusterTimeOf = (clock: StoreClock, deadline: number): Millis =>
 /**
  * Applies a "time" command and returns the new clock.
  *
- * A forward step counts as elapsed time, unless it looks like the correction of a clock that was
- * behind. Counting a correction as elapsed time would make the durations that started in the
- * meantime end early. A downtime of similar length is indistinguishable from a correction, and
- * makes those durations end late.
+ * When wall-clock time jumps forward, the jump normally counts as elapsed time. The exception is a
+ * jump that appears to correct a clock that was behind. If such a correction counted as elapsed
+ * time, TTLs and delays that started while the clock was behind would end early.
+ *
+ * Downtime that lasts about as long as the clock error cannot be told apart from a correction. In
+ * that case, TTLs and delays end late.
  */
 export function setClock(
   clock: StoreClock,
@@ -100,22 +105,22 @@ export function setClock(
 }
 
 /**
- * Returns how much later the deadline for any fixed wall-clock time is under `after` than under
- * `before`.
+ * Returns the amount by which the deadline for a fixed wall-clock time moves when the clock changes
+ * from `before` to `after`. A positive result means that the deadline moves later.
  */
 export const shiftBetween = (before: StoreClock, after: StoreClock): number =>
   after.realOffset - after.unixOffset - (before.realOffset - before.unixOffset);
 
 /**
- * Returns how much of a forward step is attributed to correcting a clock error of `errorMs`. A step
- * of less than half the error is not a correction.
+ * Returns the part of a forward clock jump of `stepMs` that counts as correcting a clock error of
+ * `errorMs`. A jump of less than half the error does not count as a correction.
  */
 const correctionIn = (stepMs: number, errorMs: number): number =>
   2 * stepMs >= errorMs ? Math.min(stepMs, errorMs) : 0;
 
 /**
- * Records that a duration may have started while the time was uncertain. Called for every request
- * that can start a TTL or delay.
+ * Sets `isDoubtUsed` if the wall-clock time is currently uncertain (`doubtMs` is nonzero). Called
+ * for every request that can start a TTL or delay.
  */
 export const useClock = (clock: StoreClock): StoreClock =>
   clock.doubtMs === 0 || clock.isDoubtUsed ? clock : { ...clock, isDoubtUsed: true };

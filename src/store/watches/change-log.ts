@@ -152,8 +152,8 @@ export class ChangeLog {
     for (let first = at; at < table.changesEnd && table.revisionAt(at) <= last; at++) {
       const revision = table.revisionAt(at);
       if (revision !== table.revisionAt(first)) first = at;
-      // A revision whose beginning was already dropped is skipped, because the rest of it is
-      // useless.
+      // If the first changes of a revision have already been dropped, its remaining changes are
+      // skipped, because a watcher cannot use an incomplete revision.
       if (revision < this.#first || !this.#options.isNeeded(table.keyAt(at), revision)) continue;
       this.#add(table.changeAt(at), at - first);
       while (this.#keptBytes > this.#options.keptBytesMax) this.#dropOldest();

@@ -1,7 +1,8 @@
 /**
  * Compact storage for a watcher with thousands of filters, as one byte array with a sorted index.
- * As objects in the shared filter index, they would use ten times as much memory. A node has few
- * such watchers, so it can afford to check every changed key against each of them.
+ * Storing the filters as objects in the shared filter index would use ten times as much memory. A
+ * node has few such watchers, so it can afford to check every changed key against each of these
+ * watchers.
  */
 import type { FilterList } from "./filter-list.ts";
 
@@ -10,8 +11,8 @@ export const packedFiltersMin = 4096;
 export class PackedFilters {
   readonly #list: FilterList;
   /**
-   * Indexes into the filter list, sorted by key and excluding filters that a prefix filter already
-   * covers. As a result, only the last filter that is <= a key can match that key.
+   * Indexes into the filter list, sorted by key. Filters that are already covered by a prefix
+   * filter are left out. A key can therefore only match the last filter that sorts at or before it.
    */
   readonly #sorted: Uint32Array;
 

@@ -1,10 +1,11 @@
 /**
- * Determines which revisions each watcher should receive, using two scans of the changes that all
- * watchers share.
+ * Determines which revisions each watcher should receive. Instead of scanning the changes
+ * separately for each watcher, all watchers share two scans.
  *
- * One scan follows the store and serves the watchers that are up to date. The other serves lagging
- * watchers. It starts at the lowest revision that any of them needs, and picks up each watcher as
- * it reaches that watcher's revision. A watcher costs nothing unless a changed key matches it.
+ * The first scan reads new changes as they are applied and serves the watchers that are up to date.
+ * The second scan serves lagging watchers. It starts at the lowest revision that any lagging
+ * watcher needs, and each watcher joins when the scan reaches that watcher's revision. A watcher
+ * adds no cost unless a changed key matches its filters.
  */
 import {
   maxRevision,
@@ -33,7 +34,8 @@ export class WatcherScans {
   readonly #keptBytesMax: number;
   #log: ChangeLog;
   /**
-   * The next revision to scan for up-to-date watchers. `#tail` is the same for lagging watchers.
+   * The next revision to scan for up-to-date watchers. `#tail` is the next revision to scan for
+   * lagging watchers.
    */
   #head: Revision;
   #tail = noRevision;
@@ -108,7 +110,10 @@ export class WatcherScans {
     watcher.filters = packed ?? indexed;
   }
 
-  /** Returns sets of watchers whose union is all of the watchers that match the key. */
+  /**
+   * Returns the watchers whose filters match the key. They are returned as several sets, which may
+   * overlap.
+   */
   #find(key: string): readonly ReadonlySet<Watcher>[] {
     const groups = this.#index.find(key);
     let selected: Set<Watcher> | undefined;
@@ -146,7 +151,7 @@ export class WatcherScans {
     });
   }
 
-  /** Frees the compacted changes that none of these watchers needs. */
+  /** Frees the copies of compacted changes, except for those that one of `watchers` still needs. */
   release(watchers: Iterable<Watcher>): void {
     let first: Revision | null = null;
     for (const watcher of watchers) {
@@ -168,9 +173,10 @@ export class WatcherScans {
   }
 
   /**
-   * Advances the scan for lagging watchers. The scan runs up to the newest revision before it
-   * restarts for watchers that are behind it, so no watcher starves. Watchers that are nearly up to
-   * date, which includes most new ones, are served separately and do not wait for it.
+   * Advances the scan for lagging watchers. The scan always continues to the newest revision before
+   * it goes back for watchers that need older revisions, so no watcher starves. Watchers that are
+   * nearly up to date, including most new watchers, are served separately and do not have to wait
+   * for this scan.
    */
   #catchUp(): void {
     for (const watcher of this.#catchingUp) {
@@ -204,8 +210,9 @@ export class WatcherScans {
   }
 
   /**
-   * Offers the revisions from `from` up to but excluding `end` to the matching readers, and removes
-   * readers whose queues are full. Returns the next revision to scan.
+   * Offers each revision from `from` up to but excluding `end` to the matching watchers in
+   * `readers`. A watcher whose queue is full is removed from `readers`. Returns the next revision
+   * to scan.
    */
   #scan(readers: Set<Watcher>, from: Revision, end: Revision): Revision {
     let steps = 0;
@@ -240,8 +247,9 @@ export class WatcherScans {
         for (const watcher of group) if (this.#firstNeeded(watcher) <= revision) return true;
         return false;
       });
-    // These revisions are scanned before they are compacted. If their copies then do not fit, only
-    // the watchers that actually need them lose changes.
+    // Revisions that are about to be compacted are first scanned for the up-to-date watchers. If
+    // there is then not enough space to copy these revisions, only the watchers that actually need
+    // them lose changes.
     const beforeCompaction = (last: Revision): void => {
       while (this.#current.size > 0 && this.#head >= table.firstKnownRevision && this.#head <= last)
         this.#head = this.#scan(this.#current, this.#head, nextRevision(last));

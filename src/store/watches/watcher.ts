@@ -45,15 +45,15 @@ export class Watcher {
   /** The filters that select which keys under the prefix the watcher receives. */
   filters: readonly KeyFilter[] | PackedFilters = [];
   /**
-   * The first revision that a scan has not yet offered to this watcher. While the watcher is up to
-   * date, the shared scan's position applies instead if it is higher.
+   * The first revision that has not been scanned for this watcher yet. While the watcher is up to
+   * date, this field can lag behind the shared scan, so the higher of the two positions applies.
    */
   nextToScan: Revision;
-  /** Whether the client is waiting for a batch, even one without events. */
+  /** True if the client is owed a response. A batch is then sent even if it has no events. */
   isResponseDue = true;
   /**
-   * Where the next part starts, while the first unsent revision is being sent in parts. Null
-   * otherwise.
+   * The position at which the next part starts, if the first unsent revision is being sent in
+   * parts. Null otherwise.
    */
   part: { readonly revision: Revision; readonly position: number } | null = null;
   #queue: Revision[] = [];
@@ -94,8 +94,8 @@ export class Watcher {
   }
 
   /**
-   * The first revision of the next batch. A batch without events is never acknowledged, so the next
-   * batch covers its revisions again.
+   * The first revision that the next batch covers. Sending a batch without events does not advance
+   * this revision, because such a batch is never acknowledged.
    */
   get nextToSend(): Revision {
     const last = this.#inflight.at(-1);
@@ -129,7 +129,7 @@ export class Watcher {
     this.#sentCount = Math.max(0, this.#sentCount - count);
     while (this.#inflight.length > 0 && this.#inflight[0]!.lastRevision < next)
       this.#inflightBytes -= this.#inflight.shift()!.bytes;
-    // A request that acknowledges no events is a request for a progress report.
+    // If the request acknowledges no events, the client is asking for a progress report.
     if (count === 0) this.isResponseDue = true;
     else this.#resendMs = watcherLimits.resendMsMin;
   }
@@ -146,8 +146,9 @@ export class Watcher {
    * Checks whether the oldest unacknowledged batch has timed out. If so, treats all in-flight
    * batches as lost and returns true.
    *
-   * The stream retransmits lost data itself, so no batch times out while the stream is still
-   * delivering one. `pendingSince` returns the field of that name in `Route`.
+   * The underlying stream retransmits lost data itself, so the timeout is suspended while the
+   * stream is still delivering any of the batches. `pendingSince` returns `Route.pendingSince`, the
+   * send time of the oldest undelivered message.
    */
   resendOverdue(now: Millis, pendingSince: () => Millis): boolean {
     const oldest = this.#inflight[0];
@@ -172,8 +173,8 @@ export class Watcher {
    */
   sendWindowBytes(): number {
     if (this.#inflight.length >= watcherLimits.windowBatchesMax) return 0;
-    // Nothing is sent behind a split batch, because a single datagram would overtake its chunks and
-    // the client would see a gap.
+    // Nothing is sent while a batch that was split into chunks is in flight. A later batch that
+    // fits in one datagram would overtake the chunks, and the client would see a gap.
     if (this.#inflight.at(-1)?.isSplit === true) return 0;
     return Math.min(watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes;
   }

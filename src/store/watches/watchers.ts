@@ -51,9 +51,9 @@ import { Watcher } from "./watcher.ts";
 import { WatcherScans } from "./watcher-scans.ts";
 
 /**
- * A batch of events for one watcher. `count` is the number of queued revisions that it covers.
- * `isFull` is true if the batch was cut short by a batch or per-turn limit, and not by the
- * watcher's queue or send window.
+ * A batch of events for one watcher. `count` is the number of queued revisions that the batch
+ * covers. `isFull` is true if the batch ended at the batch size limit or at a per-turn limit. It is
+ * false if the watcher's queue or send window ran out.
  */
 type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
@@ -67,11 +67,11 @@ export class WatcherGroup implements MachineService {
   /** The scans that all watchers share, or null while there are no watchers. */
   #scans: WatcherScans | null = null;
   /**
-   * The watchers that may have events to receive. The longest-waiting one comes first, because a
-   * client switches to another node if it hears nothing.
+   * The watchers that may have events to receive. The watcher that has waited longest is served
+   * first, because a client switches to another node if it gets no response.
    */
   readonly #due = new Set<Watcher>();
-  /** The work spent on batches so far in this replica turn. */
+  /** The number of changes read, bytes sent and batches sent so far in this replica turn. */
   #used = { changes: 0, bytes: 0, batches: 0 };
   /** Start time of the previous replica turn if it left work unfinished, and null otherwise. */
   #limitReachedAt: Millis | null = null;
@@ -95,8 +95,8 @@ export class WatcherGroup implements MachineService {
   }
 
   /**
-   * How often the store's staleness must be refreshed, because it is reported to watchers. Null if
-   * there are no watchers.
+   * Maximum staleness of the store before the node requests a new read index. The node needs a
+   * recent read index because it reports its staleness to watchers. Null if there are no watchers.
    */
   get ageMsMax(): number | null {
     return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
@@ -183,7 +183,8 @@ export class WatcherGroup implements MachineService {
   nextDeadline(): Millis {
     if (this.#scans === null) return noDeadline;
     const now = this.#host.now();
-    // The next turn is requested immediately, so that `serve` can measure how long this one took.
+    // Another replica turn is requested immediately, so that `serve` can measure how long the
+    // current turn took.
     if (this.#limitReachedAt !== null) return now;
     return this.#resumeAt > now ? this.#resumeAt : this.#checkAt;
   }
@@ -288,8 +289,8 @@ export class WatcherGroup implements MachineService {
 
   /** Sends at most one batch to a watcher. Returns true if more can be sent right away. */
   #serveWatcher(now: Millis, scans: WatcherScans, watcher: Watcher): boolean {
-    // A named key's rights never change, so the filters need no recheck. However, the key may have
-    // expired or been revoked.
+    // This checks only that the named key has not expired or been revoked. The filters do not need
+    // to be checked again, because a named key's rights never change.
     if (!this.#mayRead(watcher, [])) return false;
     if (scans.hasLostChanges(watcher)) {
       this.#end(watcher, "compacted");
@@ -299,8 +300,9 @@ export class WatcherGroup implements MachineService {
     const route = clients.routeTo(watcher.address);
     const batch = this.#readBatch(scans, watcher, route);
     if (batch === "large" && route.features.isFirstRelease && watcher.isWindowEmpty) {
-      // "compacted" is the closest reason that the first releases understand. Their applications
-      // then list the keys again, and get an error if those are too large.
+      // The first releases cannot receive a revision this large, so the watch is ended. "compacted"
+      // is the closest reason that they understand. The application then lists the keys again, and
+      // gets an error if the keys are too large.
       this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
       return false;
     }
@@ -320,7 +322,7 @@ export class WatcherGroup implements MachineService {
     const isSent = clients.send(watcher.address, "watch-events", body, count > 0);
     this.#used.batches += 1;
     this.#used.bytes += body.length;
-    // If sending fails, it is retried when the client's next request arrives.
+    // If the batch cannot be sent, the node tries again when the client's next request arrives.
     if (!isSent) return false;
     const isSplit = body.length > route.wholeBytesMax;
     if (isSplit) counters.add("watch-batches-chunked");
@@ -399,7 +401,7 @@ export class WatcherGroup implements MachineService {
       if (batch.count > 0 && (isLarge || batch.bytes + bytes > bytesMax))
         return { ...batch, isFull: true };
       if (isLarge) return "large";
-      // A batch that has to be split is sent only when nothing else is in flight.
+      // A batch that has to be split into chunks is sent only when no other batch is in flight.
       if (bytes > wholeBytesMax && !watcher.isWindowEmpty) break;
       for (const change of changes) batch.events.push(isFirstRelease ? withoutTag(change) : change);
       batch.bytes += bytes;

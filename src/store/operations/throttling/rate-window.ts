@@ -1,30 +1,33 @@
 /**
- * Implements the sliding windows of the "admit" step.
+ * Implements the sliding windows of the "admit" step, which enforces rate limits. An *admission* is
+ * a request that the rate limit has allowed.
  *
- * The key's value is text, with one `age:cost` pair for each admission in the window, oldest first.
- * Ages are in milliseconds before the key's last write. That write also started the key's TTL,
- * which expires when the last admission leaves the window. The value therefore contains no absolute
- * times that a restore could invalidate.
+ * A rate limit is stored in one key. The key's value is text, with one `age:cost` pair for each
+ * admission in the window, oldest first. Ages are in milliseconds before the key's last write. That
+ * write also started the key's TTL, which expires when the last admission leaves the window. The
+ * value therefore contains no absolute times that a restore could invalidate.
  *
- * At feature level 3 and above, each window length has its own list of admissions, as in
- * `900:1 0:2/1000|900:1/60000`. Below level 3 there is a single list without a length, so a short
- * window discards the admissions of a longer one.
+ * At feature level 3 and above, each window duration has its own list of admissions, followed by
+ * "/" and the duration. For example, `900:1 0:2/1000|900:1/60000` holds a one-second window and a
+ * one-minute window. Below level 3, all windows share one list with no duration, so a request with
+ * a short window discards admissions that a longer window still needs.
  *
- * At level 4 and above, a queue's window starts with its limit, so that a reader can tell whether
- * it is full, as in `limit=10 900:1/1000`.
+ * At level 4 and above, the value for a queue's rate limit starts with the limit, as in
+ * `limit=10 900:1/1000`. This lets a reader tell whether the window is full.
  */
 import { fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
 import { secondLevelLimits } from "../limits.ts";
 import type { TimedReply, TimedStep } from "../timed-command.ts";
 
 /**
- * Maximum number of admissions stored per window. Beyond this, an admission is merged into the next
- * one, so it leaves the window late by at most 1/63 of the window's length.
+ * Maximum number of admissions stored per window. Beyond this, one admission is merged into the
+ * next. The merged admission then counts toward the limit slightly too long, by at most 1/63 of the
+ * window's duration.
  */
 export const admissionsMax = 128;
 /**
- * Maximum number of window lengths per key. Any further window shares the admissions of the window
- * with the closest length.
+ * Maximum number of different window durations that one key tracks. A request with yet another
+ * duration uses the existing window whose duration is closest.
  */
 export const windowsMax = 8;
 
@@ -98,7 +101,10 @@ export function isWindowFull(
   return admit(look, { value, elapsedMs }, 3).reply.retryAfterMs > 0;
 }
 
-/** Returns the window to use for this length, adding one to `windows` if necessary. */
+/**
+ * Returns the window to use for the duration `lengthMs`, adding a new window to `windows` if
+ * necessary.
+ */
 function windowFor(windows: Window[], lengthMs: number): Window {
   const distance = (window: Window): number => Math.abs(window.lengthMs - lengthMs);
   const [nearest] = windows.toSorted((a, b) => distance(a) - distance(b));
@@ -111,7 +117,8 @@ function windowFor(windows: Window[], lengthMs: number): Window {
 }
 
 /**
- * Returns the time until admissions with a total cost of at least `missing` have left the window.
+ * Returns how long to wait until the window has `missing` more units of capacity, as its oldest
+ * admissions expire.
  */
 function waitMs(
   admissions: readonly Admission[],
@@ -151,8 +158,8 @@ const formatAdmissions = ({ admissions }: Window): string =>
   admissions.map(({ ageMs, cost }) => `${ageMs}:${cost}`).join(" ");
 
 /**
- * Parses a key's value into windows, dropping admissions that are malformed or have left their
- * window. A list without a length is assigned to `windowMs`.
+ * Parses a key's value into windows, dropping admissions that are malformed or have expired. If the
+ * value does not state a window's duration, the duration defaults to `windowMs`.
  */
 function parseWindows(
   { value, elapsedMs }: Stored,
@@ -173,8 +180,9 @@ function parseWindows(
 }
 
 /**
- * Merges two adjacent admissions. Each entry represents everything admitted since the previous
- * entry, so this picks the pair that covers the shortest time span.
+ * Merges two adjacent admissions into one. Each entry stands for everything admitted since the
+ * previous entry. To lose the least precision, this merges the pair that covers the shortest time
+ * span.
  */
 function mergeClosest(admissions: Admission[]): void {
   const spanAt = (at: number): number => admissions[at - 1]!.ageMs - admissions[at + 1]!.ageMs;

@@ -1,7 +1,7 @@
 /**
  * The stored index of a queue's groups, used only at feature level 4. Each group with a due job has
- * one key under `turn/`. Open groups are sorted by the rank of their first job and then by
- * round-robin turn, so "take" finds the next job without scanning past full groups.
+ * one key under `turn/`. The groups with a free slot are sorted by the rank of their first job and
+ * then by round-robin position, so "take" finds the next job without scanning past full groups.
  *
  * The store updates the index in every transaction that writes or deletes a job's key. A worker can
  * therefore finish a job with a plain delete, and no client can forget to update the index. The
@@ -35,8 +35,8 @@ export type ReadyJob = JobPosition & {
 };
 
 /**
- * A queue's round-robin counters. `last` is the most recently assigned turn, and `plain` is the
- * turn of the ungrouped jobs.
+ * A queue's round-robin counters. A *turn* is a sequence number that orders the groups in the round
+ * robin. `last` is the most recently assigned turn, and `plain` is the turn of the ungrouped jobs.
  */
 export type LastTurns = { last: number; plain: number };
 
@@ -55,8 +55,8 @@ export class GroupIndex {
   }
 
   /**
-   * The `order` of a group that is full under the current limit. A full group with a lower `order`
-   * filled up under an earlier, lower limit.
+   * The `order` value for a group that has reached the current concurrency limit. A full group with
+   * a lower `order` became full while the limit was lower.
    */
   get fullOrder(): number {
     return this.limits.runningPerGroup ?? rankMax;
@@ -135,8 +135,8 @@ export class GroupIndex {
     const view = this.#view;
     const { keys } = this;
     const groups = new Set<string>();
-    // Changes are collected per slot, because a renewal deletes one key and writes another while
-    // the job keeps its slot.
+    // Changes are collected per concurrency slot and not per key. Renewing a job deletes one key
+    // and writes another, but the job keeps its slot.
     const places = new Map<string, { readonly group: string; readonly isHeld: boolean }>();
     for (const key of changed) {
       const isRunning = key.startsWith(keys.groupedRunning);

@@ -59,12 +59,13 @@ export function takeWithGroups(view: QueueView, index: GroupIndex, step: Take, n
   const pageJobs = Math.min(view.limits.listKeysMax, Math.max(fullStorePageJobs, fittingJobs));
   const sortGroups = (): boolean => {
     if (fittingJobs >= fullStorePageJobs) return sortDueOfGroups(view, index, pageJobs, now);
-    // There may not be space to index all due jobs. Jobs that are already indexed start first, so
-    // that the queue can still drain.
+    // The store is nearly full, so there may not be enough space to index all due jobs. Jobs that
+    // are already indexed start first, so that the queue can still drain.
     if (!hasOpenGroup()) sortDueOfGroups(view, index, pageJobs, now);
     return true;
   };
-  // No job can be chosen until all eligible jobs have been sorted into place.
+  // No job can be chosen until all due jobs have been moved to `ready/` and the group index is up
+  // to date.
   const isReady =
     step.limit > 0 && sortDue(view, keys.ranked, now) && sortGroups() && reopenGroups(view, index);
   const limit = step.limit > pageJobs && hasOpenGroup() ? pageJobs : step.limit;
@@ -93,12 +94,13 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
     view.delete(key);
     const position = parseWaiting(keys, key);
     if (position === null) {
-      // A malformed key is moved to `waiting/` instead of being dropped. A worker will find out
-      // whether its value is a job.
+      // A malformed key is moved to `waiting/` instead of being dropped, because its value may
+      // still be a valid job. The worker that claims it will check the value.
       view.put(keys.waiting + key.slice(keys.grouped.length), value, noLease);
       continue;
     }
-    // A schedule's retried run goes to the front, so that it continues before the next run starts.
+    // When a scheduled run is retried, it goes to the front of its group, so that it finishes
+    // before the schedule's next run starts.
     const isFirst = isGroupOfSchedule(position.group!);
     const stamp = isFirst ? withTime(position.stamp, 0) : position.stamp;
     view.put(waitingKey(keys, { ...position, stamp }, "ready"), value, noLease);
@@ -174,8 +176,8 @@ type OpenGroup = {
 };
 
 /**
- * Yields the open groups in index order, and adds any index keys that need repair to `stale`. If it
- * finds too many of those, it stops and returns "unknown".
+ * Yields the groups that can start a job, in index order. Index keys that need repair are added to
+ * `stale`. If there are too many such keys, the generator stops and returns "unknown".
  */
 function* openGroups(
   view: QueueView,
@@ -214,7 +216,8 @@ function* inTurns(
   let turns = index.readTurns();
   let plain = plainJobs.next().value;
   let next = stored.next().value;
-  // This holds the groups that have already started a job in this step, ordered by rank and turn.
+  // `again` holds the groups that have already started a job in this step and can start another.
+  // They are ordered by rank and then by round-robin position.
   const again: OpenGroup[] = [];
   while (next !== "unknown") {
     const group =
