@@ -1,7 +1,8 @@
 /**
  * Handles nodes that report a different store from the one the client knows (see known-store.ts).
- * The client holds back their messages, switches to the new store once a quorum confirms it, and
- * never takes a fencing token from it that would be lower than an earlier token.
+ * The client holds back their messages until a quorum confirms the new store, and then switches to
+ * it. The client never acquires a fencing token from the new store if that token could be lower
+ * than an earlier one.
  */
 import { addMs, distantPast, type Millis, noStore } from "../base/ids.ts";
 import type { Reply } from "../store/operations/command.ts";
@@ -58,7 +59,8 @@ export class StoreChanges {
   /** Watch messages that are held back until their node has reported which store it has. */
   readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
   /**
-   * The start of the current period in which only nodes of other clusters have responded, or null.
+   * The time since which all responses have come from nodes of other clusters. Null if the latest
+   * response came from our own cluster.
    */
   #otherClusterSince: Millis | null = null;
   /**
@@ -111,7 +113,8 @@ export class StoreChanges {
     this.#stores.onRevision(status.revision ?? 0);
     this.#reportedAt = now;
     for (const message of held) this.onWatchMessage(node, store, message, now);
-    // The status may have revealed more nodes, so try again to hear from a second one.
+    // The status may have revealed more nodes. If the client still needs a response from a second
+    // node to identify the store, ask all the other nodes now.
     if (core.hasSession() && this.#stores.needsSecondNode)
       for (const other of nodes.all) if (other !== node) transport.requestMembers(other);
   }
@@ -121,14 +124,14 @@ export class StoreChanges {
   }
 
   /**
-   * Handles a "session-unknown" reply if the session belonged to a store that has been replaced,
-   * and returns true. Otherwise returns false, which means that the session has expired.
+   * Handles a "session-unknown" reply that was caused by a store replacement, and returns true.
+   * Returns false if the store was not replaced, in which case the session has simply expired.
    */
   onSessionUnknown({ pending, mayArriveTwice }: Attempt): boolean {
     if (pending.session === null || pending.store?.isReplaced !== true) return false;
     const { core } = this.#options;
     // The new store has applied nothing from this session. The write can only have taken effect if
-    // another copy of it reached the old store.
+    // another attempt, or a duplicate of this attempt, reached the old store.
     if (hasUnknownOutcome(pending) || mayArriveTwice) core.onReplyLost(pending);
     else core.restart(pending);
     return true;
@@ -149,13 +152,13 @@ export class StoreChanges {
   }
 
   /**
-   * Passes a watch message on if the node has the current store. Otherwise holds it back and
-   * requests the node's status.
+   * Delivers a watch message if the node has the current store. Otherwise holds the message back
+   * and requests the node's status.
    *
    * Watch messages carry no store tag, so the node's last tag is used. That is safe because a
-   * node's store only changes along with its data folder, or through a restore, which closes its
-   * watchers. However, the store may have been assigned an ID since that tag, so the revisions in
-   * these messages must not be passed to `onRevision`.
+   * node's store only changes along with its data folder, or through a restore, which closes the
+   * node's watchers. However, the store may have been assigned an ID since that tag was sent, so
+   * the revisions in these messages must not be passed to `onRevision`.
    */
   onWatchMessage(node: Node, store: NodeStore, message: ServerMessage, now: Millis): void {
     const { watches, transport } = this.#options;
@@ -183,8 +186,8 @@ export class StoreChanges {
     // The attempt may have been sent before the client switched to the current store, or before
     // that store was assigned its ID.
     const isLate = attempt.store !== current || attempt.storeId !== (current?.id ?? noStore);
-    // Two stores without an ID hand out the same session IDs, so the reply could be meant for
-    // another client.
+    // Stores that have no store ID all issue the same session IDs. If both the old and the new
+    // store lack an ID, the reply could therefore be meant for another client.
     const mayBeForeign = pending.store?.id === noStore && store.tag?.id === noStore;
     const isOwnReply = spec.kind === "command" && !mayBeForeign;
     if (isWrite(spec) && (mayBeForeign || reply.kind !== "session-unknown"))
@@ -201,11 +204,11 @@ export class StoreChanges {
   }
 
   /**
-   * Returns whether a request that takes a fencing token can be sent now.
+   * Returns whether a request that acquires a fencing token can be sent now.
    *
-   * If the token could be lower than an earlier one, the request waits for a fresh status, because
-   * a restore may have finished since the last response. It is only rejected on the basis of a
-   * status that is newer than the request.
+   * If the token could be lower than an earlier one, the request waits for a fresh node status,
+   * because a restore may have finished since the last response. The request is rejected only if a
+   * status received after its submission confirms the problem.
    */
   canTakeToken(pending: PendingRequest, now: Millis): boolean {
     if (!this.#stores.isBehindEarlierStores) return true;
@@ -237,14 +240,15 @@ export class StoreChanges {
     watches.onStoreReplaced();
     const isUnnamed = (this.#stores.current?.id ?? noStore) === noStore;
     core.endSessions();
-    // A store with an ID rejects sessions from earlier stores itself, so this is only needed if
-    // neither store has one.
+    // Request IDs only have to be discarded if neither the old nor the new store has a store ID. A
+    // store with an ID rejects sessions from earlier stores on its own.
     if (wasUnnamed && isUnnamed) this.#dropRequestIds();
   }
 
   /**
-   * Discards the request IDs of all pending requests. Two stores without an ID hand out the same
-   * session IDs, so these request IDs could now belong to another client.
+   * Discards the request IDs of all pending requests after the store was replaced. Stores that have
+   * no store ID all issue the same session IDs, so in the new store these request IDs could belong
+   * to another client.
    */
   #dropRequestIds(): void {
     const { requests, core } = this.#options;

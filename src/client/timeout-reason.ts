@@ -12,8 +12,8 @@ type Observations = {
   /** The nodes that could have answered the request. */
   readonly nodes: readonly Node[];
   /**
-   * The node that last answered as a leader with a quorum. Null if there is none, or if it has
-   * failed since.
+   * The node that last answered as a leader with a quorum. Null if no node has done so, or if that
+   * node has since failed.
    */
   readonly confirmedLeader: Node | null;
   /**
@@ -24,8 +24,8 @@ type Observations = {
   readonly stage: RequestStage;
   readonly wasBusy: boolean;
   /**
-   * Whether nodes answered "not-leader" to a read that any node may serve, which means that they
-   * know of no leader.
+   * True if nodes answered "not-leader" to a read that any node may serve. For such a read, that
+   * answer means that the node knows of no leader.
    */
   readonly wasDenied: boolean;
   /** See `Stalls.blockedMsSince`. */
@@ -55,8 +55,9 @@ export function timeoutReason(observed: Observations): Rejection {
 }
 
 /**
- * Returns whether the timeout was too short to call the nodes unreachable: they responded before
- * this request, and there was not enough time to see any of them fail.
+ * Returns whether the request's timeout was too short to conclude that the nodes are unreachable.
+ * That is the case if they responded to earlier requests, and the timeout left no time to see any
+ * of them fail.
  */
 const wasTooShort = ({ nodes, submittedAt, now }: Observations): boolean =>
   now - submittedAt < clientTiming.silentMs &&
@@ -65,8 +66,8 @@ const wasTooShort = ({ nodes, submittedAt, now }: Observations): boolean =>
 
 /**
  * Returns whether a node appears to be down. Two timeouts alone are not enough, because requests
- * also time out on a node with a stalled disk. That node still answers the status request that the
- * client sends after the second timeout.
+ * also time out on a running node whose disk has stalled. The client tells the two cases apart by
+ * sending a status request after the second timeout, which a running node still answers.
  */
 function isDown(node: Node, now: Millis): boolean {
   if (node.refusedAt > node.lastResponseAt) return true;
@@ -82,8 +83,9 @@ const deniesLeadership = ({ reportedRole }: Node): boolean =>
   reportedRole?.kind === "replaying";
 
 /**
- * Returns the responding node that appears to be the leader: either it answered as the leader, or
- * another node follows it and it has not denied being the leader.
+ * Returns the responding node that appears to be the leader. A node qualifies if it has answered as
+ * the leader. It also qualifies if another node follows it, provided that it has not denied being
+ * the leader.
  */
 function findLeader(responding: readonly Node[], confirmed: Node | null): Node | undefined {
   const isFollowed = ({ id }: Node): boolean =>

@@ -4,8 +4,8 @@ import { storeLimits } from "../store/operations/command.ts";
 
 export const clientTiming = {
   /**
-   * How long to trust a status that shows an old release before checking whether the node has been
-   * upgraded.
+   * Time after which the client rechecks a node that reported an old release, in case the node has
+   * been upgraded.
    */
   oldReleaseMs: 1000,
   /** Interval between repeated lookups of the nodes' host names. */
@@ -41,7 +41,10 @@ export const clientTiming = {
   /** Delay before resending a request to a busy node. It doubles up to `busyMsMax`. */
   busyMsMin: 10,
   busyMsMax: 250,
-  /** If a node stays busy, the client refreshes the node's status once it is older than this. */
+  /**
+   * While a node keeps answering "busy", the client refreshes its copy of the node's status at this
+   * interval.
+   */
   busyStatusMs: 500,
   /**
    * Maximum time between sending a datagram and the kernel reporting an ICMP "port unreachable"
@@ -49,8 +52,8 @@ export const clientTiming = {
    */
   icmpErrorMsMax: 100,
   /**
-   * Delay before retrying after an ICMP error that carries no address. It applies to the requests
-   * to every node that could have caused the error.
+   * Retry delay after an ICMP error that carries no address. It applies to the pending requests of
+   * every node that could have caused the error.
    */
   icmpRetryMs: 20,
   /** Minimum interval between checks for timeouts. */
@@ -58,11 +61,13 @@ export const clientTiming = {
   /** A node that has not responded for this long is reported as silent. */
   silentMs: 100,
   /**
-   * The store is considered replaced once only nodes of another cluster or store have responded for
-   * this long.
+   * The client considers its store replaced if, for this long, all responses come from nodes of a
+   * different cluster or store.
    */
   replacedMs: 5_000,
-  /** Used instead of `replacedMs` if the new store is the successor of the current one. */
+  /**
+   * A shorter `replacedMs`, used if the new store was restored or recovered from the current one.
+   */
   succeededMs: 500,
   /** Interval at which each responding node is asked for the cluster's member list. */
   membersMs: 1_000,

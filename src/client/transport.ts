@@ -64,11 +64,14 @@ export type ClientTransportOptions = {
   /** The cluster ID, or 0 to adopt the cluster of the first node that responds. */
   readonly cluster: number;
   readonly datagramBytesMax: number;
-  /** Returns the stream of the channel to an address. By default, no channel has a stream. */
+  /**
+   * Looks up the reliable stream that leads to an address. If this is omitted, the client uses no
+   * streams.
+   */
   readonly streamTo?: StreamTo;
   /**
-   * Checks whether a process is listening at an address (see `Network`). If none is, that is
-   * reported to `ClientCore.onConnectionRefused`.
+   * Checks whether a process is listening at an address (see `Network`). A closed port is reported
+   * to `ClientCore.onConnectionRefused`.
    */
   readonly probePort?: ((address: Address) => void) | undefined;
   readonly random: Random;
@@ -85,8 +88,8 @@ export type ClientTransportOptions = {
 export type ServerMessage =
   | ({ readonly kind: "responses" } & TaggedResponses)
   /**
-   * Any message from a node of another cluster. `parent` is the ID of the store from which that
-   * node's store was restored or recovered, if the message reports it.
+   * Any message from a node of another cluster. If the message says that the sender's store was
+   * restored or recovered from another store, `parent` is the ID of that other store.
    */
   | { readonly kind: "other-cluster"; readonly cluster: number; readonly parent: StoreId }
   | {
@@ -167,8 +170,8 @@ export class ClientTransport {
     const batchBytes = requests.length > 1 ? this.routes.batchBytesTo(node) : this.#bodyBytes;
     const bodies = packRequests(requests, batchBytes, splitMessageBytes);
     if (bodies.length === 1) return void this.routes.send(node, "request-batch", bodies[0]!);
-    // Force in-order delivery, or else a final batch that fits in one datagram would overtake the
-    // others.
+    // Force in-order delivery. Otherwise the last batch, which may be small enough for a single
+    // datagram, would overtake the earlier batches in the stream.
     const inOrder = batchBytes > this.#bodyBytes;
     for (const body of smallFirst(bodies)) this.routes.send(node, "request-batch", body, inOrder);
   }
@@ -194,8 +197,8 @@ export class ClientTransport {
   }
 
   /**
-   * Checks whether a process is still listening on the node's port. If the process has exited, its
-   * kernel reports that sooner than another timeout would.
+   * Checks whether a process is still listening on the node's port. If the process has exited, the
+   * remote kernel reports the closed port, which is faster than waiting for another timeout.
    */
   probePort(node: Node, now: Millis): void {
     if (now < addMs(node.probedAt, clientTiming.timeoutMsMin)) return;
@@ -244,7 +247,8 @@ export class ClientTransport {
   ): { readonly node: Node; readonly message: ServerMessage } | null {
     const { from, sender, body, isStreamed } = datagram;
     const { cluster } = sender;
-    const id = sender.node as NodeId; // Clients only have channels to nodes.
+    // The cast is safe because a client only has channels to nodes, never to other clients.
+    const id = sender.node as NodeId;
     const node = this.#nodes.findSender(from, id);
     if (node === null) return null;
     if (this.#cluster === 0) this.#cluster = cluster;
@@ -284,10 +288,11 @@ export class ClientTransport {
 
   /**
    * Requests the member list from a node if its refresh interval has elapsed. The first interval
-   * starts at the client's first response, so a short-lived client never asks.
+   * starts when the client receives its first response, so a short-lived client never sends this
+   * request.
    *
-   * The interval is tracked per node. With a shared one, the client could keep asking the same
-   * removed node and never the node that knows the new members.
+   * Each node has its own interval. With a shared interval, the client could keep asking the same
+   * removed node and never reach a node that knows the new members.
    */
   #requestMembersIfDue(node: Node, now: Millis): void {
     this.#firstResponseAt ??= now;
@@ -316,7 +321,7 @@ export class ClientTransport {
         if (this.#nodes.all.length < clientLimits.nodesMax)
           this.#nodes.getOrAdd({ host: numeric, port });
     }
-    // A numeric address resolves to itself and never changes.
+    // Schedule another lookup only if there are host names, because numeric addresses never change.
     this.#namesDueAt = hasNames ? addMs(now, clientTiming.namesMs) : noDeadline;
   }
 
@@ -331,8 +336,8 @@ export class ClientTransport {
 }
 
 /**
- * The kinds of message that nodes accept regardless of cluster ID, which lets the client detect a
- * different cluster.
+ * The message kinds that nodes accept regardless of cluster ID. Because even a node of another
+ * cluster answers them, the client can detect that it has reached the wrong cluster.
  */
 const kindsForAnyCluster: readonly DatagramKind[] = ["status-request", "client-chunk-ack"];
 
@@ -365,7 +370,10 @@ export function storeTagIn(message: ServerMessage): StoreTag | null {
 
 const dropped: ServerMessage = { kind: "dropped" };
 
-/** A response that only a later release can decode is treated as lost. The rest of the batch is still used. */
+/**
+ * Ignores a response that this release cannot decode, as if it had been lost. The rest of the batch
+ * is still processed.
+ */
 const ignoreUnknown = (): void => undefined;
 
 function decodeResponses(body: Uint8Array): ServerMessage {

@@ -56,13 +56,14 @@ export type ClientMachine = Machine & {
    */
   readonly holder?: string;
   /**
-   * Registers a listener that is called when a test changes the wall-clock time, which the timers
-   * of `clock` do not notice. Code that waits for a real-time deadline should then query the store
-   * again. Returns a function that removes the listener.
+   * Registers a listener that is called when a test changes the wall-clock time. The timers of
+   * `clock` do not notice such a change, so code that is waiting for a wall-clock deadline should
+   * then query the store again. Returns a function that removes the listener.
    */
   readonly onTimeSkipped?: (listener: () => void) => () => void;
   /**
-   * Notifies `testCluster` of a new client, so that it can wait for that client to process events.
+   * Notifies `testCluster` of a new client, so that the test cluster can wait until this client has
+   * processed its events.
    */
   readonly onOpened?: (client: Client) => void;
 };
@@ -111,8 +112,9 @@ export class Client {
   #frozenNow: Millis | null = null;
   #isClosed = false;
   /**
-   * The number of results in the last delivery. If there were several, their callers will probably
-   * all submit again, so the next request waits to share a batch with theirs.
+   * The number of results in the last delivery. After several results, several callers are likely
+   * to submit new requests. The first of those requests is therefore held back so that they can all
+   * share a batch.
    */
   #lastResultCount = 0;
   readonly #storeListeners = new Set<() => void>();
@@ -195,9 +197,11 @@ export class Client {
   }
 
   /**
-   * Sends a lone request without waiting for the next turn. It never delivers results, because a
-   * caller that keeps retrying a call that fails immediately would then prevent the process from
-   * reading any input.
+   * Sends a lone request without waiting for the next turn.
+   *
+   * Results are deliberately not delivered here. If they were, a caller that keeps retrying an
+   * instantly failing request would starve the event loop, and the process would never read any
+   * input.
    */
   readonly #sendLone = (): void => {
     if (this.#loop.isScheduled || this.#isClosed) return;
@@ -311,8 +315,8 @@ export class Client {
     this.#core.tick(now);
     this.#deliverResults(this.#core.drainCompleted());
     if (this.#isClosed) return noDeadline;
-    // Deliver watch events before sending the acknowledgements, so that those advertise the buffer
-    // space that delivery frees up.
+    // Deliver watch events first. This frees buffer space, which the acknowledgements sent below
+    // can then advertise.
     this.#deliverUpdates();
     const { datagrams, completed, wakeAt } = this.#core.drainOutput();
     this.#socket.send(datagrams);
@@ -399,9 +403,9 @@ const openSocket = (
  * Returns the local address to bind to: loopback if all nodes are on loopback, and the wildcard
  * address otherwise.
  *
- * With a mix of IPv4 and IPv6 nodes it is always `::`, because an IPv6 socket bound to `::1` cannot
- * send to IPv4 addresses. Host names also get `::`, since they can resolve to either address
- * family.
+ * With a mix of IPv4 and IPv6 nodes, the result is always `::`, because an IPv6 socket bound to
+ * `::1` cannot send to IPv4 addresses. The same applies to host names, since they can resolve to
+ * either address family.
  */
 export function localAddressFor({
   nodes,

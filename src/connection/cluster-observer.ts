@@ -60,8 +60,8 @@ export class ClusterObserver {
     const name = formatAddress(address);
     const known = this.#nodes.get(name);
     if (known !== undefined) known.id ??= id;
-    // Do not observe a member twice. Its listed address can differ from the one that the caller
-    // uses to reach it.
+    // Do not observe a member twice. Its address in the member list can differ from the address at
+    // which the caller reaches it.
     const isObserved = [...this.#nodes.values()].some(
       ({ last }) => last !== null && last.activity !== null && last.node === id,
     );
@@ -97,8 +97,8 @@ export class ClusterObserver {
       for (const node of nodes) asked.add(node);
       const messages = await Promise.all(nodes.map((node) => node.ask()));
       if (!followsMembers) return this.messages;
-      // Add members only after the responses are in, because those reveal which members are already
-      // observed under other addresses.
+      // Add members only after the responses have arrived. The responses contain the node IDs,
+      // which show whether a member is already being observed under another address.
       const named = messages.flatMap((message) => statusOf(message)?.addresses ?? []);
       for (const member of [...named, ...learned]) this.#add(member);
     }
@@ -131,9 +131,10 @@ export class ClusterObserver {
 }
 
 /**
- * Number of requests that only measure the clock offset before the first request for events.
- * Otherwise that first request would include a handshake and return all recorded events, and its
- * long round trip would shift their timestamps by 10 ms or more.
+ * Number of requests sent just to measure the node's clock offset, before any events are requested.
+ * The first request for events is unsuitable for this measurement, because it would include a
+ * handshake and return all recorded events. Its long round trip would skew the timestamps by 10 ms
+ * or more.
  */
 const clockProbes = 8;
 

@@ -24,7 +24,10 @@ import { readGreeting, WebSocketNetwork } from "../platform/websocket-network.ts
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { type ClientMachine, type ClientTarget, realMachine } from "./client.ts";
 
-/** The ways to reach a cluster: either node addresses or gateway URLs. The other list is empty. */
+/**
+ * The way to reach a cluster: either node addresses or gateway URLs. Only one of the two lists is
+ * non-empty.
+ */
 type NodeList = {
   readonly nodes: readonly NodeTarget[];
   /**
@@ -91,8 +94,8 @@ export function readVariable(
 export function findCluster(search: ClusterSearch): FoundCluster {
   const { dataFolder } = search;
   const given = search.lists.find(({ list }) => list !== undefined);
-  // Ignore cluster.json if the user specified nodes, because they may belong to a different
-  // cluster.
+  // Ignore cluster.json if the user specified nodes, because those nodes may belong to a different
+  // cluster than the file describes.
   const file = given === undefined ? search.readClusterFile(dataFolder) : null;
   const found = {
     clusterId: search.clusterId ?? file?.clusterId ?? 0,
@@ -119,17 +122,18 @@ export function findCluster(search: ClusterSearch): FoundCluster {
 }
 
 /**
- * Returns the cluster ID to expect for a user-specified data folder without a cluster.json, or 0 to
- * accept any cluster. The ID is read from the journal, which is all that a node leaves there unless
- * `cluster up` started it.
+ * Returns the expected cluster ID for a user-specified data folder that has no cluster.json, or 0
+ * to accept any cluster. Only `cluster up` writes that file, so for nodes started in other ways the
+ * ID has to be read from the journal.
  */
 function clusterOfNamedFolder(search: ClusterSearch): number {
   const { dataFolder, dataSource } = search;
   if (dataSource === null) return 0;
   const cluster = search.readJournalCluster(dataFolder);
   if (cluster !== null) return cluster;
-  // An explicit cluster ID, or the folder's secret, is also enough to keep the client from
-  // connecting to the wrong cluster.
+  // The folder has no journal to identify the cluster. That is acceptable if the user gave a
+  // cluster ID or the folder's secret is used, because either one keeps the client from connecting
+  // to the wrong cluster.
   const usesSecretOfFolder =
     search.secretFile === undefined && search.findSecretFile(dataFolder) !== null;
   if (search.clusterId !== undefined || usesSecretOfFolder) return 0;

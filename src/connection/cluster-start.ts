@@ -1,7 +1,7 @@
 /**
- * Tracks the startup period before an embedded node's cluster first answers. Application instances
- * start one after another, and the calls that the first instance makes at startup must wait for the
- * others rather than fail.
+ * Tracks the startup period, which lasts until an embedded node's cluster first responds.
+ * Application instances start one after another, so the first instance has no quorum at first. Its
+ * calls must wait for the other instances rather than fail.
  */
 import { addMs } from "../base/ids.ts";
 import { classifyResult } from "../client/failure.ts";
@@ -42,8 +42,9 @@ export class ClusterStart {
   }
 
   /**
-   * Registers a call that is able to wait for startup, and returns whether it has to. From then on,
-   * a warning is logged periodically until the cluster answers.
+   * Registers a call that is willing to wait for the cluster to start. Returns true if the cluster
+   * is still starting. Once a call has registered, a warning is logged periodically until the
+   * cluster responds.
    */
   join(): boolean {
     this.#hasWaiters = true;

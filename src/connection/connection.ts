@@ -3,7 +3,7 @@
  * sends requests, classifies their results (client/failure.ts), and tracks which features the
  * cluster supports (features.ts).
  *
- * Calls that need several requests are in pages.ts, along with their fallbacks.
+ * Operations that need more than one request, and their fallbacks, are implemented in pages.ts.
  */
 import { assert } from "../base/assert.ts";
 import { addMs } from "../base/ids.ts";

@@ -2,9 +2,10 @@
  * The features that a cluster supports at each feature level. This is the only client code that
  * uses the level to choose a fallback.
  *
- * Writes depend on the cluster's level, which the client tracks in `ClientCore.levelMax`. Reads
- * depend on the release of the node that answers, so the client rejects a read without sending it
- * if the node's status shows that its release is too old.
+ * Support for a write depends on the cluster's level, which the client tracks in
+ * `ClientCore.levelMax`. Support for a read depends on the release of the node that answers it. If
+ * a node's status shows that its release is too old, the client rejects the read without sending
+ * it.
  */
 
 /** The minimum feature level for each kind of write that has a fallback. */
@@ -19,13 +20,15 @@ export const featureLevels = {
   "timed-steps": 2,
   /** Named keys and etcd users. */
   principals: 2,
-  /** A restore marks the store until it is complete. */
+  /** The store carries a mark while a restore is in progress. */
   "restore-mark": 3,
   /** A named key can have a quota. */
   "key-quotas": 3,
   /** The store tracks wall-clock time, so delays keep counting during downtime. */
   "time-of-day": 3,
-  /** Job priorities, pausing queues, and the worker's name in the key of a running job. */
+  /**
+   * Job priorities, pausing of queues, and recording the worker's name in the key of a running job.
+   */
   "ranked-jobs": 3,
   /** Several windows in one rate limit, checking a limit without consuming it, and refunds. */
   "rate-windows": 3,
@@ -33,7 +36,10 @@ export const featureLevels = {
   "queue-limits": 4,
   /** A job or schedule records the trace in which it was added. */
   "job-traces": 4,
-  /** Restoring over a non-empty store makes it the successor of the store that was backed up. */
+  /**
+   * A non-empty store that is overwritten by a restore is recorded as the successor of the
+   * backed-up store.
+   */
   "restored-parent": 4,
   /**
    * Bulk job operations, paused groups, `waitingPerGroup`, and handling of suspect jobs in "take".
@@ -44,8 +50,8 @@ export const featureLevels = {
 export type Feature = keyof typeof featureLevels;
 
 /**
- * The shape of library, CLI and gateway errors. Each has the error code from client/failure.ts in
- * one of these two places.
+ * The common shape of library, CLI and gateway errors. The error code from client/failure.ts is in
+ * either `code` or `details.code`.
  */
 type CodedError = { readonly code?: unknown; readonly details?: { readonly code?: unknown } };
 

@@ -62,7 +62,11 @@ export class Members {
     return this.#client.clock.scheduleAt(time, () => this.#refreshIfIdle());
   }
 
-  /** While the leader replies, the client itself asks it for the members, every `membersMs`. */
+  /**
+   * Refreshes the member list if the client is idle, and schedules the next check. A client that is
+   * receiving replies from the leader needs no refresh, because it already requests the member list
+   * every `membersMs`.
+   */
   #refreshIfIdle(): void {
     const { clock, confirmedAt } = this.#client;
     const now = clock.now();

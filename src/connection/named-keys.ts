@@ -2,8 +2,8 @@
  * Creates, lists and revokes named keys, and derives child keys. Shared by the library, the CLI and
  * the web UI.
  *
- * Each caller passes in its own function for sending an operation, which throws that caller's kind
- * of error if the request fails or is denied.
+ * Each caller passes in its own function for sending an operation. That function throws the
+ * caller's own error type if the request fails or is denied.
  */
 
 import { assert, must } from "../base/assert.ts";
@@ -141,9 +141,9 @@ export async function revokeNamedKey(send: SendAccess, name: string): Promise<bo
 
 /**
  * Derives a child key and returns its text, or null if its grants are too large to encode.
- * `parents` holds the parent named key, once for each cluster secret that it was issued from.
+ * `parents` holds the parent named key, with one entry per cluster secret.
  *
- * The grants are not checked here. Nodes reject a child key that has a right that its parent lacks
+ * The grants are not checked here. The nodes reject any child key whose rights exceed its parent's
  * (`findExcess`).
  */
 export function makeChildKey(

@@ -48,7 +48,9 @@ const datagramBytesMax = datagramBytesDefault.network;
  * which address refused a datagram.
  */
 export class NodeClient {
-  /** Why the node denied the last query made with this client's key, or null if it did not. */
+  /**
+   * The reason why the node denied this client's last query, or null if the query was not denied.
+   */
   refusal: string | null = null;
   readonly #client: Client;
   readonly #address: Address;
@@ -208,7 +210,8 @@ export async function queryPatiently(
   for (;;) {
     const status = await queryCluster(cluster, patience.attemptMs);
     if (isSufficient(status) || !status.nodes.some(isSilent)) return status;
-    // Keep the attempt with the most responses, because the deadline can cut the last one short.
+    // Keep the attempt with the most responses rather than the latest attempt, which the deadline
+    // may have cut short.
     if (best === null || responseCount(status) >= responseCount(best)) best = status;
     if (patience.isOver) return best;
     patience.onSilence();
@@ -216,8 +219,8 @@ export async function queryPatiently(
 }
 
 /**
- * Keeps one report per node: the one from an address that responded or, failing that, the one from
- * its first address.
+ * Removes duplicate reports for nodes that have several addresses. It keeps the report from an
+ * address that responded, or the first report if none did.
  */
 function withoutRepetitions(reports: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const answered = new Map(reports.flatMap((node) => (node.status ? [[node.id, node]] : [])));
@@ -262,9 +265,9 @@ const adminTiming = { firstAttemptMs: 300, retryMs: 50 } as const;
 const transferPacing = { attemptsMax: 3, intervalMs: 3000, silentMs: 2000 } as const;
 
 /**
- * Paces the attempts of a leadership transfer, because each attempt pauses writes. For a while
- * after an attempt, requests are sent without a term, so that they only check the outcome and do
- * not start another transfer.
+ * Limits how often a leadership transfer is attempted, because each attempt pauses writes. For a
+ * while after an attempt, requests are sent without an expected term. Such requests only check the
+ * outcome and cannot start another transfer.
  */
 class TransferAttempts {
   #count = 0;
@@ -283,8 +286,8 @@ class TransferAttempts {
   }
 
   /**
-   * Returns whether to keep waiting for a target that the leader has not heard from. A node that
-   * has just started needs a moment to make contact.
+   * Returns whether to keep waiting when the leader has not heard from the transfer target. A node
+   * that has just started needs a moment to contact the leader.
    */
   waitsForTarget(now: number): boolean {
     this.#silentSince ??= now;

@@ -114,11 +114,11 @@ export async function countAtOnce(
 }
 
 /**
- * Writes a key while keeping its current lease. The put's condition must guarantee that the lease
- * it names is the key's current one.
+ * Writes a key while keeping its current lease. The caller must give `put` a condition that
+ * guarantees that the lease in `put` is still the key's current lease.
  *
- * It sends an "update" where the cluster supports that, because a put would also restart the key's
- * TTL.
+ * If the cluster supports it, an "update" operation is sent instead, because a put would also
+ * restart the key's TTL.
  */
 export async function putKeepingLease(
   send: (operation: Operation) => Promise<Reply>,
@@ -135,8 +135,8 @@ export type SizesSource = {
 };
 
 /**
- * Returns a function that reads one page of prefix sizes. Once a node has rejected the "sizes"
- * operation, it always falls back to listing the keys.
+ * Returns a function that reads one page of prefix sizes. After a node has rejected the "sizes"
+ * operation once, the function always falls back to listing the keys.
  */
 export function sizesReader(
   source: SizesSource,

@@ -2,8 +2,8 @@
  * Calls that need several requests, because a node only lists or deletes a limited number of keys
  * at a time.
  *
- * The caller passes in a function that sends one request, and that throws the caller's own kind of
- * error if it does not get the expected reply.
+ * The caller passes in a function that sends one request. That function throws the caller's own
+ * error type if the reply is not the expected one.
  */
 import { must } from "../base/assert.ts";
 import { noRevision } from "../base/ids.ts";
@@ -24,8 +24,8 @@ import { ifSupported } from "./features.ts";
 type HistoryReply = Extract<Reply, { kind: "history" }>;
 
 /**
- * One page of a list: the reply, including any fields that the caller added. `hasMore` is true if
- * the range contains more keys. A page can be empty.
+ * One page of a list result. It consists of the store's reply, any fields that the caller added,
+ * and `hasMore`, which is true if the range contains more keys. A page can be empty.
  */
 export type Page<Listed extends ListedReply = ListedReply> = Listed & { readonly hasMore: boolean };
 
@@ -85,8 +85,8 @@ export async function readHistory(
 }
 
 /**
- * Returns the exclusive end key of a part that is small enough to delete in one request, or null if
- * the part extends to the end of the range.
+ * Chooses where to split a range so that the first part can be deleted in one request. Returns that
+ * part's exclusive end key, or null if the part extends to the end of the range.
  */
 function endOfPart({ items, continueAfter }: ListedReply): string | null {
   let bytes = 0;
@@ -101,9 +101,9 @@ function endOfPart({ items, continueAfter }: ListedReply): string | null {
  * Deletes a range in one request if possible, and otherwise in parts, in key order. Yields the
  * result of `remove` for each part. `remove` must return null if its range contains too many keys.
  *
- * Because a job consists of several keys, a part never ends inside a queue that the range fully
- * covers. A queue that is too large for one part is passed to `removeQueue`, unless the cluster's
- * feature level is too low for that.
+ * A job consists of several keys, which must be deleted together. So if the range covers an entire
+ * queue, the queue is never split between two parts. A queue that is too large for one part is
+ * passed to `removeQueue` instead, provided that the cluster's feature level supports it.
  */
 export async function* deleteInParts<Deleted>(
   source: {

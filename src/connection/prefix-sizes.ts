@@ -17,8 +17,8 @@ type Request = {
   readonly prefix: string;
   readonly count: number;
   /**
-   * The key ranges that the caller may read, or null for all keys. If they contain no key under the
-   * prefix, the request is sent anyway and the node's denial is thrown.
+   * The key ranges that the caller may read, or null for all keys. If no range overlaps the prefix,
+   * the request is sent anyway, so that the caller gets the node's "permission denied" error.
    */
   readonly readable: Intervals | null;
   readonly onProgress?: (total: PrefixSize) => void;
@@ -37,7 +37,8 @@ export async function readPrefixSizes(
   const sizes = new LargestPrefixes(prefix, count);
   const readSizes = sizesReader(source);
   for (const { from, to } of parts.length > 0 ? parts : [whole]) {
-    // An unbounded interval ends with a character above 0xff, which a request represents as "".
+    // An interval without an upper bound has a `to` above "\xff". In a request, "no upper bound" is
+    // written as "".
     const range = { prefix, from, to: to.charCodeAt(0) > 0xff ? "" : to };
     for (let after: string | null = ""; after !== null; ) {
       const page: SizesReply = await readSizes({ kind: "sizes", ...range, after });

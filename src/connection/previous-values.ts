@@ -1,6 +1,6 @@
 /**
- * Finds the previous value for each change in a watch. It only queries the cluster if the watch has
- * not already seen that value.
+ * Finds the previous value for each change in a watch. The cluster is only queried for values that
+ * the watch has not already seen.
  */
 import { previousRevision } from "../base/ids.ts";
 import {
@@ -51,8 +51,8 @@ export class PreviousValues {
     const { key, value, revision, created } = event;
     const last = this.#last.get(key);
     this.#last.delete(key);
-    // Cache even a large value if it is the only one, so that a watch on a single key needs at most
-    // one read.
+    // Cache even a large value if the cache is otherwise empty, so that a watch on a single key
+    // needs at most one read.
     if (value !== null && (value.length <= valueBytesMax || this.#last.size === 0))
       this.#last.set(key, { ...event, value });
     if (this.#last.size > keysMax) this.#last.delete(this.#last.keys().next().value!);

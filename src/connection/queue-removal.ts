@@ -23,8 +23,8 @@ export const outpacedText =
   "jobs are being added faster than they can be removed; stop the producers and call again";
 
 /**
- * Wraps a sweep step in a transaction, so that a rejection produces the usual transaction errors in
- * every front end.
+ * Wraps a sweep step in a transaction, so that the library, the CLI and the gateways report a
+ * rejection with their usual transaction errors.
  */
 export const sweepOperation = (step: SweepStep): Extract<Operation, { kind: "txn" }> => ({
   kind: "txn",

@@ -34,7 +34,8 @@ export const withinRights =
     const isReversed = operation.kind === "list" && operation.isReversed === true;
     const parts = intersect(readable, [wanted])
       .filter(({ from, to }) => after === "" || (isReversed ? from < after : to > after))
-      // An unbounded interval ends with a character above 0xff, which a request represents as "".
+      // An interval without an upper bound has a `to` above "\xff". In a request, "no upper bound"
+      // is written as "".
       .map(({ from, to }) => ({ from, to: to.charCodeAt(0) > 0xff ? "" : to }));
     // Nothing is readable, so read an empty range to get a reply that still carries the revision.
     if (parts.length === 0) return read({ ...operation, prefix: "", from: "0", to: "0" });

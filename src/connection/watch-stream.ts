@@ -82,8 +82,9 @@ export class WatchStream {
   }
 
   /**
-   * Returns the first revision that may contain further changes for a consumer that has processed
-   * the updates up to `next`. This skips over later revisions that are known to contain no events.
+   * Advances a consumer's position past revisions that are known to contain no events. `next` is
+   * the `next` revision of the last update that the consumer processed. Returns the first revision
+   * that may still contain changes.
    */
   progressSince(next: Revision): Revision {
     const hasNothingNew = next === this.#deliveredNext && this.#watch.room === watchWindowBytes;
@@ -91,8 +92,8 @@ export class WatchStream {
   }
 
   /**
-   * Asks the node for its current revision immediately. Otherwise an idle watch only learns it from
-   * the next keep-alive.
+   * Asks the node for its current revision immediately. Without this call, an idle watch only
+   * learns the revision with the next keep-alive.
    */
   askForProgress(): void {
     this.#host.askForProgress();

@@ -98,8 +98,9 @@ export class NodeActivityReader {
   }
 
   /**
-   * Returns the log index after which to request entries next. After a truncation it moves back, so
-   * that the replacement entries are fetched.
+   * Returns the index of the last known log entry, which is where the next request continues. If
+   * the node has truncated its log, the index moves back so that the replacement entries are
+   * fetched.
    */
   #lastKnownEntry({ events, entries }: NodeActivity): LogIndex {
     let last = entries.at(-1)?.index ?? this.#entriesAfter;

@@ -43,8 +43,8 @@ export type ClockJump = ClockStep & { readonly agoMs: number };
 const jumpAgeMsMax = 86_400_000;
 
 /**
- * Extracts from a node's status the last wall-clock jump that it saw while it was the leader.
- * Returns null if there was none.
+ * Extracts the last wall-clock jump that a node observed as leader from that node's status. Returns
+ * null if there was no jump.
  */
 export function clockJumpOf(status: Sexp): ClockJump | null {
   const [step, ago, correction] = getField(status, "clock-jump") ?? [];

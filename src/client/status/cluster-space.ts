@@ -17,7 +17,10 @@ export type ClusterSpace = {
   readonly usedBytes: number;
   readonly quotaBytes: number;
   readonly resource: Resource;
-  /** The members whose capacity determines the quota. Empty if they did not respond. */
+  /**
+   * The members whose memory or disk capacity determines the quota. Empty if those members did not
+   * respond.
+   */
   readonly limitedBy: readonly number[];
   /**
    * Whether the quota is enforced. False at feature level 1, where `quotaBytes` is merely the
@@ -33,8 +36,8 @@ export type ClusterSpace = {
 };
 
 /**
- * A disk counts as limiting if its capacity is within this factor of the quota, because the quota
- * lags behind changes in free space.
+ * A member's disk is reported as limiting the quota if its capacity is at most this multiple of the
+ * quota. The margin is needed because the quota lags behind changes in free space.
  */
 const diskSpread = 1.1;
 
@@ -73,8 +76,8 @@ export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | nu
 }
 
 /**
- * Returns a sentence that names the largest prefix, with a trailing space, or an empty string if it
- * is unknown.
+ * Returns a sentence that names the largest prefix, with a trailing space. Returns an empty string
+ * if the largest prefix is unknown.
  */
 export const formatLargest = ({ top }: ClusterSpace): string =>
   top === undefined ? "" : `The largest is ${top.name}, with ${formatBytes(top.used)}. `;

@@ -22,7 +22,7 @@ export type StatusResult =
   | { readonly kind: "unresolved" };
 
 /**
- * A node to request a status from. Unless its ID is configured, `id` is null until the node
+ * A node whose status is to be requested. If its ID was not configured, `id` is null until the node
  * responds.
  */
 export type NodeTarget = NodeAddress & { readonly pid: number | null };
@@ -102,16 +102,16 @@ export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterSt
   const { voters = [], outgoing = [] } = upToDate?.members ?? {};
   const isMajorityOf = (group: readonly number[]): boolean =>
     others.filter(({ id }) => group.includes(id)).length > group.length / 2;
-  // A leader steps down when it loses its quorum, so trust its claim unless a majority contradicts
-  // it.
+  // A leader steps down when it loses its quorum, so a node that claims to be the leader is
+  // believed unless a majority contradicts it.
   const isRefuted = isMajorityOf(voters) || isMajorityOf(outgoing);
   const quorum = isRefuted ? "no" : leader === null ? "unknown" : "yes";
   return { leader: leader?.id ?? null, term, members: leader?.members ?? null, quorum };
 }
 
 /**
- * Finds a leader that did not respond to the caller but is followed by nodes in the highest term.
- * Returns its ID and those followers, or null if there is no such leader.
+ * Finds a leader that did not respond to the caller, but that the nodes in the highest term still
+ * follow. Returns the leader's ID and those followers, or null if there is no such leader.
  */
 export function unreachedLeader(
   statuses: readonly NodeStatus[],
@@ -137,8 +137,8 @@ export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null
   }, null);
 
 /**
- * Fills in the IDs of nodes that did not respond by looking up their addresses in the member list.
- * A member that already has a report is not used again.
+ * Fills in the IDs of nodes that did not respond, by looking up their addresses in the member list.
+ * IDs that already appear in another report are skipped.
  */
 export function withMemberIds(nodes: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const members = mostUpToDate(nodes.flatMap(({ status }) => status ?? []))?.addresses ?? [];

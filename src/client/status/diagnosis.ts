@@ -55,8 +55,8 @@ type ObservedNode = {
 
 /**
  * Diagnoses the cluster from `messages`, the latest message from each node. `earlier` optionally
- * holds the messages from a few seconds before, in which case a disk only counts as slow if it has
- * been slow since then.
+ * holds the messages from a few seconds before. If it is given, slow disks are judged only by their
+ * syncs since then.
  */
 export function diagnoseCluster(
   messages: readonly FeedMessage[],
@@ -99,8 +99,8 @@ function observe(message: FeedMessage): ObservedNode {
 // Diagnosing a cluster without a leader.
 
 /**
- * The errors that prove that a node's process is not running. With any other error, the node may be
- * unreachable only from the observer.
+ * Errors that prove a node's process is not running. Any other error could just mean that the
+ * observer cannot reach the node.
  */
 const errorsOfEndedNodes = ["stopped", "paused", "connection refused"];
 
@@ -108,8 +108,8 @@ const mayRun = ({ message: { error } }: ObservedNode): boolean =>
   error !== null && !errorsOfEndedNodes.includes(error);
 
 /**
- * Describes a leader that the other nodes follow but that the observer cannot reach. Returns null
- * if there is no such leader, or if it appears to have stopped.
+ * Describes a leader that the other nodes follow but the observer cannot reach. Returns null if
+ * there is no such leader, or if the leader appears to have stopped.
  */
 function explainUnreachedLeader(
   nodes: readonly ObservedNode[],
@@ -128,8 +128,8 @@ function explainUnreachedLeader(
 }
 
 /**
- * Returns whether node `id` was already silent in the `earlier` observation, yet a peer has heard
- * from it since.
+ * Returns true if a peer has heard from node `id` since the `earlier` poll, in which that node was
+ * already not responding to us. This proves that the node is still running.
  */
 function hasSentSinceFailure(
   id: number,
@@ -183,8 +183,8 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
 }
 
 /**
- * Describes a node that has lost its data folder, or returns null if there is none. The other nodes
- * ignore such a node, which could be mistaken for cut links.
+ * Describes a node that has lost its data folder, or returns null if there is no such node. Its
+ * peers ignore it, so the problem could otherwise be mistaken for a network failure.
  */
 function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
   const rejected = statuses.find(({ rejectedBy }) => rejectedBy.length > 0);

@@ -19,8 +19,8 @@ type Check = {
 };
 
 /**
- * How many committed entries a node may have left to apply and still be ready. Some lag is normal
- * on a busy follower.
+ * Maximum number of committed but unapplied entries for a node to count as ready. Some lag is
+ * normal on a busy follower.
  */
 const unappliedEntriesMax = 1000;
 

@@ -15,8 +15,8 @@ import type { NodeStatus } from "./node-status.ts";
 export type ClusterLimit = LimitUse & { readonly node: number };
 
 /**
- * Returns the usage of each limit. For a limit that applies per node, reports the member that is
- * closest to it.
+ * Returns the usage of each limit. For a per-node limit, the result is the usage of the member that
+ * is closest to reaching the limit.
  */
 export function clusterLimits(statuses: readonly NodeStatus[]): readonly ClusterLimit[] {
   const newest = mostUpToDate(statuses);
@@ -38,8 +38,8 @@ export function clusterLimits(statuses: readonly NodeStatus[]): readonly Cluster
 const shareOf = ({ used, max }: LimitUse): number => (used + 1) / (max + 1);
 
 /**
- * Returns the limits that are almost reached, except for the store size, which cluster-space.ts
- * covers.
+ * Returns the limits that are almost reached. The store's size limit is left out, because
+ * cluster-space.ts reports it separately.
  */
 export const nearLimits = (limits: readonly ClusterLimit[]): readonly ClusterLimit[] =>
   limits.filter((use) => use.limit !== "bytes" && isNearLimit(use));

@@ -1,6 +1,7 @@
 /**
- * Formats node metrics in the Prometheus text format. A library such as prom-client is not used
- * because it counts events in its own process, whereas these values are counted by the nodes.
+ * Formats node metrics in the Prometheus text format. We do not use a library such as prom-client,
+ * because those libraries keep the counters in their own process, whereas our counters live in the
+ * nodes.
  *
  * Metrics whose names start with `etcd_` have the same meaning as in etcd (see "Alerts" in
  * docs/reference/etcd-api.md).
@@ -377,8 +378,8 @@ export const sampleLine = (name: string, labels: Labels, value: number): string 
 };
 
 /**
- * The values behind the backup metrics. An instance that is not writing the backup itself knows
- * only `lagMs` and `revision`.
+ * The values reported by the backup metrics. Only the instance that writes the backup knows all of
+ * them. Other instances report just `lagMs` and `revision`.
  */
 type BackupValues = Readonly<
   Record<"lagMs" | "revision", number> &

@@ -70,8 +70,8 @@ export type NodeStatus = {
   /** Whether a journal write has been pending for longer than an election timeout. */
   readonly isDiskStalled: boolean;
   /**
-   * Whether writes are waiting for free disk space. The node does not take part in Raft until there
-   * is some.
+   * Whether writes are waiting for free disk space. The node does not take part in Raft until space
+   * is available.
    */
   readonly isDiskFull: boolean;
   /**
@@ -94,8 +94,8 @@ export type NodeStatus = {
    */
   readonly rejectedBy: readonly number[];
   /**
-   * Committed entries that are missing from the leader's log. A follower reports its own, and a
-   * leader reports its followers'.
+   * Reports of committed entries that are missing from the leader's log. A follower reports only on
+   * itself, and a leader reports on its followers.
    */
   readonly lostCommits: readonly LostCommits[];
   /** Problems that prevent clients from using the node's HTTP gateway or etcd gateway. */
@@ -115,8 +115,8 @@ export type NodeStatus = {
   /** The usage of the shared limits. Empty if the node does not report it. */
   readonly limits: readonly LimitUse[];
   /**
-   * The most recent backup that has reported its progress to this node since the node started, or
-   * null.
+   * The latest progress that a backup has reported to this node. Null if no backup has reported
+   * since the node started.
    */
   readonly backup: { readonly revision: number; readonly ageMs: number } | null;
 };

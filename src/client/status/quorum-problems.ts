@@ -1,6 +1,6 @@
 /**
  * Finds voters that answer status requests but do not count toward the quorum. They look healthy,
- * but they leave the cluster able to survive fewer failures than its size suggests.
+ * yet with them the cluster tolerates fewer failures than its size suggests.
  */
 import type { NodeStatus } from "./node-status.ts";
 

@@ -3,13 +3,13 @@
  * change exactly once and in order, despite lost datagrams, node failures and leader changes.
  *
  * Its position is a single number, `next`, which is the first revision that has not arrived yet.
- * Each batch covers a range of revisions. A batch that starts after `next` is buffered, and in a
- * batch that starts earlier, the events already seen are skipped. Any node can therefore continue
- * where another left off.
+ * Each batch covers a range of revisions. A batch that starts after `next` is buffered. If a batch
+ * starts before `next`, the events already seen are skipped. Any node can therefore continue where
+ * another left off.
  *
- * The subscription requests the common prefix of its watches and routes the events to them itself.
- * The filters that it sends only reduce unwanted events, so nothing is missed if they are lost or
- * the node's release does not support them.
+ * The subscription requests the common prefix of its watches, and routes each event to the matching
+ * watches itself. It also sends filters to the node, but only to reduce traffic. No event is missed
+ * if the filters are lost or the node's release does not support them.
  *
  * Watches can leave a subscription, but cannot join it after it is created.
  */
@@ -114,15 +114,18 @@ export class Subscription implements Progress {
   /** Number of node switches since the last batch arrived. */
   #failures = 0;
   /**
-   * Set when a node rejects the subscription, and cleared when a batch arrives. `tried` holds the
-   * nodes tried since then. `first` is the oldest revision still available on any of them that has
-   * compacted revision `next`.
+   * Tracks rejections of the subscription. Set when a node rejects it, and cleared when a batch
+   * arrives. `tried` holds the nodes tried since the first rejection. If some of them have already
+   * compacted revision `next`, `first` is the oldest revision that any of those nodes still has.
    */
   #refusal: { readonly since: Millis; first: Revision | null; readonly tried: Set<Node> } | null =
     null;
-  /** When an up-to-date node was first found to lack the revision before `next`, or null. */
+  /**
+   * The time at which an up-to-date node first turned out not to have reached revision `next - 1`.
+   * Null if there is no such discrepancy.
+   */
   #missingSince: Millis | null = null;
-  /** The nodes that the subscription switched away from before they first responded. */
+  /** The nodes that the subscription gave up on before receiving any response from them. */
   readonly #leftUnanswered = new Set<Node>();
   #firstResponseMs: number = watchTiming.firstResponseMs;
 
@@ -211,14 +214,15 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Handles a report from the kernel that no process is listening at node `refusing`, which is null
-   * if the report had no address.
+   * Handles a "connection refused" error from the kernel. `refusing` is the node whose port is
+   * closed, or null if the error carried no address.
    */
   onConnectionRefused(refusing: Node | null, now: Millis): void {
     const { node, lastResponseAt, connectedAt } = this.#connection;
     const isOurs = refusing === null ? lastResponseAt === null : refusing === node;
     if (isOurs && now >= connectedAt) return this.#connect(now);
-    // The error may have come from another node. Check soon that our node is still responding.
+    // The error may have come from a different node, so do not switch yet. Instead, send a request
+    // soon to check that our node is still responding.
     this.#nextRequestAt = minTime(this.#nextRequestAt, addMs(now, watchTiming.retryMs));
   }
 
@@ -307,8 +311,9 @@ export class Subscription implements Progress {
     this.#nextRequestAt = now;
     if (position === 0) connection.parts = { revision, next: 0, events: [] };
     const { parts } = connection;
-    // Ignore an out-of-sequence part, which means that an earlier part was lost along with its
-    // channel. The node starts over when it receives no acknowledgement.
+    // Ignore a part that arrives out of sequence. This happens when an earlier part was lost
+    // because its channel closed. The node resends the whole revision when it receives no
+    // acknowledgement.
     if (parts?.revision !== revision || parts.next !== position) return;
     for (const event of batch.events) parts.events.push(event);
     this.#lastProgressAt = now;
@@ -356,11 +361,14 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Handles a permission denial. A denial for a key range ends only the watches on that range. If
-   * it matches no watch, the common prefix is wider than the client's rights.
+   * Handles a permission denial.
    *
-   * Either way, the remaining watches continue with explicit filters, which every node that
-   * supports named keys understands. Any other kind of denial ends the whole subscription.
+   * A denial for a key range ends only the watches on that range. The range may match no watch at
+   * all, if it is the watches' common prefix that exceeds the client's rights. In both cases the
+   * remaining watches continue, and the subscription sends filters that list their exact ranges.
+   * Every node that supports named keys understands these filters.
+   *
+   * Any other kind of denial ends the whole subscription.
    */
   #onDenied(denial: Denial, now: Millis): void {
     if (denial.kind !== "keys") {
@@ -382,8 +390,8 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Handles a subscription that starts at a revision that the store has not reached. If this
-   * persists, the revision must come from a different store, and the subscription ends.
+   * Handles the case in which the store has not reached the subscription's starting revision. If
+   * this persists, the revision must have come from a different store, and the subscription ends.
    */
   #onRevisionMissing(last: Revision, now: Millis): void {
     this.#missingSince ??= now;
@@ -392,8 +400,8 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Updates the node's health and lag from a batch. Returns false if the node is up to date but its
-   * store lacks the revision before `next`.
+   * Updates the node's health and lag from a batch. Returns false if the node claims to be up to
+   * date but has not reached revision `next - 1`.
    */
   #onResponse({ from, to, current, ageMs }: WatchEvents, now: Millis): boolean {
     const connection = this.#connection;
@@ -401,12 +409,13 @@ export class Subscription implements Progress {
     this.#failures = 0;
     const isUpToDate = ageMs !== null && ageMs < watchTiming.upToDateMs;
     const isBehind = current < previousRevision(this.next);
-    // The node claims to have everything committed until a moment ago, yet lacks the last revision
-    // that we received. A batch that starts before `next` does not count, because it is just a
-    // delayed batch from before that revision.
+    // Detect a node that claims to be up to date but has not reached the last revision that we
+    // received. Batches that start before `next` are excluded, because they were sent before that
+    // revision and merely arrived late.
     const isOlderStore = isUpToDate && isBehind && from === this.next;
-    // The node's clock may have stopped, so treat it as lagging. Other nodes are then asked before
-    // the watches are ended.
+    // Treat such an inconsistent node as lagging, because it may wrongly believe that it is up to
+    // date, for example if its clock has stopped. The subscription then tries other nodes before it
+    // ends its watches.
     if (isUpToDate && !isOlderStore) connection.laggingSince = null;
     else connection.laggingSince ??= now;
     this.isCurrent = from <= this.next && to === current && !isBehind;
@@ -415,8 +424,9 @@ export class Subscription implements Progress {
       this.#onRevisionMissing(current, now);
       return false;
     }
-    // Right after a switch, the new node does not know yet how stale its store is. Its first batch
-    // must not reset `#missingSince` unless it actually has the revision.
+    // Reset `#missingSince` only if the node has actually reached the missing revision. Right after
+    // a switch, the new node does not know yet how stale it is, so its first batch proves nothing
+    // by itself.
     if (!isBehind) this.#missingSince = null;
     if (this.#refusal?.first === null) this.#refusal = null;
     this.servedAt = now;
@@ -429,9 +439,9 @@ export class Subscription implements Progress {
     const next = nextRevision(current);
     for (const watch of this.watches) {
       if (watch.isAccepted) continue;
-      // Move a watch that starts at a future revision to another subscription. Only a subscription
-      // that itself starts after the current revision can detect that the store will never get
-      // there.
+      // A watch that starts at a future revision needs a separate subscription. That revision may
+      // come from a different store and never be reached, and a subscription can only detect this
+      // for its own starting revision.
       if (watch.next > next && this.next <= next) this.#evict(watch);
       else {
         watch.isAccepted = true;
@@ -468,8 +478,9 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Arranges for the filters to be resent after an event that matches no watch. That happens if the
-   * filters were lost, the node has forgotten them, or watches have left.
+   * Handles an event that matches no watch, by arranging for the filters to be resent. Such an
+   * event arrives if the filters were lost, the node has forgotten them, or watches have left the
+   * subscription.
    */
   #onUnwantedEvent(now: Millis): void {
     this.#needsFilters = true;
@@ -491,8 +502,8 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Returns the receive window to advertise: the largest free buffer space of any watch. The search
-   * stops early at a watch that has at least half of its window free.
+   * Returns the receive window to advertise, which is the largest amount of free buffer space among
+   * the watches. The search stops early if it finds a watch whose buffer is at least half empty.
    */
   #room(): number {
     let room = 0;
@@ -539,8 +550,8 @@ export class Subscription implements Progress {
         : addMs(lastResponseAt, watchTiming.silentMs);
     const canMove = this.#host.nodes.all.length > 1;
     const idleSince = millis(Math.max(connectedAt, this.#lastProgressAt));
-    // A stalled subscription stays on its node, which is retaining changes for it that other nodes
-    // may have compacted.
+    // A stalled subscription does not switch nodes. Its current node retains the changes that it
+    // has yet to fetch, whereas other nodes may have compacted them.
     const idleAt = canMove && !this.isStalled ? addMs(idleSince, watchTiming.idleMs) : noDeadline;
     // A lagging node is given less time if other nodes have already rejected the subscription.
     const laggingMs = this.#refusal === null ? watchTiming.laggingMs : this.#firstResponseMs;

@@ -22,8 +22,8 @@ import {
 import type { KeyVersion } from "../../store/operations/command.ts";
 
 /**
- * The position at which a watch starts. If the cursor lies inside revision `from`, `seen` is the
- * cursor without its store ID. Otherwise `seen` is null.
+ * The position at which a watch starts. If the watch resumes partway through revision `from`,
+ * `seen` is its cursor without the store ID. Otherwise `seen` is null.
  */
 export type WatchStart = {
   readonly from: Revision;

@@ -26,8 +26,8 @@ export const watchTiming = {
   /** The subscription switches nodes if the first response takes longer than this. */
   firstResponseMs: 350,
   /**
-   * Upper limit for the first-response timeout, which doubles whenever a first response arrives
-   * after the subscription has already switched nodes.
+   * Upper limit for the first-response timeout. That timeout doubles whenever a node responds after
+   * the subscription has already given up on it.
    */
   firstResponseMsMax: 11_200,
   /** Interval between keep-alive requests while there are no events. */
@@ -35,14 +35,14 @@ export const watchTiming = {
   /** The subscription switches nodes if its node has been silent for this long. */
   silentMs: 1_500,
   /**
-   * A node is lagging if its data is older than `upToDateMs`. The subscription switches nodes once
-   * it has been lagging for `laggingMs`.
+   * A node is lagging if its data is older than `upToDateMs`. The subscription switches to another
+   * node once its current node has been lagging for `laggingMs`.
    */
   upToDateMs: 1_500,
   laggingMs: 2_000,
   /**
-   * The subscription switches nodes after this long without a new revision, because a node cannot
-   * always detect that it is stuck, for example if its clock has stopped.
+   * The subscription switches nodes after this long without a new revision. This guards against a
+   * node that is stuck without knowing it, for example because its clock has stopped.
    */
   idleMs: 10_000,
   /** Interval at which a client merges its subscriptions. */
@@ -66,15 +66,16 @@ export type WatchOptions = {
    */
   readonly atLeader?: boolean;
   /**
-   * Only count a node as serving the watch (see `servedAt`) if it is up to date or delivers a new
+   * If true, a response only counts toward `servedAt` if the node is up to date or delivers a new
    * revision.
    */
   readonly requiresLeader?: boolean;
   /** Notify the consumer of new revisions even if they contain no events for this watch. */
   readonly reportsProgress?: boolean;
   /**
-   * Identifies the store that `from` refers to. `pin` selects the store of earlier requests, and
-   * `storeId` the store named in a cursor. Defaults to the client's current store.
+   * `pin` and `storeId` identify the store that the revision `from` belongs to. Use `pin` to watch
+   * the same store as earlier requests, or `storeId` for the store named in a cursor. The default
+   * is the client's current store.
    */
   readonly pin?: StorePin | undefined;
   readonly storeId?: StoreId | undefined;
@@ -123,8 +124,8 @@ export class Watch {
   isAccepted = false;
   ended: WatchEnded | null = null;
   /**
-   * The store being watched. If the client knows no store yet, or the watch has a `storeId`, this
-   * is null until a node responds.
+   * The store being watched. It stays null until the first response if the watch has a `storeId` or
+   * the client does not know its store yet.
    */
   store: KnownStore | null = null;
   readonly #createdAt: Millis;

@@ -22,13 +22,14 @@ export const subscriptionLimits = {
    */
   filterBytesMax: 512 << 10,
   /**
-   * With more subscriptions than this, merging starts immediately, and each additional subscription
-   * waits 1 ms longer to collect more watches.
+   * Soft limit on the number of subscriptions. Above it, merging starts immediately. New
+   * subscriptions are also delayed by 1 ms for each subscription over the limit, so that they
+   * collect more watches.
    */
   usualCount: 8,
   /**
-   * A subscription whose filters are larger than this is only merged if the other subscriptions add
-   * at least half its size. Each filter is therefore resent only a logarithmic number of times.
+   * A subscription with more than this many bytes of filters is only merged if that increases its
+   * size by at least half. Each filter is therefore resent only a logarithmic number of times.
    */
   smallBytes: 4 << 10,
   /**
@@ -58,7 +59,7 @@ export class Watches {
   #updated = new Set<Watch>();
   /**
    * The merge in progress, if any. The original subscriptions (`parts`) keep running until the
-   * merged one has caught up, because the node might reject it.
+   * merged subscription has caught up, in case the node rejects the merged one.
    */
   #merge: { readonly merged: Subscription; readonly parts: readonly Subscription[] } | null = null;
   #mergeAt: Millis = distantPast;
@@ -265,8 +266,8 @@ export class Watches {
   }
 
   /**
-   * Closes a subscription and ends the watches that have no other subscription. If it ended because
-   * of compaction, watches whose own position is still available are resubscribed instead.
+   * Closes a subscription and ends the watches that depend solely on it. If the cause is
+   * compaction, watches whose own position has not been compacted get a new subscription instead.
    */
   #end(subscription: Subscription, now: Millis): void {
     const { ended } = subscription;
@@ -289,8 +290,9 @@ export class Watches {
 }
 
 /**
- * Picks the caught-up subscriptions to merge. It takes them from the smallest up, through the last
- * one that is not much larger than all the smaller ones combined.
+ * Picks the subscriptions to merge from those that have caught up. They are considered in order of
+ * filter size, smallest first. Large subscriptions at the end are left out if merging would add
+ * little to their size.
  */
 function partsToMerge(all: readonly Subscription[]): readonly Subscription[] {
   const { smallBytes, filterBytesMax } = subscriptionLimits;
