@@ -61,8 +61,8 @@ const applicationSignals: readonly string[] = ["SIGUSR1", "SIGUSR2"];
 const treeSignals: readonly string[] = ["SIGTERM", "SIGHUP", "SIGKILL"];
 
 /**
- * Signals that are also sent to descendants that have left the command's process group, such as a
- * command run under a nested lock.
+ * Signals that must also reach descendants outside the command's process group. For example, a
+ * command that runs under a nested lock has its own group.
  */
 const enforcedSignals: readonly string[] = ["SIGKILL", "SIGSTOP", "SIGCONT"];
 /** Interval for checking whether the descendants of a terminated command are still running. */
@@ -101,8 +101,8 @@ export function startChildProcess(options: ChildProcessOptions): ChildProcess {
     // descendants and signaling them.
     if (!hasOwnGroup && name === "SIGKILL" && !hasEnded) send(child.pid, "SIGSTOP");
     if (treeSignals.includes(name)) for (const pid of tree.listDescendants()) send(pid, name);
-    // Skip the signal if the command has exited, because its PID may have been reused, or if the
-    // terminal has already delivered the signal.
+    // Do not signal a command that has exited, because its PID may have been reused. Also skip
+    // signals that the terminal has already delivered.
     if (hasEnded || (!hasOwnGroup && terminalSignals.includes(name))) return;
     send(child.pid, name);
   };
@@ -270,8 +270,9 @@ export const describeExit = ({ code, signal }: ProcessExit): string =>
   signal ?? `exit ${code ?? "unknown"}`;
 
 /**
- * Environment variable that tells a child process that its stdin carries the inputs that its parent
- * read from pipes (see input-file.ts).
+ * Environment variable that tells a child process to read forwarded inputs from stdin. These are
+ * the files that the parent read from pipes, which cannot be read a second time (see
+ * input-file.ts).
  */
 const keptInputsVariable = "RUSTY_BOAT_INPUTS_ON_STDIN";
 

@@ -122,8 +122,8 @@ export class FileDisk implements Disk {
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
-    // Report the read to the garbage collector, because a starting node reads all of its files
-    // before the collector's timer can run.
+    // Report the read to the garbage collector so that it can check memory now. Its timer cannot
+    // run while a starting node reads all of its files synchronously.
     garbageCollector.onTraffic(length);
     return withDiskErrors("read", name, () => readBytes(this.#path(name), offset, length));
   }
@@ -198,8 +198,8 @@ export class FileDisk implements Disk {
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
-    // A sync can be held up by other file system work, such as writing a snapshot or freeing an old
-    // one (40 ms), so it should block the event loop only if the disk is otherwise idle.
+    // Only sync on the event loop if the disk is otherwise idle. A sync can be held up by other
+    // file system activity, such as writing a snapshot or deleting an old one, which takes 40 ms.
     const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
     if (this.#fsyncPolicy.isAlwaysInline)
       return onDone(this.#flushNow(descriptor, syncNow(descriptor)));
@@ -379,10 +379,11 @@ function withFile<T>(path: string, flags: number, use: (descriptor: number) => T
 }
 
 /**
- * Returns true if the creation time reported for this file can be used to identify it.
+ * Returns true if the creation time reported for this file is reliable enough to identify the file.
  *
- * Without `statx`, the runtimes report the change time (ctime) as the creation time. The two are
- * also equal for a new file, so in that case we check its parent folders on the same file system.
+ * Without `statx`, the runtimes report the change time (ctime) as the creation time, so differing
+ * values prove that the creation time is real. Equal values are inconclusive, because they also
+ * occur for a new file. In that case we check the parent folders on the same file system.
  *
  * On Windows the result is always false, because a new file inherits the creation time of an
  * earlier file with the same name. The file ID is enough there, because it is not reused.
@@ -491,9 +492,9 @@ export const fsyncLimits = {
   /** A sync of more than this many bytes runs in the thread pool, however fast the disk is. */
   bytesMax: 1 << 18,
   /**
-   * Syncs run inline only if at least `fastShareMin` of them finish within `fastMs`. The required
-   * share is low because a busy CPU slows down most syncs even on a fast disk, and using the thread
-   * pool would only add to the load.
+   * Syncs run inline only if at least the fraction `fastShareMin` of them finish within `fastMs`.
+   * This fraction is low on purpose. On a busy CPU, most syncs are slow even on a fast disk, and
+   * using the thread pool would only add to the load.
    */
   fastMs: 1,
   fastShareMin: 1 / 8,
@@ -504,11 +505,14 @@ export const fsyncLimits = {
    * pool.
    */
   slowMs: 30,
-  /** A CPU limit can explain a slow sync of up to this length: two of the kernel's 100 ms periods. */
+  /**
+   * The longest sync that may be blamed on CPU throttling rather than on the disk. It equals two of
+   * the kernel's 100 ms CPU quota periods.
+   */
   throttledMsMax: 200,
   /**
-   * Number of consecutive syncs faster than `slowMs` that are required before syncs run inline. One
-   * count applies at startup, the other after a slow sync.
+   * Number of consecutive syncs that must be faster than `slowMs` before syncs run inline.
+   * `atFirst` applies at startup, and `afterSlowSync` after a slow sync.
    */
   fastSyncsNeeded: { atFirst: 32, afterSlowSync: 1000 },
   /** Weight of the newest sync in the moving averages. */
@@ -612,8 +616,8 @@ export function createDataFolder(folder: string): void {
 
 /**
  * Syncs the parent of an existing data folder, in case the process that created the folder died
- * before doing so. If the parent is not readable or its file system does not support syncing (a
- * read-only root, for example), it is assumed to be durable.
+ * before syncing it. A parent that cannot be synced is assumed to be durable. This happens if it is
+ * not readable or is on a file system without sync support, such as a read-only root.
  */
 function syncParentIfPossible(path: string): void {
   try {

@@ -18,8 +18,8 @@ export type DriveFlush = {
 };
 
 /**
- * Describes the native flush call: the C library to load, the name of its function that returns the
- * address of `errno`, and the `fcntl` command number.
+ * Describes the native flush call. It specifies the C library to load, the library function that
+ * locates `errno`, and the `fcntl` command number.
  */
 export type FlushCall = {
   readonly library: string;

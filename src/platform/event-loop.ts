@@ -1,7 +1,7 @@
 /**
- * Drives a core that does no I/O itself: a replica, a client or a watch. In each turn, the core
- * receives the current time and the inputs that have arrived, and the effects that it returns are
- * carried out.
+ * Drives a component that does no I/O itself: a replica, a client or a watch. The component runs in
+ * turns. In each turn it receives the current time and the inputs that have arrived, and returns
+ * effects, which are then carried out.
  */
 import type { Clock } from "../base/clock.ts";
 import { distantPast, type Millis, noDeadline } from "../base/ids.ts";
@@ -57,12 +57,12 @@ export class EventLoop {
   }
 
   /**
-   * Cancels the timer if it would fire before `time`. Call it from a turn, which must then return
-   * `time` so that the timer is set again.
+   * Cancels the timer if it would fire before `time`. Call this from within a turn, which must then
+   * return `time` so that the timer is set again.
    *
-   * This helps with a deadline that every input postpones. If inputs are rare, the outdated timer
-   * would cause an empty turn after each of them. If they are frequent, the timer is reset at most
-   * once per `timerMsMin`.
+   * This is useful for a deadline that moves back with every input. When inputs are rare, the
+   * outdated timer would cause a useless wake-up after each input. When inputs are frequent, the
+   * cost stays low because the timer is reset at most once per `timerMsMin`.
    */
   dropEarlyTimer(now: Millis, time: Millis): void {
     if (time <= this.#timerAt || now - this.#timerSetAt < timerMsMin) return;

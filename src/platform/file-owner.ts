@@ -20,9 +20,9 @@ const modes = { sticky: 0o1000, writableByOthers: 0o022, anyForOthers: 0o077 } a
 const entriesMax = 32;
 
 /**
- * When running as root, gives `path` to the owner of its folder, or to the owner of the file
- * `replaced` if that exists. Call it right after creating `path`, and before renaming it into
- * place.
+ * When running as root, changes the owner of `path` to the owner of its folder. If the file
+ * `replaced` exists, that file's owner is used instead. Call this right after creating `path`, and
+ * before renaming it into place.
  *
  * System errors are ignored, because some file systems have no owners and a container can forbid
  * root to change them.
@@ -54,8 +54,9 @@ function ownerOfFolder(folder: string): Owner | null {
   const stats = statSync(folder);
   if ((stats.mode & modes.sticky) !== 0) return null;
   if (stats.uid !== rootUid || (stats.mode & modes.writableByOthers) === 0) return stats;
-  // A volume often belongs to root, and the application writes to it through group permissions. In
-  // that case, the application's private files reveal which user it runs as.
+  // A mounted volume often belongs to root, and the application writes to it through group
+  // permissions. In that case, find the application's user by looking at who owns the private files
+  // in the folder.
   for (const name of readdirSync(folder).slice(0, entriesMax)) {
     const entry = lstatSync(join(folder, name), { throwIfNoEntry: false });
     if (entry?.isFile() && entry.uid !== rootUid && (entry.mode & modes.anyForOthers) === 0)

@@ -20,14 +20,15 @@ export const garbageLimits = {
    */
   overheadShare: 1 / 16,
   /**
-   * If a collection leaves memory use above the limit, it must grow by this much before the next
-   * collection.
+   * If memory use is still above the limit after a collection, it must grow by this much more to
+   * trigger the next collection.
    */
   growthBytesMin: 8 << 20,
   /**
-   * `growthBytesMin` and the two `unchecked` limits are meant for a process near its memory limit.
-   * They are multiplied by the unused memory in units of `unitBytes`, up to `factorMax`. Otherwise
-   * a busy node would always spend `timeShareMax` on collections.
+   * Relaxes the thresholds when plenty of memory is free. `growthBytesMin`, `uncheckedBytesMax` and
+   * `uncheckedWorkBytesMax` are tuned for a process near its memory limit, so they are multiplied
+   * by `unused memory / unitBytes`, clamped between 1 and `factorMax`. Without this, a busy node
+   * would always spend the full `timeShareMax` on collections.
    */
   slack: { unitBytes: 128 << 20, factorMax: 4 },
   /**
@@ -38,38 +39,39 @@ export const garbageLimits = {
   urgentBytes: 24 << 20,
   /**
    * Intervals between memory checks: `changing` while memory use is changing, and `steady`
-   * otherwise. Without traffic, the interval backs off to `idle`.
+   * otherwise. Without network or disk traffic, the interval backs off to `idle`.
    */
   checkMs: { changing: 20, steady: 200, idle: 3200 },
   /**
-   * Thresholds below which the memory change and the traffic between two checks are treated as
-   * zero.
+   * The process counts as idle if, between two checks, its memory use changes by less than `change`
+   * bytes and it transfers less than `traffic` bytes.
    */
   idleBytes: { change: 256 << 10, traffic: 16 << 10 },
   /**
-   * A node with plenty of memory may grow to this size before its growth triggers a collection.
-   * With a small store, collecting earlier would take 8% of a leader's time.
+   * On a machine with plenty of memory, a node may grow to this size before growth triggers a
+   * collection. With a small store, collecting any earlier would cost a leader 8% of its time.
    */
   ampleBytes: 256 << 20,
   /**
-   * Interval at which a large process is collected even if it has not grown, because objects can
-   * become garbage without any growth.
+   * Interval at which garbage is collected in a large process even if it has not grown, because
+   * objects can become garbage without any new allocations.
    */
   intervalMs: 15_000,
   /**
-   * Amount of traffic after which memory is checked without waiting for the timer. A large write is
-   * copied several times, so garbage can pile up between two timer checks.
+   * Bytes of network or disk traffic after which memory is checked without waiting for the timer. A
+   * large write is copied several times, so garbage can pile up between two timer checks.
    */
   uncheckedBytesMax: 1 << 20,
   /**
-   * Amount of work within one turn after which memory is checked. Small keys produce more garbage
-   * per byte, and no timer can run while a node applies a long log.
+   * Bytes encoded or decoded within one replica turn after which memory is checked. The limit is
+   * low because small keys produce a lot of garbage per byte, and the timer cannot run while a node
+   * applies a long log.
    */
   uncheckedWorkBytesMax: 64 << 10,
   /**
-   * Amount of traffic after which a process collects its young generation. This is cheap, and lets
-   * later copies reuse the memory. A full collection would return the memory to the operating
-   * system, and each page would then cost a page fault when it is used again.
+   * Bytes of network or disk traffic after which the young generation is collected. This is cheap,
+   * and lets later copies reuse the memory. A full collection would instead return the memory to
+   * the operating system, and reusing it would then cost a page fault per page.
    */
   youngBytesMax: 8 << 20,
   /**
@@ -77,22 +79,25 @@ export const garbageLimits = {
    * so often enough.
    */
   youngLiveBytesMin: 128 << 20,
-  /** A worker thread is collected when its traffic reaches this fraction of its memory limit. */
+  /**
+   * A worker thread collects garbage once the bytes it has transferred over the network or to and
+   * from disk reach this fraction of its memory limit.
+   */
   threadTrafficShare: 1 / 64,
   /**
-   * A worker thread is also collected when its heap has grown by this fraction of its memory limit.
-   * Tiny keys produce a hundred times their size in garbage, and the runtime would let that grow as
-   * large as the store.
+   * A worker thread also collects garbage once its heap has grown by this fraction of its memory
+   * limit. Tiny keys produce a hundred times their size in garbage, and the runtime would let that
+   * garbage grow as large as the store.
    */
   threadGrowthShare: 1 / 64,
   /**
-   * A worker thread's heap is measured whenever its traffic and work add up to this fraction of its
-   * memory limit.
+   * How often a worker thread measures its heap: each time the bytes it has transferred, encoded or
+   * decoded add up to this fraction of its memory limit.
    */
   threadCheckShare: 1 / 16_384,
   /**
-   * The amount of work, in bytes, that each turn counts as. Some turns produce garbage without any
-   * traffic, for example by scanning for watchers or counting keys.
+   * Each replica turn is counted as if it had processed this many bytes. Some turns produce garbage
+   * without any I/O, for example by scanning for watchers or counting keys.
    */
   turnBytes: 2048,
 } as const;
@@ -126,12 +131,12 @@ export class GarbageCollector {
   #lowestBytes = 0;
   #trafficBytes = 0;
   #youngBytes = 0;
-  /** null until `setMemoryMax` is called. */
+  /** The memory limit. Null until `setMemoryMax` is called. */
   #memoryBytesMax: number | null = null;
-  /** The current factor of `garbageLimits.slack`. */
+  /** The multiplier currently applied to the collection thresholds (see `garbageLimits.slack`). */
   #slack = 1;
   #workBytes = 0;
-  /** Bytes of traffic and work since the last timer check. */
+  /** Bytes transferred, encoded or decoded since the last timer check. */
   #bytesSinceCheck = 0;
   /**
    * Brings the next memory check forward. Non-null only while the timer has backed off to a long
@@ -174,8 +179,8 @@ export class GarbageCollector {
   }
 
   /**
-   * Records bytes that were encoded or decoded. A node does a lot of this without any traffic when
-   * it starts, catches up or writes a snapshot.
+   * Records bytes that were encoded or decoded. This produces garbage even without any I/O,
+   * especially when a node starts, catches up or writes a snapshot.
    */
   onWork(bytes: number): void {
     const { uncheckedWorkBytesMax, threadCheckShare, threadGrowthShare } = garbageLimits;
@@ -193,8 +198,8 @@ export class GarbageCollector {
   }
 
   /**
-   * Records the end of a turn. The main thread leaves the memory check to the timer, because
-   * reading the resident size costs as much as a put.
+   * Records the end of a replica turn. On the main thread, memory is not checked here but by the
+   * timer, because reading the resident size costs as much as a whole put.
    */
   onTurn(): void {
     if (this.#heap.residentBytes === null) return this.onWork(garbageLimits.turnBytes);
@@ -218,8 +223,9 @@ export class GarbageCollector {
   }
 
   /**
-   * Runs a collection if one is due, and returns the resident size (0 in a worker thread). Long
-   * synchronous work must call this, because it keeps the timer from running.
+   * Runs a collection if one is due, and returns the resident size (0 in a worker thread).
+   * Long-running synchronous code must call this regularly, because the timer cannot fire in the
+   * meantime.
    */
   collectIfDue(): number {
     const { overheadBytes, overheadShare, growthBytesMin, timeShareMax, intervalMs } =
@@ -311,7 +317,7 @@ export const garbageCollector = new GarbageCollector({
 
 /**
  * Schedules a one-time cleanup, one second from now, that frees the compiled code and garbage left
- * over from this thread's startup. Does nothing except on Bun.
+ * over from this thread's startup. Only has an effect on Bun.
  */
 export function freeStartupMemory(): void {
   if (process.versions.bun === undefined) return;

@@ -18,8 +18,9 @@ type KeptInput = {
   readonly inode: number | null;
   readonly bytes: Uint8Array;
   /**
-   * True if the contents cannot change. False for a regular file behind a descriptor, which is
-   * reread each time and kept only to pass it to child processes.
+   * True if the contents cannot change. False if the path is a descriptor that refers to a regular
+   * file. Such a file is reread on every use, and its contents are kept only for passing to child
+   * processes.
    */
   readonly isFinal: boolean;
 };
@@ -67,8 +68,8 @@ const pathOf = (name: string): string =>
   isExportedPipe(name) ? name.slice(exportedPrefix.length) : resolve(name);
 
 /**
- * Returns true if `name` refers to a pipe that an unrelated process exported with `exportedName`,
- * so that this process cannot read it.
+ * Returns true if `name` was created by `exportedName` for a pipe in an unrelated process. This
+ * process cannot read such a pipe.
  */
 export const isForeignPipe = (name: string): boolean =>
   isExportedPipe(name) && !kept.has(pathOf(name));
@@ -115,8 +116,8 @@ export function readInputFile(name: string): Uint8Array {
     return readFileSync(path);
   }
   const bytes = stats.isFile() ? readFileSync(path) : readPipe(descriptor ?? path);
-  // Only on Linux does opening a descriptor's path reopen the file. Other systems share the
-  // descriptor's position, so the file can be read only once.
+  // On Linux, opening a path such as /dev/fd/9 reopens the underlying file. On other systems it
+  // shares the descriptor's read position, so the file can be read only once.
   const isFinal = !stats.isFile() || process.platform !== "linux";
   kept.set(path, { inode: stats.ino, bytes, isFinal });
   return bytes;
@@ -169,8 +170,8 @@ export function streamInputFile(path: string): AsyncIterable<Uint8Array> {
 
 /**
  * Returns the in-memory inputs to pass to a child process or thread. A child process treats all of
- * them as final. A thread shares our descriptors, so it can still see changes to a regular file
- * behind one.
+ * them as unchangeable. A thread shares our descriptors, so it can still reread those that refer to
+ * regular files.
  */
 export const exportKeptInputs = (receiver: "process" | "thread"): KeptInputs =>
   Array.from(kept, ([path, { bytes, isFinal }]) => ({

@@ -1,6 +1,7 @@
 /**
- * Lets a long-lived promise interrupt the wait for other work. `Promise.race` would leak memory
- * here, because the long-lived promise would retain the result of every race until it settles.
+ * Races one long-lived promise, such as a shutdown signal, against many short-lived ones. Calling
+ * `Promise.race` repeatedly would leak memory, because a pending promise retains the result of
+ * every race that it takes part in.
  */
 
 /**

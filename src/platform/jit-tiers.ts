@@ -57,8 +57,8 @@ export function restartWithJitOptions(): void {
 }
 
 /**
- * Returns true if `path` is the executable that is currently running. It is not if an upgrade has
- * just replaced the file, or if the program runs under a loader or an emulator.
+ * Returns true if `path` is the executable that is currently running. The result is false if an
+ * upgrade has just replaced the file, or if the program runs under a loader or an emulator.
  */
 function isRunningExecutable(path: string): boolean {
   const named = statSync(path, { bigint: true });

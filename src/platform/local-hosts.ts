@@ -1,6 +1,6 @@
 /**
- * Helpers for addresses that refer to this machine. They allow for machines without IPv4 or without
- * IPv6.
+ * Helpers for addresses that refer to this machine. They also work on IPv4-only and IPv6-only
+ * machines.
  */
 import { networkInterfaces } from "node:os";
 import { isLoopback, isWildcard } from "../base/address.ts";

@@ -6,8 +6,8 @@ import { closeSync, writeSync } from "node:fs";
 
 export type OrphanReaper = {
   /**
-   * A unique environment variable to set for the command, which must be started after the reaper.
-   * The reaper can use it to find the command.
+   * A unique environment variable to set for the command, so that the reaper can find the command
+   * even without knowing its PID. The command must be started after the reaper.
    */
   readonly environment: Readonly<Record<string, string>>;
   /**
@@ -15,7 +15,10 @@ export type OrphanReaper = {
    * a negated process group ID.
    */
   readonly watch: (target: number) => void;
-  /** Makes the reaper exit without stopping anything. Call it exactly once, as the last call. */
+  /**
+   * Makes the reaper exit without stopping anything. Call it exactly once, and do not use the
+   * reaper afterwards.
+   */
   readonly disarm: () => void;
 };
 

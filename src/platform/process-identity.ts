@@ -9,9 +9,9 @@ import { errorCode } from "../base/error.ts";
 export const ownIdentity = (): string => `${pidNamespace()} ${statOf("self")?.startedAt ?? ""}`;
 
 /**
- * Returns the state of the process with this PID and `ownIdentity` value. "hidden" means that it is
- * in another container, where we cannot see it. Without /proc, any process with this PID is assumed
- * to be the same one.
+ * Returns the state of a process, given its PID and the value that `ownIdentity` returned in that
+ * process. "hidden" means that the process is in another container, where we cannot see it. Without
+ * /proc, PID reuse cannot be detected.
  */
 export function stateOfProcess(pid: number, identity: string): "running" | "ended" | "hidden" {
   const [namespace, startedAt] = identity.split(" ");

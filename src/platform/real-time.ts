@@ -1,7 +1,7 @@
 /**
- * Timers and a clock that keep running when a test runner fakes the global ones. The nodes still
- * run in real time, so a client whose clock was frozen would never retry a request or renew its
- * locks.
+ * Timers and a clock that keep running when a test runner fakes the global ones. The nodes are not
+ * affected by fake timers, and a client with a frozen clock would never retry a request or renew
+ * its locks.
  *
  * Most test runners replace the global functions, so it is usually enough to save the originals.
  * That does not work if they were replaced before this module was loaded, or on Bun, which fakes
@@ -34,8 +34,8 @@ export class RealTime {
   #deferred: (() => void)[] = [];
 
   /**
-   * Returns the milliseconds since the process started. While timers are faked the clock can fall
-   * behind, and it catches up when they are restored.
+   * Returns the milliseconds since the process started. The result can fall behind while timers are
+   * faked, and catches up when the real timers are restored.
    */
   readonly now = (): number => {
     if (!this.#isFaked()) this.#now = this.#timers.now();
@@ -52,12 +52,12 @@ export class RealTime {
   }
 
   /**
-   * Runs `callback` as an immediate. All pending callbacks share one immediate, so they all run
-   * before any promise that they resolve can continue.
+   * Runs `callback` with `setImmediate`. All pending callbacks share one immediate, so they all run
+   * before the continuation of any promise that they resolve.
    *
    * This matters because Bun's `expect().rejects` waits in a nested event loop, which does not run
-   * the outer loop's remaining immediates. Another client whose turn was among those immediates
-   * would stall forever.
+   * the outer loop's remaining immediates. If another client were waiting for one of those
+   * immediates, it would stall forever.
    */
   readonly defer = (callback: () => void): void => {
     if (this.#deferred.push(callback) > 1) return;

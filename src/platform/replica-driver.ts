@@ -34,14 +34,15 @@ type ReplicaDriverOptions = {
 };
 
 /**
- * Amount of queued input that triggers a turn immediately. The runtime normally reads a socket
- * until it is empty, so the sender and receiver of a snapshot would otherwise alternate, one whole
- * window at a time, instead of working concurrently.
+ * Bytes of queued input that trigger a replica turn immediately. The runtime normally keeps reading
+ * a socket until it is empty. Without this limit, the receiver of a snapshot would read a whole
+ * send window before processing any of it, so sender and receiver would take turns instead of
+ * working concurrently.
  */
 const inboxBytesMax = 1 << 20;
 /**
- * Factor applied to the size of a `watch-filters` message, because it decodes into many small
- * objects that take about this many times as much memory.
+ * Multiplier for estimating the memory used by a `watch-filters` message from its size. The message
+ * decodes into many small objects, which take far more space than their encoding.
  */
 const filtersWeight = 20;
 

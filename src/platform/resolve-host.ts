@@ -94,8 +94,7 @@ export class HostResolver {
       readonly lookup?: typeof lookupHost;
       readonly clock?: Pick<Clock, "now">;
       /**
-       * Called when a lookup fails. It is not called again for the same name until a lookup has
-       * succeeded in between.
+       * Called when a lookup fails. Consecutive failures for the same name are reported only once.
        */
       readonly onFailure?: (host: string) => void;
       /** Called when a name that had no addresses is resolved. */

@@ -10,8 +10,8 @@ import { dirname, join } from "node:path";
  */
 export function memoryLimitBytes(root = "/"): number {
   const limits = cgroupFolders("memory", root).flatMap(({ folder, isVersion2 }) => {
-    // `memory.high` counts as a limit because above it, the kernel throttles the process until it
-    // misses heartbeats.
+    // `memory.high` counts as a limit too. Above it, the kernel throttles the process so heavily
+    // that it misses heartbeats.
     const files = isVersion2 ? ["memory.max", "memory.high"] : ["memory.limit_in_bytes"];
     return files.map((file) => Number(readOrEmpty(join(folder, file))));
   });
@@ -19,8 +19,8 @@ export function memoryLimitBytes(root = "/"): number {
 }
 
 /**
- * Returns how often the kernel has paused the process's cgroup or one of its ancestors for using up
- * its CPU quota. Without such a limit, the result is always 0.
+ * Returns the number of times that the kernel has throttled this process's cgroup, or an ancestor
+ * cgroup, for exceeding its CPU quota. Always 0 if there is no CPU quota.
  */
 export function countCpuThrottles(root = "/"): number {
   let count = 0;
@@ -32,8 +32,8 @@ export function countCpuThrottles(root = "/"): number {
 type CgroupFolder = { readonly folder: string; readonly isVersion2: boolean };
 
 /**
- * Returns the folders of the process's cgroup and of all its ancestors. The root is included because
- * in a container, the process's own cgroup may be mounted there regardless of its path.
+ * Returns the folders of the process's cgroup and of all its ancestors. The root is included
+ * because in a container, the process's own cgroup may be mounted there regardless of its path.
  */
 function cgroupFolders(controller: "memory" | "cpu", root: string): readonly CgroupFolder[] {
   return readOrEmpty(join(root, "proc/self/cgroup"))

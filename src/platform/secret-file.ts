@@ -79,8 +79,8 @@ export function writeSecrets(path: string, secrets: readonly Secret[]): void {
 }
 
 /**
- * Reads a node's secrets. Rejects a file with a client's key, because a node needs the keys of all
- * roles.
+ * Reads a node's cluster secrets. A file that contains a client key is rejected, because a node
+ * needs the cluster secret to derive the keys of all roles.
  */
 export const readPeerSecrets = (path: string): readonly Secret[] => readSecretsOf("peer", path);
 
@@ -139,8 +139,8 @@ export function readSecrets(path: string): readonly Secret[] {
 }
 
 /**
- * Checks that the file contains a cluster secret, and returns a name for it that can be passed to
- * other processes.
+ * Checks that the file contains a cluster secret, and returns a name for the file that can be
+ * passed to other processes.
  */
 export function exportSecretFile(path: string): string {
   readPeerSecrets(path);

@@ -59,7 +59,10 @@ export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"
 
 type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "streams"> &
   Pick<SocketEvents, "onConnectionRefused"> & {
-    /** `now`: the time of arrival, if the socket has read the clock. */
+    /**
+     * Called for each received datagram. `now` is its arrival time, which is only passed if the
+     * socket has already read the clock.
+     */
     readonly onDatagram: (datagram: ReceivedDatagram, now?: Millis) => void;
     /** The datagram size that the network is assumed to support, in bytes. */
     readonly datagramBytesMax: number;
@@ -153,7 +156,7 @@ function withDirectRoute<Socket extends Network>(
 }
 
 /**
- * The datagram size that fits a standard Ethernet MTU. It is the upper limit for sockets that
- * cannot disable IP fragmentation, because on those every MTU probe would appear to succeed.
+ * The datagram size that fits a standard Ethernet MTU. Sockets that cannot disable IP fragmentation
+ * are limited to this size, because all of their MTU probes would appear to succeed.
  */
 const ethernetBytes = 1452;

@@ -26,8 +26,8 @@ export type UdpSocket = Network & {
 };
 
 /**
- * How often a send is retried after an ECONNREFUSED caused by an earlier datagram, before the
- * datagram is dropped.
+ * Maximum number of retries before a datagram is dropped. A send is retried if it fails with an
+ * ECONNREFUSED that an earlier datagram caused.
  */
 const pendingErrorsMax = 8;
 
@@ -91,7 +91,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
       udp.close();
     },
     send(given) {
-      // A client sends one small datagram at a time.
+      // Fast path for a single ordinary datagram, which is what clients usually send.
       if (given.length === 1 && !mapsIpv4 && isOrdinary(given[0]!)) {
         if (!sendOne(udp, given[0]!)) refused += 1;
         return;
@@ -107,7 +107,10 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
 const isForUnauthenticated = (datagram: OutgoingDatagram): boolean =>
   datagram.isForUnauthenticated === true;
 
-/** Whether the datagram needs neither an option of the socket nor a check of its send buffer. */
+/**
+ * Returns true if the datagram can be sent without setting a socket option or checking the send
+ * buffer first.
+ */
 const isOrdinary = (datagram: OutgoingDatagram): boolean =>
   datagram.segmentBytes === undefined &&
   datagram.isMtuProbe !== true &&
@@ -215,9 +218,9 @@ function sendMany(
 }
 
 /**
- * Sends one datagram and returns true on success. The kernel reports an ECONNREFUSED or EMSGSIZE
- * error for one peer by failing the next send to any peer, so a send that fails this way is
- * retried.
+ * Sends one datagram and returns true on success. When an earlier datagram causes ECONNREFUSED or
+ * EMSGSIZE, the kernel reports the error by failing the next send, even to a different peer. A send
+ * that fails with one of these errors is therefore retried.
  */
 function sendOne(udp: BunUdpSocket, { to, bytes }: OutgoingDatagram): boolean {
   for (let attempt = 0; attempt <= pendingErrorsMax; attempt++) {
@@ -238,7 +241,10 @@ class AddressCache {
   #size = 0;
   #last: Address | null = null;
 
-  /** `host` is the text that the socket reports. */
+  /**
+   * Returns the cached Address object for a host and port. `host` is in the form that the socket
+   * reports, so it may be an IPv4-mapped IPv6 address.
+   */
   intern(host: string, port: number): Address {
     if (this.#last?.port !== port || this.#last.host !== host)
       this.#last = this.#find(unmapIpv4(host), port);
@@ -311,8 +317,8 @@ const memoryInfo = { level: 1, option: 55, sendBytes: 2, sendBytesMax: 3, count:
 
 /**
  * Returns true if more than a quarter of the send buffer is in use. We then stop answering
- * unauthenticated senders, because replies to spoofed addresses of nonexistent hosts could fill the
- * buffer.
+ * unauthenticated senders. Their addresses may be spoofed, and replies to nonexistent hosts could
+ * fill the buffer.
  */
 function isSendBufferFilling(socket: object): boolean {
   const library = process.platform === "linux" ? libc() : null;

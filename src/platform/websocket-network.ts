@@ -61,8 +61,8 @@ export function decodeFrame(
 
 /**
  * Returns the candidate WebSocket URLs for a gateway such as `wss://boat.example`, most likely
- * first. If the URL has a path, that could be either the prefix under which a reverse proxy serves
- * the gateway or the WebSocket's own path.
+ * first. A path in the URL is ambiguous. It could be the prefix under which a reverse proxy serves
+ * the gateway, or the path of the WebSocket itself.
  */
 function clientUrls(gateway: string): readonly string[] {
   const url = new URL(gateway);
@@ -265,7 +265,7 @@ export class WebSocketNetwork implements Network {
     this.#events.onDatagram(from, frame.datagram);
   }
 
-  /** Returns the current backoff. It grows only after every URL has been tried once more. */
+  /** Returns the current backoff, which doubles each time all URLs have failed. */
   #backoffMs(min: number, max: number): number {
     return exponentialBackoff({ min, max }, Math.floor(this.#failures / this.#urls.length));
   }

@@ -61,12 +61,13 @@ const activityEvent = union({
     },
   ],
   /**
-   * The progress of the log. To find when an entry was appended, written to disk and so on, take
-   * the first event in which the corresponding index has reached that entry.
+   * The progress of the log. To find out when an entry was appended, written to disk, committed or
+   * applied, look for the first event in which the corresponding index has reached that entry.
    *
-   * The leader receives an entry from the client and appends it in the same turn, and answers the
-   * client when the entry is applied. A busy node does not record every step, but it always records
-   * all steps of every 1,024th entry (see `progressLimits` in replica/activity-recorder.ts).
+   * The leader appends an entry in the same turn in which it receives the client's request, and
+   * answers the client when the entry is applied. A busy node does not record every step, but it
+   * always records all steps of every 1,024th entry (see `progressLimits` in
+   * replica/activity-recorder.ts).
    */
   progress: [
     1,

@@ -34,8 +34,8 @@ const address = text.convert<Address>(formatAddress, (encoded) => {
 });
 
 /**
- * A member with a known address and incarnation. The incarnation is required to distinguish a
- * server from the same server after its disk was wiped.
+ * A member with a known address and incarnation. The incarnation identifies the server's data
+ * folder, so that a server whose disk was wiped is not mistaken for the original member.
  */
 const member: Schema<MemberInfo> = struct({
   id: node,
@@ -91,8 +91,8 @@ export const adminRequestSchema = struct({ id: uint, command: adminCommand });
 export type AdminRequest = ValueOf<typeof adminRequestSchema>;
 
 /**
- * Extracts just the ID from an admin request, so that a command that this release cannot decode can
- * still be answered. Returns null if the body has no ID.
+ * Extracts just the ID from an admin request, so that the node can send a rejection even if it
+ * cannot decode the command. Returns null if the body has no ID.
  */
 export const decodeAdminRequestId = (body: Uint8Array): number | null =>
   unpacker.begin(body) === null ? null : unpacker.uint48();

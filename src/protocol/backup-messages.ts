@@ -11,7 +11,10 @@ export const backupChunkBytes = 1 << 19;
 export const ttlQueryLeasesMax = 4096;
 
 const backupQuery = union({
-  /** Requests a snapshot that includes this log entry. The node takes one if it has none. */
+  /**
+   * Requests a snapshot that includes the log entry at `index`. The node creates such a snapshot if
+   * it does not have one yet.
+   */
   snapshot: [0, { index }],
   /**
    * Requests the chunk at `offset` of a snapshot. The snapshot is identified by `index`, its last
@@ -23,7 +26,10 @@ const backupQuery = union({
    * `from`. `skip` is the number of changes in that first revision that the client already has.
    */
   changes: [2, { from: revision, to: revision, skip: uint }],
-  /** Reports that a backup has stored this revision, and with it every write older than `ageMs`. */
+  /**
+   * Reports a backup's progress. The backup has stored everything up to `revision`, which includes
+   * every write older than `ageMs`.
+   */
   stored: [3, { revision, ageMs: uint }],
   /**
    * Requests the TTLs of leases, including ones that may have expired. The answer is a page of

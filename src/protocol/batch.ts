@@ -9,10 +9,11 @@ import { uint } from "./schema.ts";
 const batchLimits = { elementsMax: 4096 } as const;
 
 /**
- * Packs the elements, in order, into as few message bodies of up to `bodyBytesMax` bytes as
- * possible. If `trailer` is given, it is an already encoded element that is appended to every body.
+ * Packs the elements, in order, into as few message bodies as possible. Each body normally holds at
+ * most `bodyBytesMax` bytes. `trailer` is an optional, already encoded element that is appended to
+ * every body.
  *
- * Elements too large for such a body are packed into bodies of up to `largeBodyBytes`, and even
+ * Elements that exceed `bodyBytesMax` are packed into bodies of up to `largeBodyBytes`, and even
  * larger elements each get their own body. The caller must send these large bodies through the
  * stream or in chunks.
  */
@@ -47,9 +48,9 @@ export function packBatch<Element>(
 }
 
 /**
- * Called with the ID of each batch element that is well-formed but that this release cannot decode.
- * The element is then left out of the batch. If no callback is given, such an element makes the
- * whole batch malformed.
+ * Called with the ID of each well-formed batch element that this release cannot decode. The element
+ * is then left out of the batch. Without this callback, such an element makes the whole batch
+ * malformed.
  */
 export type OnUnknown = (id: number) => void;
 

@@ -36,8 +36,9 @@ export const datagramLimits = {
 } as const;
 
 /**
- * The cipher's nonce, not that of the handshake. It is bytes 2 to 13 of the header: version, kind,
- * channel id and datagram number. The result is a shared array, valid until the next call.
+ * Returns a datagram's AES-GCM nonce, which is unrelated to the handshake nonce. It consists of
+ * header bytes 2 to 13: version, kind, channel ID and datagram number. The returned array is
+ * reused, so it is only valid until the next call.
  */
 export function nonceIn(datagram: Uint8Array, at = 0): Uint8Array {
   for (let byte = 0; byte < cipherNonceBytes; byte++) sharedNonce[byte] = datagram[at + 2 + byte]!;
@@ -195,9 +196,10 @@ export type DatagramToSend = {
   readonly kind: DatagramKind;
   readonly body: Uint8Array;
   /**
-   * If set, the message is sent through the channel's stream (stream/streams.ts), or dropped if the
-   * channel has no stream. The value is the send time, which `Route.pendingSince` later reports. A
-   * streamed message may be larger than a datagram, and its body must never be modified.
+   * The time at which the message was sent, for messages that go through the channel's stream
+   * (stream/streams.ts). Setting this field selects the stream, and the message is dropped if the
+   * channel has none. `Route.pendingSince` later reports this time. A streamed message may be
+   * larger than a datagram, and its body must never be modified.
    */
   readonly streamedAt?: Millis | undefined;
 };

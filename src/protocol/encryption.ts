@@ -86,8 +86,8 @@ export function deriveRoleKey(secret: Uint8Array, role: Role): Uint8Array {
 }
 
 /**
- * Derives a key with HMAC-SHA-256. For domain separation, the first part must be a label that is
- * not a prefix of any other input used with the same key.
+ * Derives a key with HMAC-SHA-256. The first part must be a label, for domain separation. No other
+ * input used with the same key may start with that label.
  */
 export function deriveSubkey(key: Uint8Array, ...parts: readonly Uint8Array[]): Uint8Array {
   const hmac = createHmac("sha256", key);
@@ -123,8 +123,8 @@ export const formatKeyId = ({ id }: Pick<RoleKey, "id">): string =>
   id.toString(16).padStart(8, "0");
 
 /**
- * The keys for clusters that have no secret. Anyone can compute them, so such nodes listen only on
- * loopback.
+ * The keys for clusters that have no secret. Anyone can compute these keys, so the nodes of such a
+ * cluster listen only on loopback.
  */
 export const wellKnownKeys: RoleKeys = keysOf({
   kind: "peer",
@@ -141,7 +141,8 @@ export const isSameMac = (one: Uint8Array, other: Uint8Array): boolean =>
   one.length === other.length && timingSafeEqual(one, other);
 
 /**
- * A cipher key. It is a KeyObject because a cipher initializes faster from one than from raw bytes.
+ * A cipher key. It is stored as a KeyObject, which makes creating a cipher faster than raw bytes
+ * would.
  */
 export type CipherKey = KeyObject;
 

@@ -111,9 +111,9 @@ export const packer = {
     end = headerBytesMax.array;
   },
   /**
-   * Finishes a batch and returns it as an array. The array contains the first `elements` elements,
-   * which end at offset `to`, followed by the already encoded element `last` if given. Anything
-   * written after `to` becomes the start of the next batch.
+   * Finishes a batch and returns it as an encoded MessagePack array. `elements` is the number of
+   * elements to include, and `to` is the offset at which they end. `last` is an optional, already
+   * encoded element to append. Anything written after `to` becomes the start of the next batch.
    */
   endBatch(elements: number, to: number, last: Uint8Array | null = null): Uint8Array {
     const restEnd = end;
@@ -298,9 +298,9 @@ function readInteger(): number | null {
 }
 
 /**
- * Reads an integer that is encoded as float 64, as all integers from 2^32 up are. Every put
- * contains one (its session ID), so there is a fast path that decodes the bits directly and skips
- * the slow general check.
+ * Reads an integer that is encoded as float 64, which is the encoding for all integers from 2^32
+ * up. Every put contains such an integer, its session ID. A fast path therefore decodes the bits
+ * directly and skips the slow general check.
  */
 function readLargeInteger(): number | null {
   const high = readWord(offset);

@@ -6,8 +6,8 @@
 
 export type PeerFeatures = {
   /**
-   * True if the process announced no features. That identifies the first releases, which cannot
-   * decode everything that later ones can.
+   * True if the process announced no features, which means that it runs one of the first releases.
+   * Those releases cannot decode some of the newer messages.
    */
   readonly isFirstRelease: boolean;
   /**

@@ -44,8 +44,8 @@ import {
 } from "./schema.ts";
 
 /**
- * Returns true if index and term are both nonzero, or both 0, which stands for the position before
- * the first entry.
+ * Returns true if the entry ID is valid. Either index and term are both nonzero, or both are 0,
+ * which denotes the position before the first entry.
  */
 const isEntryId = (id: EntryId): boolean => (id.index === 0) === (id.term === 0);
 const isEntry = (id: EntryId): boolean => id.index > 0 && id.term > 0;
@@ -325,8 +325,9 @@ function decodeEntries(
 // Identity exchange and divergence detection.
 
 /**
- * Messages with which a server asks its peers which incarnation of it they remember. This lets a
- * server detect that its data folder was wiped or replaced (see replica/identity-handshake.ts).
+ * Messages of the identity handshake, in which a server asks its peers which incarnation they have
+ * on record for it. A mismatch tells the server that its data folder was wiped or replaced (see
+ * replica/identity-handshake.ts).
  */
 export const identityMessageSchema = union({
   request: [0, {}],
@@ -338,8 +339,8 @@ export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
 export const clientUrlsSchema = array(text, clientUrlLimits.urlsMax).where(areClientUrls);
 
 /**
- * The body of a level-exchange message, whose other variants carry miscellaneous announcements
- * between members.
+ * The body of a level-exchange message. The `request` and `response` variants exchange feature
+ * levels, and the other variants carry miscellaneous announcements between members.
  *
  * In `request` and `response`, `level` is the highest feature level that the sender supports (see
  * replica/level-keeper.ts). `askedAt` is a time on the requester's clock, which the response
@@ -460,8 +461,8 @@ export const repairAnswer = union({
    */
   conflict: [2, { committedEntry: entryId.where(isEntry) }],
   /**
-   * The responder's log contains one of the request's known entries, but has a different entry in
-   * place of `previous`.
+   * The two logs have diverged. The responder's log contains one of the request's `knownEntries`,
+   * but its entry at the index of `previous` is different.
    */
   diverged: [3, {}],
   "snapshot-chunk": [4, { offset: uint, chunk }],

@@ -66,8 +66,8 @@ export const senderLimits = {
    */
   destinationsMax: 1024,
   /**
-   * Maximum number of unfinished transfers per destination. The next two fields limit their size,
-   * per destination and in total.
+   * Maximum number of unfinished transfers per destination. The two fields below limit the size of
+   * unfinished transfers, per destination and in total.
    */
   transfersPerDestinationMax: 16,
   bytesPerDestinationMax: 8 << 20,
@@ -90,8 +90,8 @@ export const senderTiming = {
 
 export const receiverLimits = {
   /**
-   * Maximum number of incomplete messages per sender. The next fields limit their size per sender,
-   * and their number and size in total.
+   * Maximum number of incomplete messages per sender. The fields below limit the bytes per sender,
+   * and the number of messages and bytes across all senders.
    */
   messagesPerSenderMax: 4,
   bytesPerSenderMax: 10 << 20,
@@ -515,7 +515,7 @@ class OutgoingMessage {
   readonly #inFlight = new Map<number, InflightChunk>();
   /** When the first chunk was sent, or `noDeadline` while the transfer is still queued. */
   #startedAt: Millis = noDeadline;
-  /** When a chunk was last acknowledged for the first time. */
+  /** The last time that an acknowledgement covered a new chunk. */
   #progressAt: Millis = noDeadline;
   /**
    * Smoothed round-trip time. Null until a chunk is acknowledged without having been retransmitted.

@@ -1,6 +1,6 @@
 /**
- * Recognizes datagrams that have already arrived: a sliding window over their numbers, as in IPsec
- * (RFC 6479). Numbers below the window count as repeated. Numbers have 32 bits.
+ * Detects duplicate datagrams with a sliding window over their 32-bit sequence numbers, as in IPsec
+ * (RFC 6479). Numbers that are too old for the window are treated as duplicates.
  */
 const wordShift = 5;
 const wordBits = 1 << wordShift;

@@ -142,18 +142,20 @@ type RequestEncoding<Query, Reply, Denial> = {
   readonly reply: Schema<Reply>;
   readonly denial: Schema<Denial>;
   /**
-   * Returns true if only the leader can answer the query, so that it cannot be a bounded-staleness
-   * read.
+   * Returns true if only the leader can answer the query. Such a query cannot be sent as a
+   * bounded-staleness read.
    */
   readonly needsLeader?: (query: Query) => boolean;
   /**
    * Compact encodings for frequent messages, which use `packer` and `unpacker` (messagepack.ts)
-   * directly. The read functions continue after the fields that are passed as arguments.
+   * directly. The caller of a read function has already read the leading fields and passes them as
+   * arguments. The function reads the remaining fields.
    */
   readonly shortForms?: {
     readRequest(id: number, code: number, fieldCount: number | null): RequestOf<Query> | null;
     /**
-     * Writes the response in its short form. Returns false without writing anything if it has none.
+     * Writes the response in its short form. If the response has no short form, writes nothing and
+     * returns false.
      */
     writeResponse(response: ResponseOf<Reply, Denial>): boolean;
     readResponse(id: number, fieldCount: number | null): ResponseOf<Reply, Denial> | null;

@@ -18,8 +18,8 @@ import {
 import { idleRoute, type Route, type StreamTo, smallBatchBytes } from "./stream/status.ts";
 
 /**
- * The approximate size that senders aim for when a message has to be sent in chunks. Each such
- * message is counted as this many bytes of the send window.
+ * The approximate size that senders aim for when a message has to be sent in chunks. For flow
+ * control, each chunked message is assumed to have this size.
  */
 export const splitMessageBytes = 1 << 18;
 
@@ -125,8 +125,8 @@ export class Routes<To, Key extends string | number> {
   }
 
   /**
-   * Emits the pending chunks and streamed messages. It is called at the end of a turn, so that they
-   * do not delay small messages.
+   * Emits the pending chunks and streamed messages. Call this at the end of a turn, so that large
+   * transfers do not delay small messages.
    */
   flush(now: Millis): void {
     const chunks = this.#transfers.drainDatagrams(now);

@@ -187,8 +187,8 @@ export const nullable = <Value>(schema: Schema<Value>): Schema<Value | null> =>
   );
 
 /**
- * Declares a field that was added to an already released message. When it is undefined, the
- * encoding is the one that earlier releases can decode.
+ * Declares a field that was added to an already released message. If the value is undefined, the
+ * message keeps its old encoding, so earlier releases can still decode it.
  */
 export const optional = <Value>(schema: Schema<Value>): Schema<Value | undefined> =>
   new Schema<Value | undefined>(

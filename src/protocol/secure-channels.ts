@@ -191,8 +191,9 @@ type Channel = {
   readonly order: number;
   readonly remote: Sender;
   /**
-   * The key that the channel depends on. If it is no longer accepted, the channel is closed. For a
-   * named key, the responder stores the peer key from which the named key was derived.
+   * The role key on which the channel is based. The channel is closed when this key is no longer
+   * accepted. If the initiator uses a named key, the responder stores the peer key from which the
+   * named key was derived.
    */
   readonly roleKey: RoleKey;
   /**
@@ -208,7 +209,7 @@ type Channel = {
   readonly openedAt: Millis;
   sentCount: number;
   usedAt: Millis;
-  /** The link for the source address of the channel's most recent datagram. */
+  /** The `Link` entry for the address from which this channel's most recent datagram arrived. */
   link: Link | null;
   /**
    * The initiator's `open` message, which is resent before every datagram. Null once the responder
@@ -221,8 +222,8 @@ type Channel = {
    */
   address: Address;
   /**
-   * Set at the initiator if the challenge came from a different address (`source`) than the hello
-   * was sent to (`asked`).
+   * Set at the initiator if it sent its hello to one address (`asked`) but received the challenge
+   * from another (`source`).
    */
   readonly alias: { readonly source: Address; readonly asked: Address } | null;
   readonly hasStream: boolean;
@@ -420,7 +421,8 @@ export class SecureChannels {
   #checkKeys(): void {
     this.#keysCheckedAt = this.#now;
     const { keys, me } = this.#options;
-    // Each call of `of` can look at the key file, and a client has channels of only one role.
+    // A client checks only its own role, because it has no other channels and each `keys.of` call
+    // may access the key file.
     const kinds = me.node === 0 ? [this.#role] : keyKinds;
     const accepted = new Set(kinds.flatMap((role) => keys.of(role)).map(({ id }) => id));
     for (const channel of this.#channels.values()) {
@@ -485,9 +487,9 @@ export class SecureChannels {
     if (channel === null) return null;
     const isUnanswered =
       channel.openMessage !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
-    // Close a channel that has run out of datagram numbers, so that the other process's next
-    // datagram is answered with `unknown` and it starts a handshake. A server relies on this,
-    // because it cannot initiate a channel to a client.
+    // Close a channel that has run out of datagram numbers. The remote process's next datagram is
+    // then answered with `unknown`, which makes that process start a new handshake. A server has no
+    // other way to get a new channel to a client, because it cannot initiate one.
     if (this.#isUsedUp(channel)) this.#close(channel);
     if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
@@ -505,8 +507,9 @@ export class SecureChannels {
         ? channel.holder === null || channel.remote.role !== "named"
         : to.holder === channel.holder;
     if (!isForHolder) return this.#options.onDropped?.("unsent-other-key", to);
-    // Refresh the stream's destination. A late datagram may have set it to an old address, and if
-    // the other process now sends on a different channel, nothing else would correct it.
+    // Update the stream's destination. A delayed datagram may have reset it to an old address. If
+    // the remote process has since switched to a different channel, no incoming datagram would ever
+    // correct it.
     channel.address = to;
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
     if (streamedAt === undefined)
@@ -685,8 +688,8 @@ export class SecureChannels {
     channel.usedAt = this.#now;
     channel.openMessage = null;
     if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);
-    // Our last datagram may have gone to an outdated address, so make sure that acknowledgements go
-    // to this one.
+    // Send stream acknowledgements to the address that this datagram came from. The address that we
+    // last sent to may be outdated.
     channel.address = from;
     if (channel.stream !== null) this.#streams.onContact(channel.stream);
   }
@@ -716,8 +719,8 @@ export class SecureChannels {
   /**
    * Binds the channel to an address, and decides which channel to use for sending there. For a
    * client, we use the channel of its most recent datagram. For a server, we use the newest
-   * channel, because after a restart a late datagram on its old channel must not displace the new
-   * one.
+   * channel, so that a delayed datagram from before the server's restart cannot bring back its old
+   * channel.
    */
   #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.remote;
@@ -992,8 +995,8 @@ export class SecureChannels {
       const isStillValid = ageMs < 2 * channelLimits.cookieMs;
       const previous = isStillValid ? current : this.#randomBytes(32);
       this.#cookieKeys = [this.#randomBytes(32), previous];
-      // Rotating late must not extend the previous key's lifetime, because `#makeRoom` relies on
-      // that bound.
+      // Count from the scheduled rotation time rather than from now. A late rotation must not
+      // extend the previous key's lifetime, because `#makeRoom` relies on cookies expiring on time.
       this.#cookieKeysAt = isStillValid
         ? addMs(this.#cookieKeysAt, channelLimits.cookieMs)
         : this.#now;
@@ -1029,8 +1032,9 @@ const askedAddressOf = ({ alias }: Channel, source: Address): Address =>
   alias !== null && addressesEqual(alias.source, source) ? alias.asked : source;
 
 /**
- * Returns the sender's address, tagged with its credential if it is a client. Like a socket, it
- * returns the same object for as long as the address does not change.
+ * Returns the sender's address, tagged with its credential if the sender is a client. The same
+ * object is returned for as long as the address does not change, just as sockets reuse their
+ * address objects.
  */
 function sourceOf(channel: Channel, from: Address): Address {
   const { holder, source } = channel;
@@ -1055,5 +1059,8 @@ function decryptSealed(
   return decrypt(key, nonce, { ciphertext: sliceForReading(bytes, at, tagAt), tag: receivedTag });
 }
 
-/** Reused for all datagrams. The cipher does not keep it. */
+/**
+ * Scratch buffer for the authentication tag of a received datagram. It can be reused because the
+ * cipher does not retain it.
+ */
 const receivedTag = new Uint8Array(tagBytes);

@@ -1,7 +1,7 @@
 /**
- * Rate-limits the answers that a process sends to unauthenticated sources. Open channels are not
- * limited, so a flood can delay only new handshakes, and only those from the address that the flood
- * claims to come from.
+ * Rate-limits the responses that a process sends to unauthenticated sources. Established channels
+ * are not affected. A flood can therefore only delay new handshakes from the flood's own source
+ * address, whether real or spoofed.
  */
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 
@@ -30,8 +30,8 @@ export class SourceBudget {
   }
 
   /**
-   * Takes one answer from the host's budget. Returns false if the budget for this interval is
-   * exhausted.
+   * Counts one response against the host's rate limit. Returns false if the limit for this interval
+   * has been reached.
    */
   take(now: Millis, host: string): boolean {
     if (now >= this.#intervalEndsAt) {

@@ -61,8 +61,8 @@ export async function lockJournal(folder: string, node: NodeId): Promise<FileLoc
 }
 
 /**
- * Takes the journal's SQLite lock. Returns null if the journal is sealed, in which case no earlier
- * release can use it and the lock is not needed.
+ * Takes the journal's SQLite lock, which keeps earlier releases out. Returns null if the journal is
+ * sealed (see journal-lock.ts), because the seal already keeps them out.
  */
 function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
   try {
@@ -76,8 +76,11 @@ function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
 }
 
 /**
- * Takes the journal's socket lock. An embedded node seals a journal before using it, so if we hold
- * the SQLite lock (`hasDatabase`), no node can be running on another machine either.
+ * Takes the journal's socket lock.
+ *
+ * `hasDatabase` is true if we already hold the SQLite lock. In that case no node on another machine
+ * can be using the journal: an executable would hold the SQLite lock itself, and an embedded node
+ * would have sealed the journal.
  */
 async function lockSocket(
   folder: string,
@@ -106,9 +109,11 @@ export const lockSupervisor = (folder: string): FileLock =>
 const exclusiveWithoutWaiting = 2 | 4;
 
 /**
- * Locks the journals of these nodes the way the first release does, with `flock` on `node1.lock`,
- * because that release does not see the other locks. Never creates a file. If the C library is
- * unavailable, nothing needs to be locked, because the first release then uses SQLite too.
+ * Locks the given nodes' journals against the first release, which recognizes only an `flock` on
+ * `node1.lock`. Never creates a file.
+ *
+ * Does nothing if the C library is unavailable, because the first release then falls back to the
+ * SQLite lock as well.
  */
 export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLock {
   const descriptors: number[] = [];
@@ -191,7 +196,7 @@ function writeHolder(path: string, holder: string): void {
     writeFileSync(path, holder, { mode: 0o600 });
     inheritOwner(path);
   } catch {
-    // Only error messages need the pid.
+    // Ignore the failure, because the PID is only used in error messages.
   }
 }
 

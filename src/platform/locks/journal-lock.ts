@@ -104,8 +104,9 @@ export function nodeLockedError(
 export const useOtherFolder = "use another folder: --data FOLDER";
 
 /**
- * Returns the error for a locked journal that is sealed, and so belongs to an application. It does
- * not suggest killing the holder, because another process of the application would take over.
+ * Returns the error for a journal that is locked by an application's embedded node, which we can
+ * tell from the seal. The error does not suggest killing the lock holder, because another process
+ * of the application would take over.
  */
 export function applicationLockedError(
   folder: string,

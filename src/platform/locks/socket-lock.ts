@@ -145,7 +145,8 @@ export async function findHolder(
 }
 
 /**
- * Connects to the holder of a lock. Instead of a socket, it can return:
+ * Connects to the holder of a lock and returns the socket. If no connection is made, the result is
+ * one of:
  *
  * - "free" if nothing is listening. This is only a hint, because only `acquireSocketLock` decides
  *   who holds the lock.
@@ -192,7 +193,8 @@ function release(server: Server | null, folder: string, socket: string): void {
     unlinkSync(join(folder, socket));
     rmdirSync(folder);
   } catch {
-    // The next holder has already taken over the folder, or will remove our socket when it does.
+    // Errors are harmless. Either the next holder has already taken over the folder, or it will
+    // remove our stale socket when it acquires the lock.
   }
   closeServer(server);
 }

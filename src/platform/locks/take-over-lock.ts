@@ -1,7 +1,7 @@
 /**
- * The takeover lock selects which of the processes that share a data folder starts the next node,
- * so that the others do not have to load one. It is only an optimization. The journal lock alone
- * decides which process runs the node.
+ * When several processes share a data folder, the takeover lock picks the one that starts the next
+ * node. This saves the others from loading a node that they could not run. The lock is only an
+ * optimization, since the journal lock alone decides which process runs the node.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { acquireSocketLock, type FileLock, findHolder, type LockHolder } from "./socket-lock.ts";

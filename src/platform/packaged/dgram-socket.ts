@@ -29,7 +29,8 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     if (error !== null) refused += 1;
     if (errorCode(error) === "ECONNREFUSED") events.onConnectionRefused?.();
   };
-  // With the same object as last time, the layers above find the sender without a lookup.
+  // Reuse the address object while the sender stays the same. Higher layers cache their last lookup
+  // by object identity.
   let source: Address | null = null;
   socket.on("message", (bytes, { address, port }) => {
     if (source?.port !== port || source.host !== address)
@@ -75,7 +76,10 @@ const lookupName: NonNullable<SocketOptions["lookup"]> = (host, options, callbac
   else callback(null, host, lastLookup.family);
 };
 
-/** The runtime looks up the destination of every datagram, and a client mostly sends to one node. */
+/**
+ * Caches the last lookup. The runtime looks up the destination of every datagram, and a client
+ * mostly sends to the same node.
+ */
 let lastLookup = { host: "", family: 0 };
 
 const bind = (socket: Socket, { host, port }: Address): Promise<void> =>

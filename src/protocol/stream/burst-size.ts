@@ -6,7 +6,7 @@
 const tuning = {
   /** The highest acceptable fraction of lost bursts. */
   lossMax: 0.05,
-  /** The initial loss estimate is one in this many datagrams. */
+  /** Before any loss is measured, one in this many datagrams is assumed to be lost. */
   initialDatagrams: 160,
   /**
    * When this many datagrams have been counted, the sent and lost counts are halved so that old

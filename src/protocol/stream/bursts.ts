@@ -27,8 +27,8 @@ export const partHeaderBytes = headerBytes + 5;
 const incompleteMax = 128;
 
 /**
- * Returns the largest packet size that fits in `count` datagrams, or in a maximum-length burst if
- * that has fewer datagrams.
+ * Returns the largest packet size that fits in `count` datagrams. `count` is capped at the maximum
+ * number of datagrams in a burst.
  */
 export function packetCapacity(datagramBytes: number, count: number): number {
   const fitting = Math.max(1, Math.floor(segmentLimits.bytesMax / datagramBytes));

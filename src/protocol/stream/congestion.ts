@@ -27,14 +27,15 @@ const tuning = {
    */
   ratePeriod: { rounds: 5, ms: 500 },
   /**
-   * When the shortest round-trip time is this old, it is measured again. The window is reduced for
-   * `roundTripRefreshMs` so that the queue empties.
+   * The minimum round-trip time is measured again once it is this old. For that measurement, the
+   * window is reduced for `roundTripRefreshMs` so that the queue at the bottleneck empties.
    */
   roundTripValidMs: 10_000,
   roundTripRefreshMs: 200,
   /**
-   * After an idle period the queue is empty, so a new sample replaces the shortest round-trip time
-   * if that is at least this old.
+   * A shorter `roundTripValidMs` for the first sample after an idle period. That sample is accurate
+   * because the queue at the bottleneck is empty, so it replaces any minimum round-trip time that
+   * is at least this old.
    */
   idleRoundTripValidMs: 1000,
   roundTripMsMin: 0.05,
@@ -53,8 +54,10 @@ const tuning = {
    */
   initialQueueMsMax: 50,
   /**
-   * The loss within one round trip that indicates a full queue, and the factor by which the rate is
-   * then reduced. It is well above random loss, which burst sizing keeps near 5% (burst-size.ts).
+   * Reaction to an overflowing queue at the bottleneck. An overflow is assumed if one round trip
+   * loses at least `packets` packets and more than `fraction` of its bytes. The rate is then
+   * multiplied by `rateFactor`. The threshold is well above random loss, which burst sizing keeps
+   * near 5% (burst-size.ts).
    */
   overflow: { fraction: 0.2, packets: 4, rateFactor: 0.7 },
 } as const;

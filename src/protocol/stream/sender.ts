@@ -40,8 +40,8 @@ const tuning = {
    */
   ackEvery: { window: 1 / 4, bytes: 128 << 10 },
   /**
-   * The largest fraction of the window that one packet may fill, so that it does not tie up a slow
-   * link for long.
+   * The largest fraction of the congestion window that one packet may fill, so that a single packet
+   * does not tie up a slow link for long.
    */
   packetWindow: 1 / 2,
 } as const;
@@ -78,7 +78,7 @@ type SentPacket = Readonly<Span> & {
  *    | in flight, or lost | unsent       |
  */
 export class StreamSender {
-  /** When a packet was last acknowledged for the first time. */
+  /** The last time that an acknowledgement covered a new packet. */
   acknowledgedAt: Millis = distantPast;
   readonly #congestion: CongestionControl;
   readonly #roundTrip = new RoundTrip();
@@ -167,8 +167,9 @@ export class StreamSender {
   }
 
   /**
-   * Resets the probe backoff and resumes sending, because something arrived from the other process
-   * and the path may be working again. Returns true if the sender was backing off or paused.
+   * Called when a datagram arrives from the other process, which suggests that the path is working
+   * again. Resets the probe backoff and resumes sending. Returns true if the sender was backing off
+   * or paused.
    */
   onContact(): boolean {
     const hadBackoff = this.#unansweredProbes > 0 || this.#isSuspended;

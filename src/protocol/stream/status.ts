@@ -49,9 +49,11 @@ export type Route = {
   /** Returns true if the most recently received bytes could belong to a message of this kind. */
   mayBeReceiving(kind: DatagramKind): boolean;
   /**
-   * Drops the messages that have not started sending. The rest are paused until the other process
-   * is heard from again or another message is queued for it. Probing a dead process would cause
-   * ICMP errors, which a client cannot distinguish from errors for other nodes.
+   * Drops the messages that have not started sending, and pauses the rest. Sending resumes when the
+   * other process is heard from again or another message is queued for it.
+   *
+   * The pause avoids sending probes to a dead process. Those would cause ICMP errors, which a
+   * client cannot distinguish from errors for other nodes.
    */
   cancelUnsent(): void;
 };

@@ -15,9 +15,9 @@ import { idleRoute, type Route, smallBatchBytes } from "./status.ts";
 
 export const streamBudgets = {
   /**
-   * How much may be sent in the first round trip, before anything is known about the path. Channels
-   * between servers start faster, because they are few and long-lived, and because a large entry
-   * holds up every write behind it.
+   * The number of bytes that may be sent in the first round trip, before anything is known about
+   * the path. Channels between servers get a larger window. They are few and long-lived, and a
+   * large log entry holds up every write behind it.
    */
   initialWindowBytes: { peer: 512 << 10, client: 128 << 10 },
   /** Maximum undelivered bytes per stream. A message that would exceed the limit is dropped. */
@@ -56,9 +56,9 @@ export type StreamHost<Channel> = {
 };
 
 /**
- * The route state of peer and client streams that have not been used yet. The window is half of
- * `pendingBytesMax`. The other half leaves space for the message that overshoots the window, and
- * for messages that are not subject to any window.
+ * The route state of peer and client streams that have not been used yet. The send window is only
+ * half of `pendingBytesMax`. This leaves space for a last message that overshoots the window, and
+ * for messages that are sent regardless of the window.
  */
 export const unusedStreams = {
   peer: idleRoute(streamBudgets.pendingBytesMax.peer / 2),
@@ -115,8 +115,8 @@ export class Stream<Channel> implements Route {
   }
 
   /**
-   * The time since which the stream has been waiting for an acknowledgement or for missing bytes,
-   * whichever is earlier. `noDeadline` if it is waiting for neither.
+   * The time at which the stream began waiting for an acknowledgement or for missing incoming
+   * bytes. If it is waiting for both, this is the earlier time. `noDeadline` if it is not waiting.
    */
   get silentSince(): Millis {
     const { sender, receiver } = this;
@@ -169,8 +169,8 @@ export class Streams<Channel> {
   ): boolean {
     const { kind, body, at } = message;
     const { group, sender } = stream;
-    // Small amounts are exempt from the shared limit, so that slow readers cannot block other
-    // clients' small responses and events.
+    // A stream with little queued data is exempt from the memory limit that all clients share. That
+    // way, slow readers cannot block other clients' small responses and events.
     const isShared = group === "client" && sender.heldBytes + body.length > smallBatchBytes;
     const isFull =
       body.length > streamLimits.messageBytesMax ||
@@ -193,8 +193,8 @@ export class Streams<Channel> {
     const isOfClient = stream.group === "client";
     if (!isContinued && isOfClient && !this.#makeRoom(now, "held", stream)) return;
     const isValid = receiver.onPacket(now, header, packet, onMessage);
-    // The packet that completes one message can also start a larger one, so enforce a hard limit on
-    // that growth.
+    // A packet that completes one message can also start a larger message, which increases memory
+    // use. Enforce a hard limit on that growth.
     const growth = receiver.heldBytes - stream.counted.heldBytes;
     const isExcessive =
       isOfClient && growth > 0 && this.#clientBytes.held + growth > 2 * this.#clientBytesMax;
