@@ -59,6 +59,27 @@ export function finishJobChanges(view: QueueView, clock: StoreClock): void {
     const changes = runningChanges(view, keys);
     if (freesSlot(view, keys, index, changes)) view.put(keys.wake, emptyBytes, noLease);
     addToTotals(view, keys, changes.deletedKeys, clock);
+    if (index !== null) keepTurns(view, index, changes);
+  }
+}
+
+/**
+ * The index forgets a group when its last key is deleted. Requeuing a group's only job deletes one
+ * key and writes another, so the group would lose its last start and move to the front of the round
+ * robin. This function restores the last start after the commit.
+ */
+function keepTurns(view: QueueView, index: JobIndex, { byGroup }: RunningChanges): void {
+  for (const name of byGroup.keys()) {
+    const group = index.groups.get(name);
+    if (group === undefined || group.ready + group.later > 0) continue;
+    const { lastStart } = group;
+    view.afterCommit(() => {
+      const current = view.queues.indexOf(index.keys.name);
+      if (current === null || current.groups.get(name)?.lastStart !== "") return;
+      current.onStarted(name, lastStart);
+      // If this was the queue's only group, the whole index is new.
+      current.lastPlainStart ||= index.lastPlainStart;
+    });
   }
 }
 

@@ -271,3 +271,25 @@ test("deleting the delayed run of a schedule wakes the workers for the run behin
   queue.run(remove({ key }));
   expect([queue.store.keys.has(keys.wake), queue.take(9).ids]).toEqual([true, [2]]);
 });
+
+test.each([
+  ["another group", "b"],
+  ["ungrouped jobs", undefined],
+])("requeuing a group's only job does not change its turn relative to %s", (_name, other) => {
+  const queue = new Queue();
+  queue.add([{ id: 1, group: "a" }, ...times(5, (at) => ({ id: at + 2, group: other }))]);
+  const requeue = ({ ids, items }) => {
+    const key = returnedKey(keys, items[0].key, undefined);
+    queue.run(remove(items[0]), putOperation(key, encodeUtf8(String(ids[0]))));
+  };
+
+  // The group has just had its turn, so the others go first.
+  requeue(queue.take(1));
+  expect(queue.take(1).ids).toEqual([2]);
+
+  // This time the others have had a turn in the meantime, so the group goes first.
+  const taken = queue.take(1);
+  expect([...taken.ids, ...queue.take(1).ids]).toEqual([1, 3]);
+  requeue(taken);
+  expect(queue.take(2).ids).toEqual([1, 4]);
+});
