@@ -1,7 +1,8 @@
 /**
- * The bookkeeping that the store appends to a transaction that changed jobs, at feature level 5 and
- * above. It wakes the workers if a slot was freed, and counts the finished jobs. A worker from any
- * release can therefore finish a job with plain writes, and no client can forget these steps.
+ * Adds bookkeeping writes to the end of any transaction that changed jobs, at feature level 5 and
+ * above. These writes wake the workers if a slot was freed, and count the finished jobs. Because
+ * the store does this itself, a worker from any release can finish a job with plain writes, and no
+ * client can forget the bookkeeping.
  */
 import { emptyBytes } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
@@ -83,7 +84,7 @@ function keepTurns(view: QueueView, index: JobIndex, { byGroup }: RunningChanges
   }
 }
 
-/** Returns true if the transaction lets a job start that was waiting for a slot. */
+/** Returns true if the transaction frees a concurrency slot that a job is waiting for. */
 function freesSlot(
   view: QueueView,
   keys: QueueKeys,
@@ -103,8 +104,8 @@ function freesSlot(
     const isFreed = group.state === "full" && group.running + change < index.limitOf(group);
     if (isFreed && keepsQueuedJob(view, group, index)) return true;
   }
-  // Deleting a schedule's delayed run also frees a slot, because the next run waits while the
-  // previous one is in backoff.
+  // Deleting a scheduled run that is waiting to be retried also frees a slot, because that run was
+  // blocking the schedule's next run.
   return view.jobKeys.some((key) => {
     if (view.writes.get(key) !== null || !isLaterKey(keys, key)) return false;
     const name = parseWaiting(keys, key)?.group ?? "";
@@ -114,8 +115,9 @@ function freesSlot(
 }
 
 /**
- * Returns true if the group still has a queued job after the transaction. This keeps the wake key
- * from being written when the whole queue is deleted, which must leave no keys behind.
+ * Returns true if the group still has a queued job after the transaction. If it does not, there is
+ * no need to write the key that wakes the workers. This matters when the whole queue is deleted,
+ * because no keys may be left behind.
  */
 function keepsQueuedJob(view: QueueView, { name }: Group, index: JobIndex): boolean {
   for (const lane of index.lanesFrom({ group: name, rank: "" }, name))
@@ -130,8 +132,8 @@ function addToTotals(
   endedRuns: readonly string[],
   clock: StoreClock,
 ): void {
-  // If the transaction writes the totals itself, as a restore does, they already account for its
-  // jobs.
+  // A transaction that writes the `totals` key itself, such as a restore, has already counted its
+  // jobs in that key.
   if (endedRuns.length === 0 || view.writes.has(keys.totals)) return;
   const totals = { ...decodeTotals(view.peek(keys.totals)?.value) };
   const endedBefore = totals.completed + totals.failed;
