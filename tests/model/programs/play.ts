@@ -15,7 +15,7 @@ import {
   restore,
   unseen,
 } from "../model/model.ts";
-import { type Job, jobsIn } from "../model/queue.ts";
+import { isOpen, type Job, jobsIn } from "../model/queue.ts";
 import { Broken, type Check, demand, matches, show, Undecided } from "../model/replies.ts";
 import { hasAmpleRoom, namespace, type State, unlimited } from "../model/state.ts";
 import { type Deadline, setClocks } from "../model/time.ts";
@@ -313,12 +313,19 @@ class Player {
   }
 
   #check(call: Call, reply: unknown): void {
+    const jobOf = ({ id }: Waiter) => this.#state.store.queue.jobs.get(id);
+    const waiters = [...this.#follower.waiters].filter(
+      (waiter) => waiter.job != null && isOpen(waiter.job) && waiter.job === jobOf(waiter),
+    );
     try {
       onReply(this.#state, call, reply);
     } catch (error) {
       if (error instanceof Broken) error.message = `${call.kind}: ${error.message}`;
       throw error;
     }
+    // If one transaction cancels a job and adds another with its ID, `result` waits for the new job.
+    if (call.kind === "transact")
+      for (const waiter of waiters) waiter.job = jobOf(waiter) ?? waiter.job;
   }
 
   #keysAreCalm(): boolean {
