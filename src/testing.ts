@@ -186,7 +186,7 @@ export class TestCluster {
     let since = this.now;
     // A client can be briefly idle between two requests, so it must be idle in two consecutive
     // checks.
-    let idleLooks = 0;
+    let idleChecks = 0;
     for (;;) {
       const connected = this.#nodesWithMajority();
       const [leader] = this.#cluster.leadersByTerm().filter((node) => connected.includes(node));
@@ -194,8 +194,8 @@ export class TestCluster {
       if (isElecting) since = this.now;
       const waitedMs = Math.round(this.now - since);
       const looks = waitedMs >= reactionMs.min - pollMs;
-      idleLooks = looks && !this.#hasBusyClient(leader) ? idleLooks + 1 : 0;
-      if (idleLooks === 2 || waitedMs >= reactionMs.max) return;
+      idleChecks = looks && !this.#hasBusyClient(leader) ? idleChecks + 1 : 0;
+      if (idleChecks === 2 || waitedMs >= reactionMs.max) return;
       await this.#time.sleep(pollMs);
     }
   }

@@ -104,7 +104,7 @@ export class Backup {
     const target = this.#target;
     const backup = await this.#open(target);
     await target.removeUnfinished(backup.id);
-    await this.#makeRoom(backup);
+    await this.#freeSpace(backup);
     const startedAtMs = unixMs();
     // Save users and named keys first, so that the target never holds data without its access
     // rules.
@@ -125,7 +125,7 @@ export class Backup {
       await backup.store(target);
     } while (backup.fetched < current);
     if (backup.isCovered) return;
-    await this.#makeRoom(backup);
+    await this.#freeSpace(backup);
     await backup.writeFull(target);
   }
 
@@ -133,7 +133,7 @@ export class Backup {
    * Removes obsolete files to free space. Target errors are ignored, because a target that forbids
    * deletes can still accept a new copy.
    */
-  async #makeRoom(backup: StoreBackup): Promise<void> {
+  async #freeSpace(backup: StoreBackup): Promise<void> {
     await backup.removeObsolete(this.#target).catch((error) => {
       if (!(error instanceof TargetError)) throw error;
     });
@@ -230,7 +230,7 @@ export class Backup {
         startedAt + Math.min(limits.checkMsMax, (clock.now() - startedAt) / accessShare);
     };
     let isRemovalDue = true;
-    let hasMadeRoom = false;
+    let hasFreedSpace = false;
     const list = async (target: BackupTarget): Promise<void> => {
       const startedAt = clock.now();
       await backup.list(target);
@@ -242,7 +242,7 @@ export class Backup {
     const remove = (target: BackupTarget): Promise<void> =>
       backup.removeObsolete(target).finally(() => {
         isRemovalDue = false;
-        hasMadeRoom = true;
+        hasFreedSpace = true;
       });
     // First verify the existing files, then remove obsolete files to free space, and only then
     // write a full copy.
@@ -274,7 +274,7 @@ export class Backup {
       this.#repeat("remove", () => isRemovalDue && unverified.size === 0, remove),
       this.#repeat(
         "full",
-        () => unverified.size > 0 || (hasMadeRoom && hasTriedAccess && backup.isFullDue),
+        () => unverified.size > 0 || (hasFreedSpace && hasTriedAccess && backup.isFullDue),
         full,
       ),
     ];
@@ -324,7 +324,7 @@ export class Backup {
       await step(this.#target.with({ onRetry }));
     } catch (error) {
       source.throwIfAborted();
-      if (!(error instanceof OperatorError) || !canPass(error, work)) throw error;
+      if (!(error instanceof OperatorError) || !isRetryable(error, work)) throw error;
       onFailure(error);
       return false;
     }
@@ -338,12 +338,12 @@ export class Backup {
   }
 }
 
-const awayCodes: readonly string[] = (["no-leader", "no-quorum", "no-answer", "busy"] as const).map(
-  (kind) => errorTable[kind].commandLine,
-);
+const unavailableCodes: readonly string[] = (
+  ["no-leader", "no-quorum", "no-answer", "busy"] as const
+).map((kind) => errorTable[kind].commandLine);
 
-export const isClusterAway = ({ details }: OperatorError): boolean =>
-  details.exitCode === exitCodes.unreachable || awayCodes.includes(details.code);
+export const isClusterUnavailable = ({ details }: OperatorError): boolean =>
+  details.exitCode === exitCodes.unreachable || unavailableCodes.includes(details.code);
 
 /**
  * Returns whether the error may be temporary, in which case the failed task should be retried.
@@ -352,12 +352,12 @@ export const isClusterAway = ({ details }: OperatorError): boolean =>
  * restore. Wrong settings or missing permissions are not retried during startup, so that the
  * operator sees the error right away.
  */
-function canPass(error: OperatorError, work: Work): boolean {
+function isRetryable(error: OperatorError, work: Work): boolean {
   if (error instanceof OtherStoreError || error instanceof StoreChangedError) return false;
   if (work !== "start" || error instanceof RestoreMarkError || error instanceof NewStoreError)
     return true;
   if (error instanceof TargetError) return !error.isRefused;
-  return isClusterAway(error);
+  return isClusterUnavailable(error);
 }
 
 const releaseTooOldError = (): OperatorError =>

@@ -34,7 +34,7 @@ import { crc32, crc32OfText } from "../base/checksum.ts";
 import { explainDuration, parseDuration } from "../base/duration.ts";
 import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
-import { parseMoment } from "../base/moment.ts";
+import { parseTimestamp } from "../base/timestamp.ts";
 import {
   type KeyVersion,
   type LeaseId,
@@ -247,7 +247,7 @@ function parseExpiresAt(field: unknown): number | undefined | string {
   if (field === undefined || field === null || typeof field === "number") return field ?? undefined;
   const advice = 'use a Unix timestamp in milliseconds or a time like "2030-01-31T17:00:00Z"';
   if (typeof field !== "string") return advice;
-  const moment = parseMoment(field, null);
+  const moment = parseTimestamp(field, null);
   return moment.kind === "time" ? moment.timeMs : (moment.problem ?? advice);
 }
 

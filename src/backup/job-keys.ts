@@ -13,7 +13,6 @@
 import { emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { firstLevelLimits, putOperation, type TxnOperation } from "../store/operations/command.ts";
 import {
-  cutAtTimes,
   formatPointer,
   isRunningKind,
   parsePointer,
@@ -22,6 +21,7 @@ import {
   type QueueKey,
   type QueueKeyKind,
   queueKeysOf,
+  splitAtTimes,
   timeOfStamp,
   withTime,
 } from "../store/operations/queue-keys.ts";
@@ -147,7 +147,7 @@ export class JobKeys {
   async #nameOf(key: string, parsed: QueueKey, savedLeadMs: number): Promise<string> {
     const { queue, kind } = parsed;
     if (kind === "clock") this.#withClock.add(queue);
-    const times = cutAtTimes(key, parsed);
+    const times = splitAtTimes(key, parsed);
     if (times === null) return key;
     const { head, due, middle, earlierDue, tail } = times;
     const shifted = async (time: string): Promise<string> =>

@@ -13,8 +13,8 @@ import {
 } from "./backup-file.ts";
 import { type BackupFile, Catalog, formatSpan, type Span } from "./catalog.ts";
 import type { KeyCopy } from "./key-copy.ts";
-import type { Moment } from "./moment.ts";
 import { type OpenFile, readAhead } from "./read-ahead.ts";
+import type { RestorePoint } from "./restore-point.ts";
 import { readAccessFile, type SavedAccess } from "./saved-access.ts";
 import { collect } from "./source.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
@@ -61,7 +61,7 @@ const isVanished = (error: unknown): boolean => error instanceof TargetError && 
 /** Reads and verifies everything that is needed to restore to `options.moment`. */
 export async function loadBackup(
   target: BackupTarget,
-  options: ReadOptions & { readonly moment: Moment; readonly prefix: string },
+  options: ReadOptions & { readonly moment: RestorePoint; readonly prefix: string },
 ): Promise<Loaded> {
   let found: Found | null = null;
   for (let attempt = 1; ; attempt++) {
@@ -112,7 +112,11 @@ async function listBackup(target: BackupTarget): Promise<Catalog> {
 
 type Found = { readonly revision: Revision; readonly warning: string | null };
 
-async function findRevision(target: BackupTarget, catalog: Catalog, at: Moment): Promise<Found> {
+async function findRevision(
+  target: BackupTarget,
+  catalog: Catalog,
+  at: RestorePoint,
+): Promise<Found> {
   if (at.kind === "revision") return { revision: at.revision, warning: null };
   const timeMs = at.kind === "time" ? at.timeMs : Number.POSITIVE_INFINITY;
   const endMs = catalog.files.reduce((latest, file) => Math.max(latest, file.timeMs), 0);

@@ -25,10 +25,10 @@ type SavedKey = { readonly key: string; readonly lease?: SavedLease | undefined 
  * Describes the destination store's clock. `offsetMs` is the store's wall-clock time minus the
  * client's monotonic time.
  *
- * Below feature level 3, the store does not support absolute expiry times. `knowsMoments` is then
+ * Below feature level 3, the store does not support absolute expiry times. `supportsExpiresAt` is then
  * false, and `offsetMs` is based on the local wall clock.
  */
-type StoreTime = { readonly offsetMs: number; readonly knowsMoments: boolean };
+type StoreTime = { readonly offsetMs: number; readonly supportsExpiresAt: boolean };
 
 export class SavedExpiry {
   readonly #destination: Destination;
@@ -73,12 +73,12 @@ export class SavedExpiry {
   async remaining<Key extends SavedKey>(keys: readonly Key[], cluster: number | null) {
     if (keys.every(({ lease }) => lease?.expiresAt === undefined)) return keys;
     const now = await this.#now();
-    const { knowsMoments } = await this.#time!;
+    const { supportsExpiresAt } = await this.#time!;
     const remaining: Key[] = [];
     for (const saved of keys) {
       const { lease } = saved;
       if (await this.hasPassed(saved, cluster)) this.noteLeftOut(saved.key);
-      else if (knowsMoments || lease?.expiresAt === undefined) remaining.push(saved);
+      else if (supportsExpiresAt || lease?.expiresAt === undefined) remaining.push(saved);
       else {
         const ttlMs = Math.max(Math.ceil(lease.expiresAt - now), storeLimits.leaseMsMin);
         remaining.push({ ...saved, lease: { id: lease.id, ttlMs } });
@@ -103,6 +103,9 @@ export class SavedExpiry {
     const reply =
       id === noStore ? null : await orNoTime(destination.expect({ kind: "time" }, "time"));
     const unixMs = reply?.unixMs ?? destination.unixMs();
-    return { offsetMs: unixMs - destination.connection.client.now, knowsMoments: reply !== null };
+    return {
+      offsetMs: unixMs - destination.connection.client.now,
+      supportsExpiresAt: reply !== null,
+    };
   }
 }

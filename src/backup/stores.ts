@@ -6,7 +6,7 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatStoreId, noStore, type StoreId } from "../base/ids.ts";
 import { type FileOwner, unnamedOwner } from "./backup-file.ts";
 import { type BackupFile, Catalog, formatSpan, parseFiles } from "./catalog.ts";
-import type { Moment } from "./moment.ts";
+import type { RestorePoint } from "./restore-point.ts";
 import type { StoredFile } from "./storage.ts";
 
 /**
@@ -48,7 +48,7 @@ export type StoreChoice = {
    * The point to restore to. Only stores that were current at that point are considered. If
    * omitted, all stores that have ever had keys are considered.
    */
-  readonly moment?: Moment | undefined;
+  readonly moment?: RestorePoint | undefined;
 };
 
 /**
@@ -72,7 +72,7 @@ export function chooseCatalog(catalogs: readonly Catalog[], choice: StoreChoice)
  * Returns the stores whose backup covers the restore point. If there are none, returns the nearest
  * store, so that the restore can report what is missing.
  */
-function storesWith(moment: Moment, catalogs: readonly Catalog[]): readonly Catalog[] {
+function storesWith(moment: RestorePoint, catalogs: readonly Catalog[]): readonly Catalog[] {
   if (moment.kind === "latest") return unreplacedStores(catalogs);
   const at = moment.kind === "time" ? moment.timeMs : moment.revision;
   const rangesOf = (catalog: Catalog): readonly { from: number; to: number }[] =>

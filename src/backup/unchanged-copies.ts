@@ -10,11 +10,11 @@ import { toBinaryString } from "../base/bytes.ts";
 import { type KeyVersion, noLease } from "../store/operations/command.ts";
 import { isLockEntry } from "../store/operations/limits.ts";
 import {
-  cutAtTimes,
   parsePointer,
   parseQueueKey,
   pointerBytesMax,
   type QueueKeyKind,
+  splitAtTimes,
 } from "../store/operations/queue-keys.ts";
 import { DamagedBackupError } from "./backup-file.ts";
 import type { Catalog } from "./catalog.ts";
@@ -145,7 +145,7 @@ function stableName(key: string): string | null {
   const parsed = parseQueueKey(key);
   if (parsed === null) return key;
   if (bookkeepingKinds.includes(parsed.kind)) return null;
-  const times = cutAtTimes(key, parsed);
+  const times = splitAtTimes(key, parsed);
   return times === null ? key : times.head + times.middle + times.tail;
 }
 

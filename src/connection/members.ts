@@ -17,10 +17,10 @@ export class Members {
   #cancelTimer: () => void;
   #answered: Promise<unknown> | null = null;
 
-  constructor(client: Client, { asksAtOnce = true } = {}) {
+  constructor(client: Client, { asksImmediately = true } = {}) {
     this.#client = client;
     this.#cancelTimer = this.#schedule(addMs(client.clock.now(), membersTiming.intervalMs));
-    if (asksAtOnce) void this.refresh();
+    if (asksImmediately) void this.refresh();
   }
 
   /** One report per member, preferring an address at which the member has responded. */

@@ -180,7 +180,7 @@ export async function queryCluster(
     });
     reports = [...reports, ...added];
   }
-  return clusterStatus(withoutRepetitions(withMemberIds(reports)));
+  return clusterStatus(deduplicateReports(withMemberIds(reports)));
 }
 
 async function withNodes(cluster: ClusterQuery, timeoutMs: number): Promise<ClusterQuery> {
@@ -222,7 +222,7 @@ export async function queryPatiently(
  * Removes duplicate reports for nodes that have several addresses. It keeps the report from an
  * address that responded, or the first report if none did.
  */
-function withoutRepetitions(reports: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
+function deduplicateReports(reports: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const answered = new Map(reports.flatMap((node) => (node.status ? [[node.id, node]] : [])));
   const reportOf = (id: NodeId) => answered.get(id) ?? reports.find((node) => node.id === id);
   return reports

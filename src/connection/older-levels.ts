@@ -104,7 +104,7 @@ export async function countPages(
  * Counts the keys in a range with a single request. Returns null if one request is not enough, or
  * at feature level 1, which does not support counting.
  */
-export async function countAtOnce(
+export async function countInOneRequest(
   count: (operation: CountOperation) => Promise<CountedReply>,
   range: Partial<KeyRange>,
 ): Promise<number | null> {

@@ -199,7 +199,7 @@ export function checkDelay(ms: number, argument: Argument): number {
  * @internal Validates a timestamp and returns it in Unix milliseconds. The lower bound rejects
  * timestamps given in seconds by mistake, which would fall in January 1970.
  */
-export function checkMoment(moment: Date | number, argument: Argument): number {
+export function checkTimestamp(moment: Date | number, argument: Argument): number {
   const ms = moment instanceof Date ? moment.getTime() : moment;
   if (typeof ms === "number" && ms >= 1e11 && ms < Date.UTC(4000, 0)) return Math.ceil(ms);
   const rule = "a Date or a Unix timestamp in milliseconds, between the years 1974 and 3999";

@@ -32,7 +32,7 @@ import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
 import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
 import * as namedKeys from "./named-keys.ts";
-import { requestsBelow } from "./namespace.ts";
+import { namespacedRequests } from "./namespace.ts";
 import * as queues from "./queue-requests.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
@@ -133,7 +133,7 @@ export class Boat {
     this.#root = root;
     const requests = pin === undefined ? calls : pinnedRequests(calls, pin);
     const isWhole = pin !== undefined && prefix === "";
-    this.#requests = isWhole ? requests : requestsBelow(requests, encodeKey(prefix));
+    this.#requests = isWhole ? requests : namespacedRequests(requests, encodeKey(prefix));
     this.#holdings = root.#holdings;
     this.#watches = root.#watches;
     this.#monitor = root.#monitor;

@@ -27,7 +27,7 @@ export const isAbsolute = (part: object): boolean => absolute in part;
 /**
  * @internal Wraps `requests` so that all keys are relative to `prefix`, which is a binary string.
  */
-export function requestsBelow(requests: Requests, prefix: string): Requests {
+export function namespacedRequests(requests: Requests, prefix: string): Requests {
   const strip = (committed: Committed): Committed => ({
     ...committed,
     reply: removePrefix(prefix, committed.reply),

@@ -30,9 +30,9 @@ import {
   checkFields,
   checkFlag,
   checkIncrement,
-  checkMoment,
   checkOptions,
   checkRevision,
+  checkTimestamp,
   checkTtl,
   checkValue,
   fieldError,
@@ -443,7 +443,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
   }
   const clock = step.clock === undefined ? "" : key(step.clock, "clock");
   const moment = "schedule" in step ? step.runAt : undefined;
-  const runAt = moment === undefined ? undefined : checkMoment(moment, fieldOf(path, "runAt"));
+  const runAt = moment === undefined ? undefined : checkTimestamp(moment, fieldOf(path, "runAt"));
   const time = step.time ?? (clock === "" || runAt !== undefined ? "real" : undefined);
   const delayMs = checkDelay(step.delayMs ?? 0, fieldOf(path, "delayMs"));
   if ("take" in step) {

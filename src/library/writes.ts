@@ -14,9 +14,9 @@ import {
   checkArgument,
   checkFlag,
   checkIncrement,
-  checkMoment,
   checkOptions,
   checkRevision,
+  checkTimestamp,
   checkTtl,
   checkValue,
 } from "./arguments.ts";
@@ -140,7 +140,7 @@ export function checkOwnExpiry(
   if (expiresAt === undefined) return { ttlMs: checkTtl(ttlMs, { call, name: `${path}ttlMs` }) };
   const conflict = `\`${path}ttlMs\` and \`${path}expiresAt\` are mutually exclusive`;
   checkArgument(ttlMs === undefined, conflict, call);
-  return { expiresAt: checkMoment(expiresAt, { call, name: `${path}expiresAt` }) };
+  return { expiresAt: checkTimestamp(expiresAt, { call, name: `${path}expiresAt` }) };
 }
 
 /**

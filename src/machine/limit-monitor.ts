@@ -100,7 +100,7 @@ export class LimitMonitor {
     const hasChanged = last === undefined || Math.abs(used - last.used) > changeShare * max;
     // The result for a per-user limit is never cached, because a different user may now be closest
     // to their quota.
-    const mayKeep = !hasChanged && limitKind(limit).isOfUser !== true;
+    const mayKeep = !hasChanged && limitKind(limit).isPerUser !== true;
     if (mayKeep && now < addMs(last.at, timing.keepMs)) return last.top;
     const top = use.findTop();
     if (top === "pending") {

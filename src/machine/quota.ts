@@ -3,7 +3,7 @@
  * members' values into the state machine's quota, which is replicated.
  */
 
-export type Room = {
+export type StateCapacity = {
   /** The maximum state size that fits in memory. */
   readonly memoryBytes: number;
   /**
@@ -13,7 +13,7 @@ export type Room = {
   readonly diskBytes: number;
 };
 
-export type Capacity = Room & {
+export type Capacity = StateCapacity & {
   /**
    * Size limit for data that the state machine keeps in addition to its state, such as old
    * versions.
@@ -22,21 +22,21 @@ export type Capacity = Room & {
 };
 
 /** Returns the maximum size that the state may grow to. */
-export const quotaBytesOf = ({ memoryBytes, diskBytes }: Room): number =>
+export const quotaBytesOf = ({ memoryBytes, diskBytes }: StateCapacity): number =>
   Math.min(memoryBytes, diskBytes);
 
 /**
  * Returns the largest state size that fits on the disks of a majority of the voters. If `rooms` has
  * entries for fewer than a majority, returns the smallest disk size among those entries.
  */
-export function diskBytesOfMajority(rooms: readonly Room[], voterCount: number): number {
+export function diskBytesOfMajority(rooms: readonly StateCapacity[], voterCount: number): number {
   const sizes = rooms.map(({ diskBytes }) => diskBytes).sort((a, b) => b - a);
   return sizes[Math.floor(voterCount / 2)] ?? sizes.at(-1) ?? Number.POSITIVE_INFINITY;
 }
 
 export type Resource = "memory" | "disk";
 
-export const scarceResource = ({ memoryBytes, diskBytes }: Room): Resource =>
+export const scarceResource = ({ memoryBytes, diskBytes }: StateCapacity): Resource =>
   diskBytes < memoryBytes ? "disk" : "memory";
 
 /** The fraction of the quota at which operators are warned. */

@@ -20,12 +20,12 @@ type LimitKind = {
   /** The name of the limit in the web UI. */
   readonly label: string;
   /** Set if the limit applies to each node separately. */
-  readonly isOfNode?: true;
+  readonly isPerNode?: true;
   /**
    * Set if the limit applies to each user separately. The reported numbers are for the user who is
    * closest to the limit.
    */
-  readonly isOfUser?: true;
+  readonly isPerUser?: true;
   /** The unit that the limit is counted in. Omitted for bytes. */
   readonly unit?: string;
   /** Advice for the operator on what happens at the limit and how to avoid it. */
@@ -47,14 +47,14 @@ export const sharedLimits = {
   "named-key": {
     title: "the quota of a named key",
     label: "Named key quota",
-    isOfUser: true,
+    isPerUser: true,
     advice:
       "At the quota, the key's writes are rejected. Delete keys, or raise the quota with `rusty-boat cluster key quota NAME SIZE`.",
   },
   disk: {
     title: "the disk space",
     label: "Disk space",
-    isOfNode: true,
+    isPerNode: true,
     advice:
       "Free up disk space on that node. While its disk is full, it falls behind and the other nodes continue without it.",
   },
@@ -75,7 +75,7 @@ export const sharedLimits = {
   watches: {
     title: "the watch limit",
     label: "Watches",
-    isOfNode: true,
+    isPerNode: true,
     unit: "watched keys and prefixes",
     advice:
       "If all nodes are at the limit, new watches fail. Watch a prefix instead of individual keys.",
@@ -83,14 +83,14 @@ export const sharedLimits = {
   subscriptions: {
     title: "the subscription limit",
     label: "Subscriptions",
-    isOfNode: true,
+    isPerNode: true,
     unit: "watch subscriptions",
     advice: "If all nodes are at the limit, new watches fail. Use a single client per application.",
   },
   channels: {
     title: "the channel limit",
     label: "Channels",
-    isOfNode: true,
+    isPerNode: true,
     unit: "clients in the last 10 s",
     advice: "At the limit, the node rejects new clients. Use a single client per application.",
   },
@@ -184,13 +184,13 @@ export function formatLimitUse(use: LimitUse, node: number): string {
   const { limit, used, max } = use;
   if (limit === "disk")
     return `the disk of node ${node} is nearly full (the store uses ${formatBytes(used)}, and the node has space for ${formatBytes(max)})`;
-  const { title, unit, isOfNode, isOfUser } = limitKind(limit);
+  const { title, unit, isPerNode, isPerUser } = limitKind(limit);
   const share = used >= max ? "used up" : `${Math.floor((100 * used) / max)} % used`;
   const amounts = `${formatAmount(limit, used)} of ${formatAmount(limit, max)}${unit ? ` ${unit}` : ""}`;
-  if (isOfUser && use.top !== null)
+  if (isPerUser && use.top !== null)
     return `the quota of ${use.top.name} is ${share} (${amounts}${formatQueueOf(use.top)})`;
   const details = use.top === null ? amounts : `${amounts}; ${formatTopUser(use)}`;
-  return `${title}${isOfNode ? ` of node ${node}` : ""} is ${share} (${details})`;
+  return `${title}${isPerNode ? ` of node ${node}` : ""} is ${share} (${details})`;
 }
 
 /**

@@ -16,7 +16,7 @@ import { isNodeId, type NodeId } from "../base/ids.ts";
 import { createDataFolder, FileDisk, type FsyncPolicy, listFolder } from "../platform/disk.ts";
 import { applicationLockedError, useOtherFolder } from "../platform/locks/journal-lock.ts";
 import type { FileLock } from "../platform/locks/socket-lock.ts";
-import { findTakeOver } from "../platform/locks/take-over-lock.ts";
+import { findTakeover } from "../platform/locks/takeover-lock.ts";
 import type { Disk } from "../storage/disk.ts";
 import { withOpenErrors } from "../storage/errors.ts";
 import { format1FilePattern, originalsFolderName } from "../upgrade/format1-files.ts";
@@ -114,7 +114,7 @@ export class FolderClaim {
     // converts that release's files before it starts serving, and NFS may reject the lock.
     if (purpose !== "serve" && purpose !== "supervise" && locks.firstRelease !== undefined)
       this.#journalLocks.push(locks.firstRelease(folder, this.#nodes));
-    if (purpose !== "serve") await refuseDuringTakeOver(folder, this.#nodes);
+    if (purpose !== "serve") await rejectDuringTakeover(folder, this.#nodes);
     request.check?.();
     for (const node of this.#nodes) this.#journalLocks.push(await locks.journal(folder, node));
     lockSupervisor();
@@ -209,9 +209,9 @@ const isSupervisor = (purpose: Purpose): boolean => purpose === "supervise" || p
  * Throws if another process is in the middle of taking over a shared data folder. During a
  * takeover, the journal is unlocked but still in use.
  */
-async function refuseDuringTakeOver(folder: string, nodes: readonly NodeId[]): Promise<void> {
+async function rejectDuringTakeover(folder: string, nodes: readonly NodeId[]): Promise<void> {
   for (const node of nodes) {
-    const guest = await findTakeOver(folder, node);
+    const guest = await findTakeover(folder, node);
     if (guest !== null) throw applicationLockedError(folder, node, guest);
   }
 }

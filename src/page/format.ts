@@ -62,4 +62,4 @@ export const formatValue = (bytes: Uint8Array): string => decoder.decode(bytes);
 export const upperFirst = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** Formats a Unix timestamp like `2026-03-01 07:00:00`, in the browser's time zone. */
-export const formatMoment = (at: number): string => new Date(at).toLocaleString("sv");
+export const formatDateTime = (at: number): string => new Date(at).toLocaleString("sv");

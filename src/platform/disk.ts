@@ -100,7 +100,7 @@ export class FileDisk implements Disk {
   identity(name: string): FileIdentity {
     const path = resolve(this.#path(name));
     const file = withDiskErrors("identity", name, () => statSync(path, { bigint: true }));
-    return { inode: file.ino, birthTime: keepsBirthTimes(path, file) ? file.birthtimeNs : 0n };
+    return { inode: file.ino, birthTime: hasReliableBirthTime(path, file) ? file.birthtimeNs : 0n };
   }
 
   /**
@@ -117,7 +117,7 @@ export class FileDisk implements Disk {
       return known === undefined || (known.dev === dev && known.ino === ino);
     } catch (error) {
       // Only a "missing" error proves that the file is gone.
-      return codeOf(errorCode(error) ?? "") !== "missing";
+      return toDiskErrorCode(errorCode(error) ?? "") !== "missing";
     }
   }
 
@@ -388,13 +388,13 @@ function withFile<T>(path: string, flags: number, use: (descriptor: number) => T
  * On Windows the result is always false, because a new file inherits the creation time of an
  * earlier file with the same name. The file ID is enough there, because it is not reused.
  */
-function keepsBirthTimes(path: string, file: BigIntStats): boolean {
+function hasReliableBirthTime(path: string, file: BigIntStats): boolean {
   if (process.platform === "win32") return false;
   if (file.birthtimeNs !== file.ctimeNs) return true;
   const parent = dirname(path);
   try {
     const folder = statSync(parent, { bigint: true });
-    return parent !== path && folder.dev === file.dev && keepsBirthTimes(parent, folder);
+    return parent !== path && folder.dev === file.dev && hasReliableBirthTime(parent, folder);
   } catch {
     return false;
   }
@@ -462,10 +462,15 @@ export function diskError(operation: DiskOperation, file: string, error: unknown
   if (error instanceof DiskError) return error;
   const code = errorCode(error);
   if (code === null) throw error;
-  return new DiskError({ code: codeOf(code), operation, file, detail: errorMessage(error) });
+  return new DiskError({
+    code: toDiskErrorCode(code),
+    operation,
+    file,
+    detail: errorMessage(error),
+  });
 }
 
-function codeOf(code: string): DiskErrorCode {
+function toDiskErrorCode(code: string): DiskErrorCode {
   switch (code) {
     case "ENOSPC":
     case "EDQUOT":

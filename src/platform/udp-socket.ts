@@ -146,7 +146,7 @@ function mapIpv4(datagram: OutgoingDatagram): OutgoingDatagram {
  * Returns the size of the segments into which the kernel must split the buffer, or 0 if the buffer
  * is a single datagram.
  */
-const segmentsOf = ({ bytes, segmentBytes = 0 }: OutgoingDatagram): number =>
+const segmentBytesOf = ({ bytes, segmentBytes = 0 }: OutgoingDatagram): number =>
   bytes.length > segmentBytes ? segmentBytes : 0;
 
 /**
@@ -161,9 +161,9 @@ function sendWithOffload(
   let rejected = 0;
   for (let from = 0, to = 1; from < datagrams.length; from = to++) {
     const first = datagrams[from]!;
-    const segmentBytes = segmentsOf(first);
+    const segmentBytes = segmentBytesOf(first);
     const isAlike = (other: OutgoingDatagram): boolean =>
-      segmentsOf(other) === segmentBytes && other.isMtuProbe === first.isMtuProbe;
+      segmentBytesOf(other) === segmentBytes && other.isMtuProbe === first.isMtuProbe;
     while (to < datagrams.length && isAlike(datagrams[to]!)) to += 1;
     const run = to - from === datagrams.length ? datagrams : datagrams.slice(from, to);
     // A rejected MTU probe is not counted as a failure, because it just means that the size is too

@@ -335,7 +335,7 @@ export class SecureChannels {
       clientBytesMax: options.streams?.clientBytesMax,
       sendPacket: (channel, packet, datagrams) => this.#sendBurst(channel, packet, datagrams),
       sendAck: (channel, ack) => {
-        if (this.#isUsedUp(channel)) return;
+        if (this.#isExhausted(channel)) return;
         const bytes = this.#encrypt(channel, streamCodes["stream-ack"], ack);
         this.#outgoing.push({ to: channel.address, bytes });
       },
@@ -406,7 +406,7 @@ export class SecureChannels {
   /** Sends any delayed acknowledgements. Call it before closing the socket. */
   prepareClose(now: Millis): void {
     this.#advanceTo(now);
-    this.#streams.hurryAcks(this.#now);
+    this.#streams.expediteAcks(this.#now);
     this.#transmit();
   }
 
@@ -490,12 +490,12 @@ export class SecureChannels {
     // Close a channel that has run out of datagram numbers. The remote process's next datagram is
     // then answered with `unknown`, which makes that process start a new handshake. A server has no
     // other way to get a new channel to a client, because it cannot initiate one.
-    if (this.#isUsedUp(channel)) this.#close(channel);
+    if (this.#isExhausted(channel)) this.#close(channel);
     if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
   }
 
-  #isUsedUp({ sentCount }: Channel): boolean {
+  #isExhausted({ sentCount }: Channel): boolean {
     return sentCount >= (this.#options.datagramsMax ?? channelLimits.datagramsMax);
   }
 
@@ -531,7 +531,7 @@ export class SecureChannels {
     packet: Uint8Array,
     { datagramBytes, isMtuProbe }: { readonly datagramBytes: number; readonly isMtuProbe: boolean },
   ): void {
-    if (this.#isUsedUp(channel)) return;
+    if (this.#isExhausted(channel)) return;
     channel.sentCount += 1;
     const bytes = this.#buffer.allocate(burstBytesOf(packet.length, datagramBytes));
     writeHeader(bytes, streamCodes.stream, channel.id, channel.sentCount);
@@ -645,7 +645,7 @@ export class SecureChannels {
     if (kind === null && code !== codes.accepted && !isAck) return "unknown-kind";
     const channel = this.#openChannel(readU48(bytes, 4));
     if (channel === null) return this.#answerUnknown(source, readU48(bytes, 4));
-    const from = askedAddressOf(channel, source);
+    const from = resolveAlias(channel, source);
     const number = readU32(bytes, 10);
     if (channel.received.isRepeated(number)) return "repeated";
     const body = decryptSealed(channel.receiveKey, nonceIn(bytes), bytes, headerBytes);
@@ -662,7 +662,7 @@ export class SecureChannels {
     const channel = this.#openChannel(id);
     if (channel === null)
       return partIndexAt(bytes, at) === 0 ? this.#answerUnknown(origin, id) : "unknown-channel";
-    const from = askedAddressOf(channel, origin);
+    const from = resolveAlias(channel, origin);
     if (!channel.hasStream) return "unknown-kind";
     const number = readU32(bytes, at + 10);
     if (channel.received.isRepeated(number)) return "repeated";
@@ -873,7 +873,7 @@ export class SecureChannels {
       });
       this.#bindToAddress(channel, from);
     }
-    if (channel.isClosed || this.#isUsedUp(channel)) return "unknown-channel";
+    if (channel.isClosed || this.#isExhausted(channel)) return "unknown-channel";
     this.#outgoing.push({ to: from, bytes: this.#encrypt(channel, codes.accepted, emptyBytes) });
     return null;
   }
@@ -1028,7 +1028,7 @@ function acceptedKeys(
   return keys.of("peer").map((roleKey) => ({ key: keyOfTicket(roleKey, ticket), roleKey }));
 }
 
-const askedAddressOf = ({ alias }: Channel, source: Address): Address =>
+const resolveAlias = ({ alias }: Channel, source: Address): Address =>
   alias !== null && addressesEqual(alias.source, source) ? alias.asked : source;
 
 /**

@@ -54,7 +54,7 @@ function sendFirstRequest(state: RaftState, leader: NodeId): void {
   const inflight = {
     leader,
     term,
-    waitsSince: now,
+    waitingSince: now,
     reads: [],
     retryAt: addMs(now, retryMs),
     retryMs,
@@ -92,7 +92,8 @@ function sendReadIndexRequest(state: RaftState, inflight: InflightRequests): voi
  * can try another server.
  */
 const hasTimedOut = (state: RaftState, inflight: InflightRequests | null): boolean =>
-  inflight !== null && state.now >= addMs(inflight.waitsSince, state.settings.timing.electionMsMax);
+  inflight !== null &&
+  state.now >= addMs(inflight.waitingSince, state.settings.timing.electionMsMax);
 
 function drainReads(reads: FollowerReads): readonly ReadId[] {
   const readIds = [...(reads.inflight?.reads.map(({ readId }) => readId) ?? []), ...reads.pending];
@@ -108,7 +109,7 @@ export function onReadIndexResponse(state: RaftState, m: ReadIndexResponse): voi
   const covered = inflight.reads.filter(isCovered);
   for (const { readId } of covered) state.effects.readsReady.push({ readId, index: m.index });
   inflight.reads = inflight.reads.slice(covered.length);
-  if (covered.length > 0) inflight.waitsSince = state.now;
+  if (covered.length > 0) inflight.waitingSince = state.now;
   if (inflight.reads.length === 0) state.followerReads.inflight = null;
 }
 

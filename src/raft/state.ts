@@ -276,7 +276,7 @@ export type InflightRequests = {
   /**
    * Start of the current wait: when the first request was sent, or when the leader last responded.
    */
-  waitsSince: Millis;
+  waitingSince: Millis;
   /**
    * The reads that are waiting for a read index, sorted by `requestId`. A read's `requestId` is the
    * ID of the first request sent for it.

@@ -160,7 +160,7 @@ export class AccessGate {
     const { access } = this.#options.applier.machine;
     const admitted =
       access?.admit(caller, this.#unixMs, command, proposal.decoded) ??
-      unknownHere(caller) ??
+      denyNamedCaller(caller) ??
       command;
     return admitted instanceof Uint8Array || admitted === "wait"
       ? admitted
@@ -228,7 +228,8 @@ export class AccessGate {
   #check(caller: Caller): Verdict {
     if (!isRestricted(caller)) return "permitted";
     const { access } = this.#options.applier.machine;
-    const denial = access === undefined ? unknownHere(caller) : access.check(caller, this.#unixMs);
+    const denial =
+      access === undefined ? denyNamedCaller(caller) : access.check(caller, this.#unixMs);
     if (denial !== null) return this.#confirm(caller, denial);
     // This call is made for its side effect. It refreshes the read index early, so that the
     // client's first watch or stale read does not have to wait for it.
@@ -261,7 +262,7 @@ export class AccessGate {
  * otherwise. Used when the state machine has no access control, in which case every name is
  * unknown.
  */
-function unknownHere(caller: Caller) {
+function denyNamedCaller(caller: Caller) {
   const name = caller.role === "named" ? caller.keyInfo.name : caller.onBehalfOf;
   return name === undefined ? null : { kind: "unknown", name };
 }

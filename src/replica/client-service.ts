@@ -305,7 +305,7 @@ export class ClientService implements ApplyListener {
     if (pendingWrites.attachRetry(origin, id, state.term)) return;
     if (id.nonce !== undefined && this.#attachRegistration(origin, id.nonce)) return;
     if (proposalRefusal(state) !== null) return this.#failWrite(origin, busy);
-    if (!pendingWrites.hasRoomForWrite(isPreferred(bytes.length, id)))
+    if (!pendingWrites.hasCapacityForWrite(isPreferred(bytes.length, id)))
       return this.#failWrite(origin, busy);
     if (!this.#throttle.admit(bytes.length, id)) {
       this.#counters.add("writes-slowed");

@@ -147,7 +147,7 @@ export class PeerAddresses {
     const add = (address: Address): void => {
       if (!all.some((known) => addressesEqual(known, address))) all.push(address);
     };
-    for (const address of this.#resolved(this.#ownAddressesOf(peer))) add(address);
+    for (const address of this.#resolved(this.#knownAddressesOf(peer))) add(address);
     for (const { address } of sources) add(address);
     if (this.#members.has(peer)) for (const address of this.#resolved(joinAddresses)) add(address);
     if (all.length > 1) this.#reportSearch(peer, all);
@@ -157,7 +157,7 @@ export class PeerAddresses {
   /**
    * Returns the peer's addresses from the log and from the local settings. They may use hostnames.
    */
-  #ownAddressesOf(peer: NodeId): readonly Address[] {
+  #knownAddressesOf(peer: NodeId): readonly Address[] {
     const logged = this.#members.get(peer)?.address ?? null;
     const configured = this.#settings.addresses.get(peer) ?? null;
     return [logged, configured].filter((address) => address !== null);
@@ -193,7 +193,7 @@ export class PeerAddresses {
     const isSource = ({ address: known }: Source): boolean => addressesEqual(known, address);
     const source = this.#sources.get(peer)?.find(isSource);
     if (source !== undefined && this.#isActive(source)) return true;
-    return this.#ownAddressesOf(peer).some((own) => this.matches(own, address));
+    return this.#knownAddressesOf(peer).some((own) => this.matches(own, address));
   }
 
   /** Records that a valid datagram from the peer arrived from this address. */

@@ -91,7 +91,7 @@ export class PendingWrites {
    * Returns true if another pending write fits within the limits. Preferred writes, such as lease
    * renewals, get twice the byte limit so that other writes cannot crowd them out.
    */
-  hasRoomForWrite(isPreferred = false): boolean {
+  hasCapacityForWrite(isPreferred = false): boolean {
     const bytesMax = isPreferred ? 2 * this.#writeBytesMax : this.#writeBytesMax;
     return this.#writeCount < requestLimits.writesMax && this.#writeBytes < bytesMax;
   }

@@ -60,7 +60,7 @@ import {
 } from "../raft/state.ts";
 import type { Configuration, Entry, MemberInfo } from "../raft/types.ts";
 import type { DiskEffect, DiskError, ReadCompleted, SyncCompleted } from "../storage/disk.ts";
-import type { DiskRoomChanged } from "../storage/disk-queue.ts";
+import type { DiskSpaceChanged } from "../storage/disk-queue.ts";
 import type { Journal } from "../storage/journal.ts";
 import type { RecoveredJournal } from "../storage/open-journal.ts";
 import { AccessGate, type AccessSettings } from "./access-gate.ts";
@@ -118,7 +118,7 @@ export type ReplicaInput =
   /** An fsync has completed. */
   | SyncCompleted
   | ReadCompleted
-  | DiskRoomChanged
+  | DiskSpaceChanged
   | { readonly kind: "disk-failed"; readonly error: DiskError }
   /** Wakes the replica because a deadline has passed, or just to report the current time. */
   | { readonly kind: "tick" }
@@ -437,7 +437,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.backupServer = new BackupServer({
       transport,
       snapshots,
-      hasDiskRoom: () => this.#hasRoomForSnapshot(),
+      hasDiskRoom: () => this.#hasSpaceForSnapshot(),
       readChanges: (query, from) =>
         definition.readChanges?.(
           applier.machine,
@@ -530,7 +530,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       counters,
       recovered: snapshot && snapshotFile(identity.node, snapshot.id, snapshot.metadata),
       bytesAfterSnapshot,
-      hasDiskRoom: () => this.#hasRoomForSnapshot(),
+      hasDiskRoom: () => this.#hasSpaceForSnapshot(),
       onInstalled: (upTo) => {
         clientService.pendingWrites.dropWrites(upTo);
         // The service holds references to the old state machine, so replace the service to let that
@@ -547,7 +547,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     });
   }
 
-  #hasRoomForSnapshot(): boolean {
+  #hasSpaceForSnapshot(): boolean {
     const spareBytes = this.#settings.spareDiskBytes?.() ?? Number.POSITIVE_INFINITY;
     return spareBytes >= (this.applier.machine.pacing?.stateBytes() ?? 0);
   }
@@ -749,7 +749,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         this.#failure = diskFailedError(input.error);
         return;
       case "disk-room":
-        return this.#onDiskRoom(input);
+        return this.#onDiskSpaceChanged(input);
       case "tick":
         return;
       case "transfer-leadership":
@@ -776,7 +776,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     }
   }
 
-  #onDiskRoom({ isFull }: DiskRoomChanged): void {
+  #onDiskSpaceChanged({ isFull }: DiskSpaceChanged): void {
     this.#isDiskFull = isFull;
     const { me } = this.#settings;
     if (!isFull) return reportEvent(this.state, "disk-has-room", `n${me} can write again`);

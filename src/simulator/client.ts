@@ -274,9 +274,9 @@ export class SimClient {
   }
 
   #read(watch: Watch): void {
-    const hadLittleRoom = watch.room < watchWindowBytes / 2;
+    const wasLowOnSpace = watch.room < watchWindowBytes / 2;
     const events = this.#core.watches.drainEvents(watch, this.#clock.now());
-    if (hadLittleRoom) this.#flushSoon();
+    if (wasLowOnSpace) this.#flushSoon();
     this.#consumers.get(watch)?.onEvents(events, watch.next);
     const consumer = this.#consumers.get(watch);
     if (watch.ended === null || consumer === undefined) return;

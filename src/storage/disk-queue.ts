@@ -18,7 +18,7 @@ import {
 export const diskRetryMs = 250;
 
 /** Reports that the disk is full and effects are being queued, or that the queue has drained. */
-export type DiskRoomChanged = { readonly kind: "disk-room"; readonly isFull: boolean };
+export type DiskSpaceChanged = { readonly kind: "disk-room"; readonly isFull: boolean };
 
 type DiskQueueOptions = {
   readonly disk: Disk;
@@ -27,7 +27,7 @@ type DiskQueueOptions = {
    * other disk error.
    */
   readonly canWait: () => boolean;
-  readonly report: (input: ReadCompleted | DiskRoomChanged) => void;
+  readonly report: (input: ReadCompleted | DiskSpaceChanged) => void;
   readonly beforeEffect?: (effect: DiskEffect) => void;
 };
 
@@ -49,7 +49,7 @@ export class DiskQueue {
       if (this.#performAll(now, effects)) return;
       return this.#options.report({ kind: "disk-room", isFull: true });
     }
-    for (const effect of effects) this.#waiting.push(withOwnBytes(effect));
+    for (const effect of effects) this.#waiting.push(withCopiedBytes(effect));
     if (now < this.#retryAt) return;
     const waiting = this.#waiting.splice(0);
     this.#removeIncompleteFile(waiting[0]!);
@@ -71,7 +71,7 @@ export class DiskQueue {
       } catch (error) {
         if (!isRefusedWrite(error) || !canWait()) throw error;
         const rest = unwrittenPart(effect, error.appendedBytes);
-        this.#waiting = [rest, ...effects.slice(at + 1)].map(withOwnBytes);
+        this.#waiting = [rest, ...effects.slice(at + 1)].map(withCopiedBytes);
         this.#retryAt = addMs(now, diskRetryMs);
         return false;
       }
@@ -106,5 +106,5 @@ function unwrittenPart(effect: DiskEffect, appendedBytes: number): DiskEffect {
 /**
  * Copies an append's bytes so that the effect can be queued, because the journal reuses its buffer.
  */
-const withOwnBytes = (effect: DiskEffect): DiskEffect =>
+const withCopiedBytes = (effect: DiskEffect): DiskEffect =>
   effect.kind === "append" ? { ...effect, bytes: new Uint8Array(effect.bytes) } : effect;

@@ -206,7 +206,7 @@ export function performDiskEffect(disk: Disk, effect: DiskEffect): ReadCompleted
       disk.append(effect.file, effect.bytes, effect.offset);
       return null;
     case "extend":
-      extendIfRoom(disk, effect);
+      extendIfSpaceAllows(disk, effect);
       return null;
     case "truncate":
       disk.truncate(effect.file, effect.size);
@@ -238,7 +238,7 @@ export function performDiskEffect(disk: Disk, effect: DiskEffect): ReadCompleted
   }
 }
 
-function extendIfRoom(disk: Disk, { file, end, size }: FileExtension): void {
+function extendIfSpaceAllows(disk: Disk, { file, end, size }: FileExtension): void {
   try {
     disk.extend(file, size);
   } catch (error) {

@@ -132,7 +132,7 @@ import { withExpiry } from "./operations/times.ts";
 import { isValidTtl } from "./operations/validation.ts";
 import { deserializeTurns, restoreTurns, serializeTurns } from "./queues/turn-blocks.ts";
 import { createStore, type Store, setLevel, setQuota } from "./store.ts";
-import { momentOf, unsetClock } from "./time/clock.ts";
+import { unsetClock, wallClockTimeOf } from "./time/clock.ts";
 import {
   deserializeClock,
   deserializeRevisionTimes,
@@ -693,7 +693,7 @@ export function visitSections(visitor: SectionVisitor): (block: SectionBlock) =>
     if (name === "clock") return deserializeClock(time, bytes);
     if (name === "ttls")
       return readTtls(bytes, ({ lease, deadline, ttlMs }) => {
-        moments.set(lease, momentOf(time.clock, deadline));
+        moments.set(lease, wallClockTimeOf(time.clock, deadline));
         visitor.onLease({ id: lease, ttlMs });
         return true;
       });

@@ -84,14 +84,13 @@ import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
 import { isPlainPut } from "./operations/plain-put.ts";
-import { affectsPlaces, queueLimitsLevel } from "./operations/queue-keys.ts";
+import { affectsSlots, queueLimitsLevel } from "./operations/queue-keys.ts";
 import type { TimeCommand } from "./operations/time.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { dropPayloads } from "./queues/payloads.ts";
 import { answerQueueQuery, listTurns } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import {
-  momentOf,
   realTime,
   type StoreClock,
   setClock,
@@ -99,6 +98,7 @@ import {
   timeOfDay,
   unsetClock,
   useClock,
+  wallClockTimeOf,
 } from "./time/clock.ts";
 import {
   createRevisionTimes,
@@ -144,7 +144,7 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
   };
   store.keys.expiryOf = (lease) => {
     const ttl = store.leases.ttls.get(lease);
-    return ttl && momentOf(store.clock, ttl.deadline);
+    return ttl && wallClockTimeOf(store.clock, ttl.deadline);
   };
   return store;
 }
@@ -249,7 +249,7 @@ function applyTime(store: Store, command: TimeCommand): void {
   if (!before.isSet) return convertLeases(store, store.clock);
   const shiftMs = shiftBetween(before, store.clock);
   if (shiftMs === 0 || store.level < momentsLevel) return;
-  store.leases.ttls.shiftMoments(shiftMs);
+  store.leases.ttls.shiftFixedDeadlines(shiftMs);
   // The total may safely wrap around, because clients only compare it with an earlier reading.
   const shiftedMs = ((before.shiftedMs ?? 0) + Math.abs(shiftMs)) % idLimits.uint48Max;
   store.clock = { ...store.clock, shiftedMs };
@@ -391,7 +391,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
  * concurrency slot is freed even when an operator deletes the job's key directly.
  */
 const needsIndexUpdate = (store: Store, key: string): boolean =>
-  store.level >= queueLimitsLevel && affectsPlaces(key);
+  store.level >= queueLimitsLevel && affectsSlots(key);
 
 /**
  * Applies a delete as a one-step transaction, because only transactions update a queue's

@@ -49,7 +49,7 @@ import {
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { joinLeaseId, withLeaseTag } from "./operations/lease-tags.ts";
 import {
-  affectsPlaces,
+  affectsSlots,
   parsePlacePrefix,
   parseQueueKey,
   queueIndexLevel,
@@ -243,7 +243,7 @@ class TransactionView implements QueueView {
 
   #onChanged(key: string): void {
     this.hasWritten = true;
-    if (this.level >= queueLimitsLevel && affectsPlaces(key)) this.jobKeys.push(key);
+    if (this.level >= queueLimitsLevel && affectsSlots(key)) this.jobKeys.push(key);
   }
 
   put(key: string, value: Uint8Array, lease: LeaseId, expiresAt?: number): void {

@@ -81,7 +81,7 @@ export function applyFormat1Command(
         const lease = store.leases.get(id);
         return lease !== undefined && lease.deadline <= time;
       });
-      const keys = leases.reduce((sum, id) => sum + endLease(store, id), 0);
+      const keys = leases.reduce((sum, id) => sum + removeLease(store, id), 0);
       return { kind: "expired", leases, keys };
     }
     case "client-urls":
@@ -163,7 +163,7 @@ function applyWrite(store: Format1Store, position: Position, operation: Operatio
       const lease = store.leases.get(id);
       if (lease === undefined) return { kind: "lease-unknown", lease: id };
       if (operation.kind === "lease-revoke")
-        return { kind: "lease-revoked", revision, lease: id, keys: endLease(store, id) };
+        return { kind: "lease-revoked", revision, lease: id, keys: removeLease(store, id) };
       lease.deadline = addMs(time, lease.ttlMs);
       return { kind: "lease-renewed", lease: id, ttlMs: lease.ttlMs };
     }
@@ -228,7 +228,7 @@ function createLease(
 }
 
 /** Removes a lease and deletes its keys. Returns the number of keys deleted. */
-function endLease(store: Format1Store, id: LeaseId): number {
+function removeLease(store: Format1Store, id: LeaseId): number {
   const { keys } = must(store.leases.get(id), "the lease exists");
   for (const key of keys) store.keys.delete(key);
   store.leases.delete(id);

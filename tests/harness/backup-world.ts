@@ -1,7 +1,7 @@
 /** A simulated node that can be installed again, and a target in memory, for tests of `Backup`. */
 import { Backup } from "../../src/backup/backup.ts";
 import { loadBackup } from "../../src/backup/load.ts";
-import type { Moment } from "../../src/backup/moment.ts";
+import type { RestorePoint } from "../../src/backup/restore-point.ts";
 import { BackupSource } from "../../src/backup/source.ts";
 import { RefusedError } from "../../src/backup/storage.ts";
 import { BackupTarget } from "../../src/backup/target.ts";
@@ -23,7 +23,7 @@ export async function closeWorlds(): Promise<void> {
 
 export const until = (what: string, isDone: () => boolean) =>
   eventually(what, () => isDone() || null, 20_000);
-export const atRevision = (revision: Revision): Moment => ({ kind: "revision", revision });
+export const atRevision = (revision: Revision): RestorePoint => ({ kind: "revision", revision });
 
 const systemError = (code: string): Error => Object.assign(new Error(code), { code });
 export const clusterError = (code: string): Error =>
@@ -144,7 +144,7 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     };
     return { backup, ended, stop, stored, save };
   }
-  async function load(moment: Moment = { kind: "latest" }, from = target): Promise<string> {
+  async function load(moment: RestorePoint = { kind: "latest" }, from = target): Promise<string> {
     const { warning, ...loaded } = await loadBackup(from, { moment, prefix: "" });
     using copy = loaded.copy;
     const keys = [...copy.pages()].flat().map(({ key, value }) => `${key}=${decodeUtf8(value!)}`);

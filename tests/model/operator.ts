@@ -9,8 +9,8 @@ import { BatchWriter } from "../../src/backup/batch-writer.ts";
 import { Destination, type DestinationOptions } from "../../src/backup/destination.ts";
 import { type KeyChange, LiveKeys } from "../../src/backup/live-keys.ts";
 import { loadBackup } from "../../src/backup/load.ts";
-import type { Moment } from "../../src/backup/moment.ts";
 import { restoreBackup } from "../../src/backup/restore/restore.ts";
+import type { RestorePoint } from "../../src/backup/restore-point.ts";
 import type { BackupTarget } from "../../src/backup/target.ts";
 import { OperatorError } from "../../src/base/error.ts";
 import { revision } from "../../src/base/ids.ts";
@@ -136,7 +136,10 @@ export class Operator {
     if (spans.length === 0) return;
     const { from, to } = pick(random, spans);
     const at = revision(pick(random, [from, to, Math.max(from, to - random.below(50))]));
-    const moment = pick<Moment>(random, [{ kind: "latest" }, { kind: "revision", revision: at }]);
+    const moment = pick<RestorePoint>(random, [
+      { kind: "latest" },
+      { kind: "revision", revision: at },
+    ]);
     using copy = (await loadBackup(this.#target, { moment, prefix: "" })).copy;
     const found = [...copy.pages()]
       .flat()

@@ -41,8 +41,8 @@ import { savedLeaseOf } from "../export-format.ts";
 import { UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, type KeyChange, LiveKeys } from "../live-keys.ts";
 import { type Loaded, loadAccess, loadBackup } from "../load.ts";
-import type { Moment } from "../moment.ts";
 import { enforcesQuota, tryBecomeSuccessor, tryMark } from "../older-levels.ts";
+import type { RestorePoint } from "../restore-point.ts";
 import { storeWord } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
 import { type AccessPlan, type AccessSummary, planAccess, writeAccess } from "./access.ts";
@@ -57,7 +57,7 @@ export type RestoreOptions = DestinationOptions & {
   /** The backup to read, narrowed to the files of one store. */
   readonly target: BackupTarget;
   /** The point to restore to. Defaults to the latest. `text` is the value as the user typed it. */
-  readonly moment?: Moment & { readonly text?: string | undefined };
+  readonly moment?: RestorePoint & { readonly text?: string | undefined };
   /**
    * The CLI flags that selected the store and the restore point. Suggested commands in errors
    * include them.
@@ -241,8 +241,8 @@ class Restore {
    */
   #markOf({ restoreMark }: StoreIdentity, saved: StoreId): RestoreMark | null {
     const mark = restoreMark === null ? null : parseRestoreMark(restoreMark);
-    const isSamePlace = mark?.target === shortenForMark(this.#options.target.location);
-    return mark?.store === saved && (saved !== noStore || isSamePlace) ? mark : null;
+    const isSameLocation = mark?.target === shortenForMark(this.#options.target.location);
+    return mark?.store === saved && (saved !== noStore || isSameLocation) ? mark : null;
   }
 
   async #load(identity: StoreIdentity): Promise<Loaded> {
@@ -366,8 +366,8 @@ class Restore {
     const adopts = store.hasKeys ? await writer.leases.matcher(cluster) : null;
     const isSameLease = ({ lease: id, expiresAt }: KeyVersion, current: KeyVersion): boolean => {
       if (id === noLease || current.lease === noLease) return id === current.lease;
-      const isOtherMoment = (expiresAt ?? current.expiresAt) !== (current.expiresAt ?? expiresAt);
-      if (isOtherMoment && id !== current.lease) return false;
+      const hasOtherExpiry = (expiresAt ?? current.expiresAt) !== (current.expiresAt ?? expiresAt);
+      if (hasOtherExpiry && id !== current.lease) return false;
       return adopts?.({ id, ttlMs: copy.ttlOf(id) }, current.lease) === true;
     };
     let bytes = 0;

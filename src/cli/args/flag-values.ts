@@ -8,7 +8,7 @@ import { type Address, parseAddress } from "../../base/address.ts";
 import { encodeUtf8, fromHex, toBinaryString } from "../../base/bytes.ts";
 import { explainDuration, formatDuration, parseDuration } from "../../base/duration.ts";
 import { isUint48, type NodeId, type Revision } from "../../base/ids.ts";
-import { parseMoment } from "../../base/moment.ts";
+import { parseTimestamp } from "../../base/timestamp.ts";
 import { parseRequestId, type RequestId } from "../../client/request.ts";
 import { parseClusterId, parseNodeName } from "../../node/config.ts";
 import type { LeaseId } from "../../store/operations/command.ts";
@@ -126,12 +126,12 @@ export const duration: ValueType<number> = {
 export const moment: ValueType<number> = {
   valueHint: "time",
   parse(text) {
-    const parsed = parseMoment(text, { unixMs: Date.now() });
+    const parsed = parseTimestamp(text, { unixMs: Date.now() });
     return parsed.kind === "time" && isValidExpiry(parsed.timeMs) ? parsed.timeMs : null;
   },
   explain(text) {
     if (parseDuration(text) !== null) return "it is a duration, not a date and time";
-    const parsed = parseMoment(text, { unixMs: Date.now() });
+    const parsed = parseTimestamp(text, { unixMs: Date.now() });
     return parsed.kind === "invalid" ? parsed.problem : null;
   },
   expected: `a date and time ${expiryRule}, like "2030-01-31 18:00" (local), 2030-01-31T17:00Z or @1896109200`,

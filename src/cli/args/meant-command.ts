@@ -58,7 +58,7 @@ const suggestionsMax = 3;
  * Returns the full names of the commands that the user may have meant, most likely first. `typed`
  * is the unknown word, and `group` is the command group in which it was looked up.
  */
-export async function findMeantCommands(
+export async function suggestCommands(
   typed: string,
   group: NamedCommand,
   root: NamedCommand,

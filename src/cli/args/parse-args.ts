@@ -24,7 +24,7 @@ import {
   positionalNames,
 } from "../command.ts";
 import { hasValueType, parseValue, repeatSeparator } from "./flag-values.ts";
-import { findMeantCommands, findSubcommand } from "./meant-command.ts";
+import { findSubcommand, suggestCommands } from "./meant-command.ts";
 import * as syntaxErrors from "./syntax-errors.ts";
 import { conflictingFlags } from "./usage-errors.ts";
 
@@ -59,7 +59,7 @@ export async function parseCommandLine(
       if (name !== null) command = await enter(name, command.subcommands[name]!);
       else if (command.name === root.name && word === "help") commandLineFlags.set("help", "true");
       else if (errors.length === 0) {
-        const meant = await findMeantCommands(word, command, root);
+        const meant = await suggestCommands(word, command, root);
         errors.push(syntaxErrors.unknownCommand(word, command, meant));
       }
     }

@@ -102,10 +102,10 @@ function observe(message: FeedMessage): ObservedNode {
  * Errors that prove a node's process is not running. Any other error could just mean that the
  * observer cannot reach the node.
  */
-const errorsOfEndedNodes = ["stopped", "paused", "connection refused"];
+const stoppedNodeErrors = ["stopped", "paused", "connection refused"];
 
-const mayRun = ({ message: { error } }: ObservedNode): boolean =>
-  error !== null && !errorsOfEndedNodes.includes(error);
+const mayBeRunning = ({ message: { error } }: ObservedNode): boolean =>
+  error !== null && !stoppedNodeErrors.includes(error);
 
 /**
  * Describes a leader that the other nodes follow but the observer cannot reach. Returns null if
@@ -121,8 +121,8 @@ function explainUnreachedLeader(
   const { id, followers } = unreached;
   // "Connection refused" does not prove that the leader is down, because a firewall can cause it
   // too.
-  const why = mayRun(leader) ? formatErrors([leader]) : "connection refused";
-  if (!mayRun(leader) && !hasSentSinceFailure(id, nodes, earlier)) return null;
+  const why = mayBeRunning(leader) ? formatErrors([leader]) : "connection refused";
+  if (!mayBeRunning(leader) && !hasSentSinceFailure(id, nodes, earlier)) return null;
   const follow = `${formatNodes(followers)} ${verb(followers, "follows", "follow")} it`;
   return `Node ${id} does not respond (${why}), but ${follow}: perhaps only this machine cannot reach the leader.`;
 }
@@ -161,7 +161,7 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
   if (responding.length < needed) {
     const missing = nodes.filter(({ id }) => silent.includes(id));
     const errors = formatErrors(missing);
-    return `No leader${missing.some(mayRun) ? " found" : ""}: ${silentText(silent)}${errors === "" ? "" : ` (${errors})`}, and a majority is ${needed} of ${voters.length} voters.`;
+    return `No leader${missing.some(mayBeRunning) ? " found" : ""}: ${silentText(silent)}${errors === "" ? "" : ` (${errors})`}, and a majority is ${needed} of ${voters.length} voters.`;
   }
   const repairing = responding.filter(({ role }) => role === "repairing").map(({ id }) => id);
   if (responding.length - repairing.length < needed)

@@ -26,7 +26,7 @@ export function clusterLimits(statuses: readonly NodeStatus[]): readonly Cluster
   const fullest = new Map<string, ClusterLimit>();
   for (const status of [...(reporter === null ? [] : [reporter]), ...members]) {
     for (const use of status.limits) {
-      if (status !== reporter && limitKind(use.limit).isOfNode !== true) continue;
+      if (status !== reporter && limitKind(use.limit).isPerNode !== true) continue;
       const known = fullest.get(use.limit);
       if (known === undefined || shareOf(use) > shareOf(known))
         fullest.set(use.limit, { ...use, node: status.id });

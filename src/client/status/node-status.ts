@@ -17,7 +17,7 @@ import {
   type Sexp,
   SexpError,
 } from "../../base/sexpr.ts";
-import type { Room } from "../../machine/quota.ts";
+import type { StateCapacity } from "../../machine/quota.ts";
 import { type LimitUse, limitUseOfSexp } from "../../machine/shared-limits.ts";
 import type { Slowdown } from "../../machine/slowdown.ts";
 import { type LostCommits, lostCommitsOfSexp } from "../../protocol/lost-commits.ts";
@@ -125,9 +125,9 @@ export type NodeSpace = {
   /** The size of the store as counted toward the quota. */
   readonly usedBytes: number;
   /** The cluster's quota, or null if it has none yet. */
-  readonly quota: Room | null;
+  readonly quota: StateCapacity | null;
   /** The largest store that this node's memory and disk can hold. */
-  readonly capacity: Room;
+  readonly capacity: StateCapacity;
 };
 
 /**
@@ -232,7 +232,7 @@ function backupOf(backup: Sexp): NodeStatus["backup"] {
 }
 
 function spaceOf(space: Sexp): NodeSpace | null {
-  const roomOf = (name: string): Room | null => {
+  const roomOf = (name: string): StateCapacity | null => {
     const memoryBytes = getIntegerField(getListField(space, name), "memory");
     const diskBytes = getIntegerField(getListField(space, name), "disk");
     return memoryBytes === null || diskBytes === null ? null : { memoryBytes, diskBytes };

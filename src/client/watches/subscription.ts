@@ -188,7 +188,7 @@ export class Subscription implements Progress {
    * Called when a consumer has read its events. If the window last advertised to the node was
    * small, schedules a request to reopen it.
    */
-  onRoom(now: Millis): void {
+  onEventsConsumed(now: Millis): void {
     if (this.#advertisedWindow < watchWindowBytes / 2) this.#nextRequestAt = now;
   }
 

@@ -105,7 +105,7 @@ export class Watches {
   drainEvents(watch: Watch, now: Millis): readonly KeyVersion[] {
     const events = watch.takeEvents();
     if (events.length > 0)
-      for (const subscription of this.#subscriptionsOf(watch)) subscription.onRoom(now);
+      for (const subscription of this.#subscriptionsOf(watch)) subscription.onEventsConsumed(now);
     return events;
   }
 

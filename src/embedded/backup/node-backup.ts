@@ -7,7 +7,7 @@
  * own copies of the error classes.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { Backup, isClusterAway } from "../../backup/backup.ts";
+import { Backup, isClusterUnavailable } from "../../backup/backup.ts";
 import { Destination, type DestinationOptions } from "../../backup/destination.ts";
 import { BackupTarget } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
@@ -258,7 +258,7 @@ export class NodeBackup {
       const access = { ...this.#node.access(writing.signal), timeoutMs: timing.lastReadMs };
       await this.#create(access, target).catchUp();
     } catch (error) {
-      if (!(error instanceof OperatorError) || !isClusterAway(error)) throw error;
+      if (!(error instanceof OperatorError) || !isClusterUnavailable(error)) throw error;
       // The other instances have stopped, so there is no leader. Fall back to a stale read, which
       // still returns only committed writes. An `OlderStoreError` is ignored, because it means that
       // the backup is ahead of this node and already contains all of the node's writes.

@@ -7,7 +7,7 @@
  * while the other instances wait.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { isClusterAway } from "../../backup/backup.ts";
+import { isClusterUnavailable } from "../../backup/backup.ts";
 import { formatTime } from "../../backup/backup-file.ts";
 import type { Catalog } from "../../backup/catalog.ts";
 import { Destination } from "../../backup/destination.ts";
@@ -26,7 +26,7 @@ import { isLockEntry } from "../../store/operations/limits.ts";
 import type { LogEntry } from "../options.ts";
 import type { CheckedStores } from "./checked-stores.ts";
 import type { OwnNode } from "./own-node.ts";
-import { findLack, findLatestStore, findReplacement } from "./store-check.ts";
+import { explainMissingData, findLatestStore, findReplacement } from "./store-check.ts";
 
 const timing = {
   pollMs: 100,
@@ -44,7 +44,7 @@ const timing = {
    * restore. This is needed because the leader may be a standalone node, and standalone nodes never
    * start a restore.
    */
-  takeOverMs: 15_000,
+  takeoverMs: 15_000,
   /**
    * How long to wait for leftover locks to expire, such as those of a build step that was killed.
    * This is twice the default lock TTL.
@@ -111,7 +111,7 @@ export async function restoreIfEmpty(context: Context): Promise<void> {
         break;
       case "empty":
       case "marked":
-        if (!node.isInCharge(status) && now <= progress.at + timing.takeOverMs) break;
+        if (!node.isInCharge(status) && now <= progress.at + timing.takeoverMs) break;
         if (await restore(context, state)) return;
         examiner.forgetTarget();
         break;
@@ -154,7 +154,7 @@ class Examiner {
       if (!(error instanceof OperatorError)) throw error;
       const unknown = { kind: "unknown", reason: error.details.reason } as const;
       if ([...raceCodes, "restore-incomplete"].includes(error.details.code)) return unknown;
-      if (!isClusterAway(error)) throw error;
+      if (!isClusterUnavailable(error)) throw error;
       const isReady = this.#context.hasPeers && (await this.#isReadyWithoutLeader(status));
       return isReady ? { kind: "ready" } : unknown;
     }
@@ -171,7 +171,7 @@ class Examiner {
     if (saved.length === 0) return this.#withoutBackup(identity, isUsed);
     const cluster = this.#context.cluster;
     const lack = isUsed
-      ? await findLack({ source, target, identity, cluster }, saved)
+      ? await explainMissingData({ source, target, identity, cluster }, saved)
       : "the folder has a new store";
     if (lack === null) return { kind: "ready" };
     const page = await this.#store.expect({ ...listAllKeys, limit: strayKeys.readMax }, "listed");
@@ -301,7 +301,7 @@ async function restore(
   } catch (error) {
     signal.throwIfAborted();
     if (!(error instanceof OperatorError)) throw error;
-    if (isClusterAway(error) || raceCodes.includes(error.details.code)) return false;
+    if (isClusterUnavailable(error) || raceCodes.includes(error.details.code)) return false;
     throw error;
   }
 }

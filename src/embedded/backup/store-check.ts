@@ -16,7 +16,7 @@ import { type Candidate, findOwnFiles, OtherStoreError } from "../../backup/writ
  * Returns the reason why the store lacks the backup's data, or null if nothing is missing. `saved`
  * lists the backed-up stores that have keys.
  */
-export async function findLack(
+export async function explainMissingData(
   candidate: Candidate,
   saved: readonly Catalog[],
 ): Promise<string | null> {

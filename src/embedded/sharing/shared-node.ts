@@ -11,7 +11,7 @@ import { addMs } from "../../base/ids.ts";
 import { BoatError } from "../../index.ts";
 import { folderLostError } from "../../node/folder-lost.ts";
 import { deferred } from "../../platform/deferred.ts";
-import { lockTakeOver } from "../../platform/locks/take-over-lock.ts";
+import { lockTakeover } from "../../platform/locks/takeover-lock.ts";
 import { systemClock } from "../../platform/system.ts";
 import type { DirectClients } from "../direct-route.ts";
 import { toBoatError } from "../errors.ts";
@@ -38,11 +38,11 @@ const timing = {
   retryMsMin: 10,
   retryMsMax: 1000,
   /**
-   * The polling interval while another guest is taking over. `takeOverMsMax` limits the wait, in
+   * The polling interval while another guest is taking over. `takeoverMsMax` limits the wait, in
    * case that guest is suspended.
    */
-  takeOverPollMs: 15,
-  takeOverMsMax: 3000,
+  takeoverPollMs: 15,
+  takeoverMsMax: 3000,
   /** A warning is logged if the wait for the serving process takes longer than this. */
   warningMs: 5000,
 } as const;
@@ -197,12 +197,12 @@ export class SharedNode implements RunningNode {
   }
 
   async #visitOrTakeOver({ node }: Held): Promise<Role | null> {
-    const patientUntil = addMs(systemClock.now(), timing.takeOverMsMax);
-    for (; ; await pause(timing.takeOverPollMs)) {
+    const patientUntil = addMs(systemClock.now(), timing.takeoverMsMax);
+    for (; ; await pause(timing.takeoverPollMs)) {
       const guest = await this.#visit(false);
       if (guest !== null) return guest;
       throwIfAborted(this.#stopping.signal);
-      const lock = await lockTakeOver(this.#settings.data, node);
+      const lock = await lockTakeover(this.#settings.data, node);
       if (lock === null && systemClock.now() < patientUntil) continue;
       try {
         // Check again, because another guest may have completed its takeover since the first
@@ -282,7 +282,7 @@ export class SharedNode implements RunningNode {
       if (inherits)
         this.#settings = { ...this.#settings, ...role.settings, id: this.#own?.node ?? 1 };
       const expected = inherits ? role.access : (this.#access ?? this.#own?.access ?? role.access);
-      if (describeWay(expected) !== describeWay(role.access))
+      if (describeAccess(expected) !== describeAccess(role.access))
         throw otherOptionsError(data, { own: expected, serving: role.access });
       role.frames.onDatagrams = this.#network.receive;
       this.#network.link(role.frames.sendDatagrams);
@@ -303,14 +303,14 @@ type Way = Pick<Access, "nodes" | "hasPort" | "secretFile">;
  * Describes the settings that a client depends on, for comparison and for error messages. The
  * secret's path is left out, because it can differ between two releases of an application.
  */
-const describeWay = ({ nodes: [own], hasPort, secretFile }: Way): string =>
+const describeAccess = ({ nodes: [own], hasPort, secretFile }: Way): string =>
   `${hasPort && own !== undefined ? `the address ${formatAddress(own.address)}` : "no port"} and ${secretFile === null ? "no" : "a"} secret`;
 
 const otherOptionsError = (folder: string, ways: Record<"own" | "serving", Way>): OperatorError =>
   new OperatorError({
     code: "folder-locked",
     message: `${folder} is already open with different options`,
-    reason: `its node has ${describeWay(ways.serving)}, but this caller expects ${describeWay(ways.own)}`,
+    reason: `its node has ${describeAccess(ways.serving)}, but this caller expects ${describeAccess(ways.own)}`,
     suggestions: [
       "pass the address and the secret in every application that opens the folder",
       "to change the address or the secret, first stop all processes that use the folder",

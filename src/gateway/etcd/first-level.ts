@@ -40,7 +40,7 @@ const requestUnbounded = (store: EtcdStore, operation: Operation): Promise<Reply
  * Deletes a range in a single request. At level 1, the size of a delete is limited, so the reply
  * can be "range-too-large".
  */
-export const deleteAtOnce = async (
+export const deleteInOneRequest = async (
   store: EtcdStore,
   operation: Extract<Operation, { kind: "delete-range" }>,
 ): Promise<Reply> =>

@@ -104,9 +104,9 @@ export class MemberView {
 
   /**
    * Returns the member list. As in etcd, only a linearizable request needs a quorum. For
-   * `askedUrl`, see `listMembers`.
+   * `requestUrl`, see `listMembers`.
    */
-  async list(askedUrl: string, isLinearizable: boolean): Promise<readonly Member[]> {
+  async list(requestUrl: string, isLinearizable: boolean): Promise<readonly Member[]> {
     if (isLinearizable) await this.#store.currentRevision();
     const { node, urls } = this.identity;
     const own = await this.own().catch((error) => (node === null ? Promise.reject(error) : null));
@@ -120,7 +120,7 @@ export class MemberView {
     const sources = isInformed ? [status, own] : await Promise.all(this.#askAll());
     const clientUrls = new Map(sources.flatMap((source) => [...(source?.clientUrls ?? [])]));
     const server = { id: this.#store.memberId, isNode: node !== null, urls };
-    return listMembers({ ...status, clientUrls }, server, askedUrl);
+    return listMembers({ ...status, clientUrls }, server, requestUrl);
   }
 
   #askAll(): Promise<NodeStatus | null>[] {
@@ -161,16 +161,16 @@ type ListingServer = {
  * Builds the member list. Each member is listed with the client URLs that it has announced. A
  * member without a gateway has no client URLs.
  *
- * `askedUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". With a
+ * `requestUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". With a
  * proxy or a forwarded port, this may be the only address that the client can reach. It is
  * therefore added to the list, unless the operator has configured the gateway's URLs explicitly.
  */
 export function listMembers(
   status: NodeStatus,
   server: ListingServer,
-  askedUrl: string,
+  requestUrl: string,
 ): readonly Member[] {
-  const asked = parseUrl(askedUrl);
+  const asked = parseUrl(requestUrl);
   const members = memberIds(status).map((ID) => {
     const address = status.addresses.find(({ id }) => id === ID)?.address;
     const isRemote = address !== undefined && !isLoopback(address.host);

@@ -20,7 +20,7 @@ export const queueMetricLimits = {
   /** The maximum number of schedules reported per queue. */
   schedulesMax: 100,
   /** The maximum number of queues that are read concurrently. */
-  partQueuesMax: 20,
+  concurrentQueuesMax: 20,
   /** How long the queue statistics are cached before a scrape reads them again. */
   freshMs: 2000,
   /**
@@ -205,7 +205,7 @@ export class QueueMetrics {
   }
 
   async #read(): Promise<Reading> {
-    const { queuesMax: limit, partQueuesMax } = queueMetricLimits;
+    const { queuesMax: limit, concurrentQueuesMax } = queueMetricLimits;
     const { names, next } = await pageOfQueues(this.#boat, { prefix: "", from: "", limit }, {});
     const calls = { root: this.#boat, unixMs: Date.now };
     const summarize = async (name: string): Promise<Queue> => {
@@ -222,8 +222,10 @@ export class QueueMetrics {
       return { name, schedules, totals, ...summary };
     };
     const queues: Queue[] = [];
-    for (let at = 0; at < names.length; at += partQueuesMax) {
-      const part = await Promise.allSettled(names.slice(at, at + partQueuesMax).map(summarize));
+    for (let at = 0; at < names.length; at += concurrentQueuesMax) {
+      const part = await Promise.allSettled(
+        names.slice(at, at + concurrentQueuesMax).map(summarize),
+      );
       const read = part.flatMap((one) => (one.status === "fulfilled" ? one.value : []));
       if (read.length === 0) break;
       queues.push(...read);

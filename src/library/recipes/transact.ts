@@ -183,7 +183,7 @@ class Runs<T> {
   async untilCommitted(): Promise<T> {
     try {
       for (;;) {
-        this.#checkGoesOn();
+        this.#throwIfEnded();
         const tx: Tx = new Tx(this.#host, {
           options: this.#patience.options,
           beforeReads: () => this.#beforeReads(tx),
@@ -210,7 +210,7 @@ class Runs<T> {
 
   readonly #patience: Patience = {
     options: () => {
-      this.#checkGoesOn();
+      this.#throwIfEnded();
       return this.#limits();
     },
     onWait: (name) => {
@@ -228,7 +228,7 @@ class Runs<T> {
     };
   }
 
-  #checkGoesOn(): void {
+  #throwIfEnded(): void {
     const { closed, clock } = this.#host;
     const { signal } = this.#options;
     if (closed.aborted) throw closedError(closed);
@@ -249,7 +249,7 @@ class Runs<T> {
     });
     if (signal === undefined && timeoutMs === undefined) return await running;
     const ms = this.#deadline + graceMs - this.#host.clock.now();
-    if (!(await sleep(this.#host, ms, { signal, until: running }))) this.#checkGoesOn();
+    if (!(await sleep(this.#host, ms, { signal, until: running }))) this.#throwIfEnded();
     return await running;
   }
 

@@ -23,7 +23,7 @@ const partNames: Readonly<Record<ElectionPart["name"], string>> = {
  * Hook that freezes `value` while the pointer hovers over an element, so that rows do not move
  * under the pointer.
  */
-function useStill<Value>(value: Value) {
+function useFrozenOnHover<Value>(value: Value) {
   const shown = useRef(value);
   const isHeld = useRef(false);
   if (!isHeld.current) shown.current = value;
@@ -35,7 +35,7 @@ function useStill<Value>(value: Value) {
 
 export function ClusterEvents() {
   const events = clusterEventsUntil(currentSource(), allLeaderships.value, view.value.at);
-  const { shown, ...handlers } = useStill(events);
+  const { shown, ...handlers } = useFrozenOnHover(events);
   return (
     <section class="panel cluster-events" aria-labelledby="cluster-events-title">
       <header>

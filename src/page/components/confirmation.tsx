@@ -16,7 +16,7 @@ export type Question = {
 
 const open = signal<(Question & { readonly answer: (isConfirmed: boolean) => void }) | null>(null);
 
-export const askFirst = (question: Question): Promise<boolean> =>
+export const askForConfirmation = (question: Question): Promise<boolean> =>
   new Promise((answer) => {
     open.value?.answer(false);
     open.value = { ...question, answer };

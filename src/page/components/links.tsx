@@ -4,7 +4,7 @@
  */
 import { linkState } from "../model/link-state.ts";
 import { currentSource, perform, view } from "../state.ts";
-import { performAsking } from "./risky-controls.ts";
+import { performWithConfirmation } from "./risky-controls.ts";
 
 export function Links() {
   const { nodes } = view.value;
@@ -62,7 +62,7 @@ function Link({ from, to }: { readonly from: number; readonly to: number }) {
       disabled={!currentSource().permissions.processes}
       aria-label={`From node ${from} to node ${to}: ${about}`}
       title={`${from} → ${to}: ${about}`}
-      onClick={() => performAsking({ kind: isCut ? "join" : "cut", from, to })}
+      onClick={() => performWithConfirmation({ kind: isCut ? "join" : "cut", from, to })}
     >
       {text}
     </button>

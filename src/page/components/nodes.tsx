@@ -17,7 +17,7 @@ import {
 } from "../model/log-window.ts";
 import { messagesAt } from "../model/recording.ts";
 import { currentSource, selectedIndex, view } from "../state.ts";
-import { killLeader, performAsking } from "./risky-controls.ts";
+import { killLeader, performWithConfirmation } from "./risky-controls.ts";
 import { WithCommands } from "./stored-text.tsx";
 
 const stageNames: Readonly<Record<Stage, string>> = {
@@ -290,7 +290,7 @@ function NodeControls({ node }: { readonly node: NodeView }) {
         type="button"
         disabled={error !== null || role === "leader" || view.value.leader === null}
         aria-label={`Elect node ${id}`}
-        onClick={() => performAsking({ kind: "transfer", node: id })}
+        onClick={() => performWithConfirmation({ kind: "transfer", node: id })}
       >
         Elect
       </button>
@@ -319,7 +319,7 @@ function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
         title={
           hasStopped ? undefined : "Stop gracefully; a leader transfers leadership first (SIGTERM)"
         }
-        onClick={() => performAsking({ kind: hasStopped ? "restart" : "stop", node: id })}
+        onClick={() => performWithConfirmation({ kind: hasStopped ? "restart" : "stop", node: id })}
       >
         {hasStopped ? "Start" : "Stop"}
       </button>
@@ -328,7 +328,7 @@ function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
         disabled={hasStopped}
         aria-label={`Kill ${name}`}
         title="Simulate a crash (SIGKILL)"
-        onClick={() => performAsking({ kind: "kill", node: id })}
+        onClick={() => performWithConfirmation({ kind: "kill", node: id })}
       >
         Kill
       </button>
@@ -336,7 +336,7 @@ function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
         type="button"
         disabled={hasStopped}
         aria-label={`${isPaused ? "Resume" : "Pause"} ${name}`}
-        onClick={() => performAsking({ kind: isPaused ? "resume" : "pause", node: id })}
+        onClick={() => performWithConfirmation({ kind: isPaused ? "resume" : "pause", node: id })}
       >
         {isPaused ? "Resume" : "Pause"}
       </button>
@@ -344,7 +344,9 @@ function FailureControls({ node: { id, error } }: { readonly node: NodeView }) {
         type="button"
         aria-label={`${isIsolated ? "Rejoin" : "Isolate"} ${name}`}
         onClick={() =>
-          performAsking(isIsolated ? { kind: "heal" } : { kind: "partition", groups: [[id]] })
+          performWithConfirmation(
+            isIsolated ? { kind: "heal" } : { kind: "partition", groups: [[id]] },
+          )
         }
       >
         {isIsolated ? "Rejoin" : "Isolate"}

@@ -9,13 +9,13 @@ import { hasQuorum, linkState } from "../model/link-state.ts";
 import { messagesAt } from "../model/recording.ts";
 import { type ClusterSource, type Control, cutsAfter, linkName } from "../model/source.ts";
 import { perform, source } from "../state.ts";
-import { askFirst, type Question } from "./confirmation.tsx";
+import { askForConfirmation, type Question } from "./confirmation.tsx";
 
 /**
  * Returns the confirmation to show before running `control`, or null if it needs no confirmation.
  * Always uses the cluster's current state, even while the UI shows an earlier time.
  */
-function questionBefore(control: Control, cluster: ClusterSource): Question | null {
+function confirmationFor(control: Control, cluster: ClusterSource): Question | null {
   const now = cluster.now();
   const { nodes, leader } = clusterAt(cluster.recording, now);
   const ids = nodes.map(({ id }) => id);
@@ -47,14 +47,14 @@ function questionBefore(control: Control, cluster: ClusterSource): Question | nu
   };
 }
 
-export async function performAsking(control: Control): Promise<void> {
+export async function performWithConfirmation(control: Control): Promise<void> {
   const cluster = source.value!;
-  const question = cluster.simulate === undefined ? questionBefore(control, cluster) : null;
-  if (question === null || (await askFirst(question))) await perform(control);
+  const question = cluster.simulate === undefined ? confirmationFor(control, cluster) : null;
+  if (question === null || (await askForConfirmation(question))) await perform(control);
 }
 
 export function killLeader(): void {
   const { recording, now } = source.value!;
   const { leader } = clusterAt(recording, now());
-  if (leader !== null) performAsking({ kind: "kill", node: leader.id });
+  if (leader !== null) performWithConfirmation({ kind: "kill", node: leader.id });
 }

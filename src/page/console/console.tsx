@@ -26,13 +26,13 @@ const titles: Readonly<Record<Route["view"], string>> = {
 };
 
 /** Last route visited in each view, so that a view reopens where the user left it. */
-const lastPlaces = new Map<Route["view"], Route>();
+const lastRoutes = new Map<Route["view"], Route>();
 
 export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
   const { view } = route.value;
-  lastPlaces.set(view, route.value);
+  lastRoutes.set(view, route.value);
   const placeOf = (other: Route["view"]): Route =>
-    (other === view ? undefined : lastPlaces.get(other)) ?? routeTo({ view: other });
+    (other === view ? undefined : lastRoutes.get(other)) ?? routeTo({ view: other });
   useShortcuts(
     Object.fromEntries(views.map((other, at) => [at + 1, () => navigate(placeOf(other))])),
   );

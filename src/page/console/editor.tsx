@@ -5,7 +5,7 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
 import { type StoredValue, storeLimits } from "../../store/operations/command.ts";
-import { askFirst } from "../components/confirmation.tsx";
+import { askForConfirmation } from "../components/confirmation.tsx";
 import { formatNumber } from "../format.ts";
 import { partLimits } from "../model/text-parts.ts";
 import {
@@ -105,7 +105,7 @@ export function Editor(props: {
       text: "They have not been saved.",
       action: "Discard",
     };
-    if (!checkNow().isChanged || (await askFirst(question))) close(false);
+    if (!checkNow().isChanged || (await askForConfirmation(question))) close(false);
   };
   const save = async (over: StoredValue | null): Promise<void> => {
     const now = checkNow();
@@ -116,7 +116,7 @@ export function Editor(props: {
       text: `The old value was JSON, but the new one is not: ${syntaxError}.`,
       action: "Save it",
     };
-    if (syntaxError !== null && !(await askFirst(question))) return;
+    if (syntaxError !== null && !(await askForConfirmation(question))) return;
     await run(async () => {
       const revision = await replaceValue(name, value, over);
       if (revision === null && isNew)

@@ -11,12 +11,12 @@ import {
   type StoredValue,
 } from "../../store/operations/command.ts";
 import { namePrefixes } from "../../store/operations/rights.ts";
-import { askFirst } from "../components/confirmation.tsx";
+import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import {
   formatCount,
+  formatDateTime,
   formatKey,
-  formatMoment,
   formatNumber,
   formatSpan,
   toKey,
@@ -37,7 +37,13 @@ import {
 import { drafts, Editor } from "./editor.tsx";
 import { describeExpiryChange, expiryToRestore, hasSameExpiry, TtlForm } from "./key-expiry.tsx";
 import { navigate, route, routeTo, routeToKey } from "./route.ts";
-import { canWrite, changedMeanwhile, deleteVersion, liveCluster, replaceValue } from "./store.ts";
+import {
+  canWrite,
+  concurrentChangeError,
+  deleteVersion,
+  liveCluster,
+  replaceValue,
+} from "./store.ts";
 import { Difference, kindOf, Value } from "./value.tsx";
 
 type KeyState = { readonly current: StoredValue | null; readonly remainingMs: number | null };
@@ -79,9 +85,9 @@ export function KeyDetail({ name }: { readonly name: string }) {
     );
     const text =
       "You can restore its value from the history until the cluster compacts that revision.";
-    if (!(await askFirst({ title, text, action: "Delete the key" }))) return;
+    if (!(await askForConfirmation({ title, text, action: "Delete the key" }))) return;
     await run(async () => {
-      if (!(await deleteVersion(name, revision))) throw changedMeanwhile();
+      if (!(await deleteVersion(name, revision))) throw concurrentChangeError();
       return "The key was deleted.";
     });
   };
@@ -178,9 +184,9 @@ function describeKey({ current, remainingMs }: KeyState, kind: string): string {
   const { value, revision, version, lease, expiresAt, changedAt } = current!;
   const facts = [`${formatBytes(value.length)} of ${kind === "binary" ? "binary data" : kind}`];
   facts.push(`revision ${formatNumber(revision)}`, formatCount(version, "write"));
-  if (changedAt !== undefined) facts.push(`written at ${formatMoment(changedAt)}`);
+  if (changedAt !== undefined) facts.push(`written at ${formatDateTime(changedAt)}`);
   if (expiresAt !== undefined)
-    facts.push(`expires in ${formatSpan(remainingMs ?? 0)}, at ${formatMoment(expiresAt)}`);
+    facts.push(`expires in ${formatSpan(remainingMs ?? 0)}, at ${formatDateTime(expiresAt)}`);
   else if (lease !== noLease)
     facts.push(`expires in ${formatSpan(remainingMs ?? 0)} unless lease ${lease} is renewed`);
   return facts.join(" · ");
@@ -308,7 +314,7 @@ function History(props: {
       const expiry = keepsLease ? undefined : await expiryToRestore(version);
       if (expiry === "cancelled") return null;
       if ((await replaceValue(name, version.value!, current, expiry)) === null)
-        throw changedMeanwhile();
+        throw concurrentChangeError();
       return `Restored the value from revision ${formatNumber(version.revision)}.`;
     });
   const canRestoreTo = (version: KeyVersion | undefined): version is KeyVersion =>
@@ -345,7 +351,7 @@ function History(props: {
                   <Author version={version} />
                   {version.changedAt === undefined
                     ? null
-                    : ` at ${formatMoment(version.changedAt)}`}
+                    : ` at ${formatDateTime(version.changedAt)}`}
                   {version.value === null ? null : (
                     <span class="note">{describeExpiryChange(version, earlier)}</span>
                   )}

@@ -11,12 +11,12 @@ import {
   type StoredValue,
 } from "../../store/operations/command.ts";
 import { isValidTtl } from "../../store/operations/validation.ts";
-import { askFirst } from "../components/confirmation.tsx";
-import { formatMoment, formatSpan } from "../format.ts";
+import { askForConfirmation } from "../components/confirmation.tsx";
+import { formatDateTime, formatSpan } from "../format.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
 import { expectReply } from "../model/reader.ts";
 import { useAction } from "./controls.tsx";
-import { changedMeanwhile, replaceValue, send } from "./store.ts";
+import { concurrentChangeError, replaceValue, send } from "./store.ts";
 
 export function TtlForm(props: {
   readonly name: string;
@@ -37,10 +37,10 @@ export function TtlForm(props: {
       action: "Change the expiry",
     };
     const hasOwner = current.lease !== noLease && current.expiresAt === undefined;
-    if (hasOwner && !(await askFirst(question))) return;
+    if (hasOwner && !(await askForConfirmation(question))) return;
     await run(async () => {
       if ((await replaceValue(name, current.value, current, expiry)) === null)
-        throw changedMeanwhile();
+        throw concurrentChangeError();
       onClose();
       return expiry === null
         ? "The key will be kept until it is deleted."
@@ -113,7 +113,7 @@ export async function expiryToRestore(
       text: `This value's TTL expired ${formatSpan(agoMs)} ago. The restored key will be kept until it is deleted.`,
     };
   }
-  return (await askFirst({ ...question, action: "Restore it" })) ? null : "cancelled";
+  return (await askForConfirmation({ ...question, action: "Restore it" })) ? null : "cancelled";
 }
 
 export const hasSameExpiry = (a: KeyMetadata, b: KeyMetadata): boolean =>
@@ -131,5 +131,5 @@ export function describeExpiryChange(
     return "";
   if (version.lease === noLease) return "; no longer expires";
   if (version.expiresAt === undefined) return `; with lease ${version.lease}`;
-  return `; expires at ${formatMoment(version.expiresAt)}`;
+  return `; expires at ${formatDateTime(version.expiresAt)}`;
 }

@@ -46,12 +46,12 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
       {limits.length === 0 ? <p class="note">No node has reported them.</p> : null}
       {limits.map((use) => {
         const { limit, used, max, node, top } = use;
-        const { label, isOfNode, advice } = limitKind(limit);
+        const { label, isPerNode, advice } = limitKind(limit);
         return (
           <div key={limit} class="limit">
             <span>
               {label}
-              {isOfNode ? <span class="note"> of node {node}</span> : null}
+              {isPerNode ? <span class="note"> of node {node}</span> : null}
             </span>
             <span>
               {formatAmount(limit, used)} <span class="note">of {formatAmount(limit, max)}</span>

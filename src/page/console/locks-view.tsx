@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
 import { hasCode } from "../../library/errors.ts";
 import { type LeaseId, type ListedLease, noLease } from "../../store/operations/command.ts";
-import { askFirst } from "../components/confirmation.tsx";
+import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
 import { useLoaded } from "../loading.ts";
@@ -132,7 +132,8 @@ function Lock({ kind, lock }: { readonly kind: Kind; readonly lock: ListedLock }
     );
     const text =
       "This revokes the holder's lease and deletes its keys, and the next waiter takes over immediately. The holder may keep working until it notices; only its fencing token protects against that.";
-    if (await askFirst({ title, text, action: "Revoke its lease" })) await run(() => revoke(lease));
+    if (await askForConfirmation({ title, text, action: "Revoke its lease" }))
+      await run(() => revoke(lease));
   };
   return (
     <div class="lock">
@@ -260,7 +261,13 @@ function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: nu
   );
   const end = async (): Promise<void> => {
     const text = `This deletes its ${formatCount(keys, "key")} and releases the locks that depend on it.`;
-    if (await askFirst({ title: `Revoke lease ${lease}?`, text, action: "Revoke the lease" }))
+    if (
+      await askForConfirmation({
+        title: `Revoke lease ${lease}?`,
+        text,
+        action: "Revoke the lease",
+      })
+    )
       await run(() => revoke(lease));
   };
   return (

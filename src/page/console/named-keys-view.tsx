@@ -14,7 +14,7 @@ import {
 import { formatKeyId } from "../../protocol/encryption.ts";
 import type { ListedPrincipal, NamedKey } from "../../store/operations/access-commands.ts";
 import { type Grant, prefixOfInterval } from "../../store/operations/rights.ts";
-import { askFirst } from "../components/confirmation.tsx";
+import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatKey, formatSpan, toKey, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
@@ -140,7 +140,13 @@ function NamedKeyRow({
   const revoke = async (): Promise<void> => {
     const text =
       "Applications that use this key or one of its child keys will lose access within a second. This cannot be undone. The data they have written is kept.";
-    if (!(await askFirst({ title: `Revoke the key “${name}”?`, text, action: "Revoke the key" })))
+    if (
+      !(await askForConfirmation({
+        title: `Revoke the key “${name}”?`,
+        text,
+        action: "Revoke the key",
+      }))
+    )
       return;
     await run(
       async () =>

@@ -72,5 +72,5 @@ export async function deleteVersion(key: string, revision: Revision): Promise<bo
   return expectReply(reply, "transacted").branch === "then";
 }
 
-export const changedMeanwhile = (): Error =>
+export const concurrentChangeError = (): Error =>
   new Error("the key has just changed, and the new value is now shown");

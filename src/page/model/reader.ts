@@ -2,7 +2,7 @@
  * Helpers that the views use to read from the store and check that each reply has the expected
  * kind.
  */
-import { countAtOnce } from "../../connection/older-levels.ts";
+import { countInOneRequest } from "../../connection/older-levels.ts";
 import { replyError } from "../../library/errors.ts";
 import {
   type KeyRange,
@@ -39,4 +39,4 @@ export const listPage = async (
  * level 1, which does not support this.
  */
 export const countKeys = (read: Read, range: Partial<KeyRange>): Promise<number | null> =>
-  countAtOnce(async (operation) => expectReply(await read(operation), "counted"), range);
+  countInOneRequest(async (operation) => expectReply(await read(operation), "counted"), range);

@@ -190,14 +190,14 @@ export class Streams<Channel> {
     // Always accept packets that continue a partially received message, because completing it frees
     // its memory. Other packets can be dropped, since they will be retransmitted.
     const isContinued = receiver.heldBytes > 0 && receiver.isInOrder(header);
-    const isOfClient = stream.group === "client";
-    if (!isContinued && isOfClient && !this.#makeRoom(now, "held", stream)) return;
+    const isClientStream = stream.group === "client";
+    if (!isContinued && isClientStream && !this.#makeRoom(now, "held", stream)) return;
     const isValid = receiver.onPacket(now, header, packet, onMessage);
     // A packet that completes one message can also start a larger message, which increases memory
     // use. Enforce a hard limit on that growth.
     const growth = receiver.heldBytes - stream.counted.heldBytes;
     const isExcessive =
-      isOfClient && growth > 0 && this.#clientBytes.held + growth > 2 * this.#clientBytesMax;
+      isClientStream && growth > 0 && this.#clientBytes.held + growth > 2 * this.#clientBytesMax;
     if (isValid && !isExcessive) this.#onChanged(stream);
     else this.#host.onFailed(stream.channel);
   }
@@ -222,7 +222,7 @@ export class Streams<Channel> {
    * Makes all delayed acknowledgements due immediately. Call it before the process exits, or the
    * senders will hold on to their last messages and keep probing.
    */
-  hurryAcks(now: Millis): void {
+  expediteAcks(now: Millis): void {
     for (const stream of this.#waiting) {
       stream.receiver.hurry(now);
       this.#onChanged(stream);

@@ -155,7 +155,7 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
  * Returns true if the writes fit in the quotas even without counting any space that they free. This
  * quick check does not need to look up any keys.
  */
-function fitsInAnyCase(store: SizedKeys, writes: KeyWrites): boolean {
+function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   let bytes = 0;
   for (const [key, write] of writes) {
     // Two leases per key is an upper bound. `refuseWrites` counts at most one TTL or lease for the
@@ -171,7 +171,7 @@ function fitsInAnyCase(store: SizedKeys, writes: KeyWrites): boolean {
  * do not fit. Each key must occur only once in `writes`.
  */
 export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | null {
-  if (fitsInAnyCase(store, writes)) return null;
+  if (fitsWithoutFreeing(store, writes)) return null;
   let keyGrowthBytes = 0;
   const addedKeys = new Map<LeaseId, number>();
   let addedTtls = 0;

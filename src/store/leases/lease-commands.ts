@@ -13,7 +13,7 @@ import {
 } from "../operations/command.ts";
 import { isLockKey, reserveLevel } from "../operations/limits.ts";
 import type { StoreClock } from "../time/clock.ts";
-import { momentOf, realTime } from "../time/clock.ts";
+import { realTime, wallClockTimeOf } from "../time/clock.ts";
 import { renewTtl, ttlFor } from "./key-ttls.ts";
 import {
   createLease,
@@ -122,7 +122,7 @@ export function leaseForPut(
   const ttl = expiry.kind === "lease" ? null : ttlFor(key, expiry, context);
   if (ttl !== null) {
     const id = unusedLeaseId(leases, index);
-    const full = refuseWith(id, momentOf(context.clock, ttl.deadline));
+    const full = refuseWith(id, wallClockTimeOf(context.clock, ttl.deadline));
     if (full === null) leases.ttls.hold(id, ttl);
     return full ?? id;
   }

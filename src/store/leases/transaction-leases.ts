@@ -3,7 +3,7 @@
  * immediately, but is created only when the transaction commits.
  */
 import { type KeyExpiry, type LeaseId, noLease, type OwnExpiry } from "../operations/command.ts";
-import { momentOf, realTime, type StoreClock } from "../time/clock.ts";
+import { realTime, type StoreClock, wallClockTimeOf } from "../time/clock.ts";
 import { ttlFor } from "./key-ttls.ts";
 import type { EntryContext } from "./lease-commands.ts";
 import { attachKey, createLease, hasLease, type Leases, unusedLeaseId } from "./leases.ts";
@@ -43,7 +43,7 @@ export class TransactionLeases {
    */
   expiryOf(id: LeaseId): number | undefined {
     const ttl = this.#ttlOf(id);
-    return ttl && momentOf(this.clock, ttl.deadline);
+    return ttl && wallClockTimeOf(this.clock, ttl.deadline);
   }
 
   /**

@@ -35,16 +35,16 @@ export type HashedKeys = {
 };
 
 /** The bit that `packLength` uses for `isMoment`. It is larger than any `ttlMs`. */
-const momentFlag = 2 ** 47;
+const timestampFlag = 2 ** 47;
 
 /** Packs `ttlMs` and `isMoment` into 48 bits, for table rows and snapshots. */
 export const packLength = ({ ttlMs, isMoment }: Ttl): number =>
-  isMoment === true ? ttlMs + momentFlag : ttlMs;
+  isMoment === true ? ttlMs + timestampFlag : ttlMs;
 
 export const unpackTtl = (deadline: number, length: number): Ttl =>
-  length < momentFlag
+  length < timestampFlag
     ? { deadline, ttlMs: length }
-    : { deadline, ttlMs: length - momentFlag, isMoment: true };
+    : { deadline, ttlMs: length - timestampFlag, isMoment: true };
 
 const atLease = 0;
 const atHash = 1;
@@ -194,11 +194,11 @@ export class TtlTable {
    * Shifts every deadline that is a fixed wall-clock time by `shiftMs`. This scans all rows, which
    * is acceptable because clocks are rarely set back.
    */
-  shiftMoments(shiftMs: number): void {
+  shiftFixedDeadlines(shiftMs: number): void {
     assert(!this.isHolding, "no TTL waits for its key between two commands");
     for (const block of this.#blocks) {
       for (let row = 0; row < block.count; row++) {
-        if (block.rows[row * columns + atTtl]! < momentFlag) continue;
+        if (block.rows[row * columns + atTtl]! < timestampFlag) continue;
         const old = readRow(block.rows, row);
         const deadline = Math.min(
           Math.max(old.deadline + shiftMs, realTimeMin),
@@ -352,7 +352,7 @@ export class TtlTable {
     const end = block.count * columns;
     // The last block may grow aggressively, because unused space in a single block does not matter.
     if (end === block.rows.length)
-      resize(block, isLast ? 4 * block.count + 4 : roomFor(block.count));
+      resize(block, isLast ? 4 * block.count + 4 : capacityFor(block.count));
     const rows = ownRows(block);
     rows.copyWithin(at + columns, at, end);
     rows[at + atLease] = lease;
@@ -377,7 +377,7 @@ export class TtlTable {
     if (this.#merge(this.#blockAt) || this.#merge(this.#blockAt - 1)) return;
     const isLast = this.#blockAt === blocks.length - 1;
     if (!isLast && block.rows.length > (slackMax * block.count + 2) * columns)
-      resize(block, roomFor(block.count));
+      resize(block, capacityFor(block.count));
   }
 
   /**
@@ -408,7 +408,7 @@ const blockOf = (rows: Float64Array): Block => ({
  * the maximum that `slackMax` allows, so that adding and removing a row does not resize the block
  * every time.
  */
-const roomFor = (count: number): number => Math.floor((count * (1 + slackMax)) / 2) + 1;
+const capacityFor = (count: number): number => Math.floor((count * (1 + slackMax)) / 2) + 1;
 
 function resize(block: Block, rowsMax: number): void {
   const rows = new Float64Array(Math.min(rowsMax, blockRowsMax) * columns);

@@ -260,7 +260,7 @@ const placesPattern = /^queue\/.+?\/:(?:running|waiting_grouped|waiting$)/s;
  * Returns true if a change to `key` can occupy or free a concurrency slot of a queue or group.
  * `key` may also be a prefix, which stands for all keys under it.
  */
-export const affectsPlaces = (key: string): boolean => placesPattern.test(key);
+export const affectsSlots = (key: string): boolean => placesPattern.test(key);
 
 /**
  * Returns true if the key stores the round-robin order in which a queue's groups start their jobs.
@@ -563,7 +563,7 @@ const beforeStamp: Partial<Record<QueueKeyKind, RegExp>> = {
 };
 
 /** Splits a queue key around its timestamps. Returns null if the key has no stamp. */
-export function cutAtTimes(key: string, { queue, kind }: QueueKey): KeyTimes | null {
+export function splitAtTimes(key: string, { queue, kind }: QueueKey): KeyTimes | null {
   const start = (queuesPrefix + queue + nameEnd + paths[kind]).length;
   const skipped = beforeStamp[kind]?.exec(key.slice(start))?.[0];
   if (skipped === undefined) return null;

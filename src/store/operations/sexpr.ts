@@ -182,13 +182,13 @@ const range: Syntax = {
 const tagSyntax: Syntax = { values: {}, options: { tag: ["leaseTag", leaseTag] }, defaults: {} };
 
 const expiresAt = integerField("Unix timestamp in milliseconds", expiryRange.min, expiryRange.max);
-const momentField = variantField("at", "expiresAt", expiresAt);
+const timestampField = variantField("at", "expiresAt", expiresAt);
 
 const putOptions: Syntax["options"] = {
   "if-absent": ["condition", variantFlag("absent")],
   "if-revision": ["condition", variantField("revision", "revision", revision)],
   ttl: ["expiry", variantField("ttl", "ttlMs", ttlMs)],
-  "expires-at": ["expiry", momentField],
+  "expires-at": ["expiry", timestampField],
   lease: ["expiry", variantField("lease", "lease", lease)],
 };
 

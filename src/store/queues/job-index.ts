@@ -114,7 +114,7 @@ function firstBelow(keys: Pick<OrderedKeys, "keysFrom">, prefix: string): string
   return first?.startsWith(prefix) ? first : undefined;
 }
 
-function* restsBelow(
+function* suffixesUnder(
   keys: Pick<OrderedKeys, "keysFrom">,
   prefix: string,
   from = "",
@@ -385,7 +385,7 @@ export class JobIndex {
     // schedule's next run under `ready/` must not start.
     const skipsReady = group.ready === 0 || (group.later > 0 && isGroupOfSchedule(name));
     const prefix = this.#readyPrefix(name);
-    const ready = skipsReady ? null : restsBelow(this.#table, prefix);
+    const ready = skipsReady ? null : suffixesUnder(this.#table, prefix);
     const later = group.later === 0 ? null : this.#dueLater(name);
     let nextReady = ready?.next().value;
     let nextLater = later?.next().value;
@@ -395,7 +395,7 @@ export class JobIndex {
       const rank = rest.slice(0, rankLength);
       const stamp = rest.slice(rankLength + 1);
       if (!isReady) yield { key: this.#laterKey({ group: name, rank }, stamp), rank, stamp };
-      else if (isJobRest(rest)) yield { key: prefix + rest, rank, stamp };
+      else if (isJobSuffix(rest)) yield { key: prefix + rest, rank, stamp };
       if (isReady) nextReady = ready!.next().value;
       else nextLater = later!.next().value;
     }
@@ -412,8 +412,8 @@ export class JobIndex {
 
   /** Yields `RANK-STAMP` for each of a group's due jobs under `later/`. */
   *#dueLater(group: string): Generator<string, undefined> {
-    for (const rank of restsBelow(this.#dueLanes, `${group}~`))
-      for (const stamp of restsBelow(this.#later, `${group}~${rank}-`)) {
+    for (const rank of suffixesUnder(this.#dueLanes, `${group}~`))
+      for (const stamp of suffixesUnder(this.#later, `${group}~${rank}-`)) {
         if (stamp > this.#dueUntil) break;
         yield `${rank}-${stamp}`;
       }
@@ -441,7 +441,8 @@ export class JobIndex {
     if (group === undefined)
       for (const lane of this.#listedLanes.keysFrom(formatListedLane(first)))
         yield parseListedLane(lane);
-    else for (const rank of restsBelow(this.#lanes, `${group}~`, first.rank)) yield { group, rank };
+    else
+      for (const rank of suffixesUnder(this.#lanes, `${group}~`, first.rank)) yield { group, rank };
   }
 
   /**
@@ -458,7 +459,7 @@ export class JobIndex {
   ): Generator<IndexedJob, undefined> {
     const { rank } = lane;
     const border = time + afterStamps;
-    const later = restsBelow(
+    const later = suffixesUnder(
       this.#later,
       `${formatLane(lane)}-`,
       isDue || from > border ? from : border,
@@ -476,7 +477,7 @@ export class JobIndex {
       return undefined;
     };
     const prefix = `${this.#readyPrefix(lane.group)}${rank}-`;
-    const ready = restsBelow(this.#table, prefix, from);
+    const ready = suffixesUnder(this.#table, prefix, from);
     for (const entry of mergeKeys(tagged(later, "l"), tagged(ready, "r"))) {
       const stamp = entry.slice(0, -1);
       const key = entry.endsWith("l") ? this.#laterKey(lane, stamp) : prefix + stamp;
@@ -487,7 +488,7 @@ export class JobIndex {
   countDelayed({ name, later }: Group, time: string): number {
     if (later === 0) return 0;
     let count = 0;
-    for (const rank of restsBelow(this.#lanes, `${name}~`)) {
+    for (const rank of suffixesUnder(this.#lanes, `${name}~`)) {
       const prefix = `${name}~${rank}-`;
       count += this.#later.countBetween(prefix + time + afterStamps, prefix + afterStamps);
     }
@@ -511,5 +512,5 @@ export class JobIndex {
  * Returns true if a key suffix has the form `RANK-STAMP`. This must be checked because any client
  * can write arbitrary keys under `ready/`.
  */
-const isJobRest = (rest: string): boolean =>
+const isJobSuffix = (rest: string): boolean =>
   /^[0-9a-f]{8}-[0-9a-f]{12}-[0-9a-f]{12}-[0-9a-f]{4}$/.test(rest);

@@ -10,7 +10,7 @@ export type QueueView = WritableView & {
   /** Bytes of quota that were free before the transaction. Negative if the reserve is in use. */
   readonly roomBytes: number;
   /**
-   * The written or deleted keys for which `affectsPlaces` is true, possibly with duplicates. The
+   * The written or deleted keys for which `affectsSlots` is true, possibly with duplicates. The
    * level 4 index removes keys from this list as it processes them.
    */
   readonly jobKeys: string[];

@@ -78,7 +78,8 @@ export function startJobs(
   if (index?.advance(formatDue(time), advancedLanesMax) === false) return { items: [], nextMs: 0 };
   index?.refresh(limits);
   const hasUnseenChanges = view.jobKeys.length > 0;
-  const candidates = index === null ? inOrder(view, step, now) : inTurns(view, index, step, now);
+  const candidates =
+    index === null ? inOrder(view, step, now) : inRoundRobinOrder(view, index, step, now);
   const { starts, hasMore } = choosePage(view, step, candidates);
   const run = { leaseEnd: dueOf(step, now), label: step.label ?? "" };
   const items = starts.map(({ key, stamp, value, group }): Item => {
@@ -143,7 +144,7 @@ function choosePage(
 }
 
 /**
- * The equivalent of `inTurns` for a queue without an index. Such a queue has no groups, so no round
+ * The equivalent of `inRoundRobinOrder` for a queue without an index. Such a queue has no groups, so no round
  * robin is needed.
  */
 function* inOrder(view: QueueView, step: Take, now: Now): Generator<Start, undefined> {
@@ -165,7 +166,7 @@ function* inOrder(view: QueueView, step: Take, now: Now): Generator<Start, undef
  * Yields jobs in the order in which they should start. After a group starts a job, it moves behind
  * the other groups of the same rank.
  */
-function* inTurns(
+function* inRoundRobinOrder(
   view: QueueView,
   index: JobIndex,
   step: Take,

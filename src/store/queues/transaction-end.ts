@@ -20,7 +20,7 @@ import {
 import { decodeTotals, encodeTotals } from "../operations/queue-totals.ts";
 import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { realTimeMin } from "../operations/time.ts";
-import { momentOf, type StoreClock } from "../time/clock.ts";
+import { type StoreClock, wallClockTimeOf } from "../time/clock.ts";
 import type { Group, JobIndex } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
 
@@ -145,7 +145,8 @@ function addToTotals(
     totals.completed += 1;
     const { due = "", start } = parseRunning(keys, key);
     const { startedAt = Number.NaN } = start;
-    const dueAt = timeOfStamp(due) < realTimeMin ? startedAt : momentOf(clock, timeOfStamp(due));
+    const dueAt =
+      timeOfStamp(due) < realTimeMin ? startedAt : wallClockTimeOf(clock, timeOfStamp(due));
     const finishedAt = finishedAtOf(new RecordFields(kept.value)) ?? startedAt;
     totals.waitedMs += Math.max(0, startedAt - dueAt) || 0;
     totals.ranMs += Math.max(0, finishedAt - startedAt) || 0;

@@ -68,7 +68,7 @@ export const deadlineAt = (clock: StoreClock, unixMs: number): number =>
   Math.max(realTimeMin, unixMs - clock.unixOffset + clock.realOffset);
 
 /** Converts a deadline on the real-time scale to wall-clock time. */
-export const momentOf = (clock: StoreClock, deadline: number): number =>
+export const wallClockTimeOf = (clock: StoreClock, deadline: number): number =>
   timeOfDay(clock, deadline - clock.realOffset);
 
 /**

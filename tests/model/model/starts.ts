@@ -73,9 +73,9 @@ export function limitReached(situation: Situation): "pause" | "rate" | "running"
   const { queue, starts, at } = situation;
   if (queue.isPaused) return "pause";
   if (holdersOf(queue).length >= (queue.limits.running ?? Infinity)) return "running";
-  const isUsedUp = ({ jobs, windowMs }: JobLimit): boolean =>
+  const isExhausted = ({ jobs, windowMs }: JobLimit): boolean =>
     starts.times.filter((start) => start.at + windowMs + slackMs > at).length >= jobs;
-  return ratesOf(situation).some(isUsedUp) ? "rate" : null;
+  return ratesOf(situation).some(isExhausted) ? "rate" : null;
 }
 
 export function readyJobs(situation: Situation): Job[] {

@@ -47,12 +47,12 @@ import { isTimedStep } from "../../../src/store/operations/timed-command.ts";
 import {
   clusterTimeOf,
   deadlineAt,
-  momentOf,
   realTime,
   type StoreClock,
   setClock,
   unsetClock,
   useClock,
+  wallClockTimeOf,
 } from "../../../src/store/time/clock.ts";
 import { Coverage } from "../coverage.ts";
 
@@ -301,7 +301,7 @@ export class StoreModel {
     if (command.kind === "time") {
       const before = this.leases.clockAt(at.index);
       this.leases.setClock(at.index, setClock(before, at.time, command));
-      if (this.level >= 4) this.leases.shiftMoments(at.index, before);
+      if (this.level >= 4) this.leases.shiftFixedDeadlines(at.index, before);
       for (const id of before.isSet ? [] : this.leases.openIds)
         if (!this.#keysOfLease(id, at.index).some(isLockEntry)) this.leases.convert(id, at.index);
       return { kind: "done" };
@@ -1161,7 +1161,7 @@ class LeaseModel {
   }
 
   /** After the clock was set at this index, each moment has the same time of day as before. */
-  shiftMoments(index: LogIndex, before: StoreClock): void {
+  shiftFixedDeadlines(index: LogIndex, before: StoreClock): void {
     for (const { isMoment, endedAt, deadlines } of this.#leases) {
       if (isMoment !== true || endedAt !== null) continue;
       const unixMs = deadlines.at(-1)!.deadline - before.realOffset + before.unixOffset;
@@ -1170,7 +1170,9 @@ class LeaseModel {
   }
 
   expiryOfNew({ deadline }: Pick<NewLease, "deadline">, index: number): Expiry {
-    return deadline === undefined ? {} : { expiresAt: momentOf(this.clockAt(index), deadline) };
+    return deadline === undefined
+      ? {}
+      : { expiresAt: wallClockTimeOf(this.clockAt(index), deadline) };
   }
 
   /** Empty unless the lease is a TTL after this entry. */

@@ -1,6 +1,6 @@
 /** Tests how `Backup` reacts when the cluster or the target fails or rejects a request. */
 import { expect, spyOn, test } from "bun:test";
-import { Backup, isClusterAway } from "../../../src/backup/backup.ts";
+import { Backup, isClusterUnavailable } from "../../../src/backup/backup.ts";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import { TargetError } from "../../../src/backup/target.ts";
 import { StoreBackup } from "../../../src/backup/writing/store-backup.ts";
@@ -19,7 +19,7 @@ test("a backup cannot start if no node reports the cluster ID", async () => {
     exitCode: exitCodes.unreachable,
     effect: "nothing was written",
   });
-  expect(isClusterAway(error)).toBe(true);
+  expect(isClusterUnavailable(error)).toBe(true);
 });
 
 const source = { throwIfAborted() {}, reportStored() {}, servingNodes: async () => [] };

@@ -3,7 +3,7 @@
  * and time is simulated.
  */
 import { afterEach, expect, mock, test } from "bun:test";
-import { Backup, isClusterAway } from "../../../src/backup/backup.ts";
+import { Backup, isClusterUnavailable } from "../../../src/backup/backup.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
 import { TargetError } from "../../../src/backup/target.ts";
 import {
@@ -232,7 +232,7 @@ test.each([
 test.each(["no-leader", "no-quorum", "no-answer", "busy"])(
   "the error %s means that the cluster is unavailable",
   (kind) => {
-    expect(isClusterAway(failure(errorTable[kind].commandLine))).toBe(true);
+    expect(isClusterUnavailable(failure(errorTable[kind].commandLine))).toBe(true);
   },
 );
 

@@ -39,7 +39,7 @@ describe("the cluster's members", () => {
 
   test("are polled every two seconds, one request at a time, until close is called", async () => {
     const client = clientOf([node(1, 1, "silent")], async () => ({ kind: "rejected" }));
-    const members = new Members(client, { asksAtOnce: false });
+    const members = new Members(client, { asksImmediately: false });
     client.clock.advance(1999);
     expect(client.asked).toEqual([]);
     client.clock.advance(2);
@@ -54,7 +54,7 @@ describe("the cluster's members", () => {
 
   test("are not polled while the leader is replying, and are polled again one second after its last reply", () => {
     const client = clientOf([node(1, 1, "silent")]);
-    new Members(client, { asksAtOnce: false });
+    new Members(client, { asksImmediately: false });
     for (let step = 0; step < 100; step++) {
       client.clock.advance(100);
       client.confirmedAt = client.clock.now();

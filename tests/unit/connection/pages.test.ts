@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { readPrincipals, readUsers } from "../../../src/connection/named-keys.ts";
 import {
-  countAtOnce,
+  countInOneRequest,
   countPages,
   putKeepingLease,
   readPagesInOrder,
@@ -94,9 +94,9 @@ test.each([
 
 test("a single-request count returns null if it is incomplete or unsupported", async () => {
   const counted = (continueAfter) => async () => ({ keys: 3, continueAfter });
-  expect(await countAtOnce(counted(null), {})).toBe(3);
-  expect(await countAtOnce(counted("c"), {})).toBeNull();
-  expect(await countAtOnce(tooOld, {})).toBeNull();
+  expect(await countInOneRequest(counted(null), {})).toBe(3);
+  expect(await countInOneRequest(counted("c"), {})).toBeNull();
+  expect(await countInOneRequest(tooOld, {})).toBeNull();
 });
 
 test("a put that keeps its TTL is sent as an update, unless the key has no TTL or the nodes are too old", async () => {

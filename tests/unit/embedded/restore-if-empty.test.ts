@@ -66,7 +66,9 @@ async function run(looks, { lookMs = 0, restores = [restored], ...options } = {}
   using _keys = spyOn(Destination.prototype, "expect").mockImplementation(async ({ limit }) => ({
     items: (look.keys ?? []).slice(0, limit).map((key) => ({ key })),
   }));
-  using _lack = spyOn(checks, "findLack").mockImplementation(async () => look.lack ?? null);
+  using _lack = spyOn(checks, "explainMissingData").mockImplementation(
+    async () => look.lack ?? null,
+  );
   using _last = spyOn(stores, "lastSuccessor").mockImplementation((all) => all.at(-1));
   using _restore = spyOn(restoring, "restoreBackup").mockImplementation(async (given) => {
     seen.restoredAt.push(now);

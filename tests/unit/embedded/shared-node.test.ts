@@ -7,7 +7,7 @@ import { getEventListeners } from "node:events";
 import { NodeThread } from "../../../src/embedded/node-thread.ts";
 import * as greeting from "../../../src/embedded/sharing/greeting.ts";
 import { SharedNode } from "../../../src/embedded/sharing/shared-node.ts";
-import * as locks from "../../../src/platform/locks/take-over-lock.ts";
+import * as locks from "../../../src/platform/locks/takeover-lock.ts";
 import { restoreStubs, stub, stubTime, track } from "../../harness/stubs.ts";
 
 afterEach(restoreStubs);
@@ -63,7 +63,7 @@ function opener(given = {}, task = {}) {
     stopping,
     failed: track(node.failed),
     enter: stub(greeting, "enter", async () => state.welcome && { access, ...state.welcome }),
-    lock: stub(locks, "lockTakeOver", async () => ({ release: seen.release })),
+    lock: stub(locks, "lockTakeover", async () => ({ release: seen.release })),
     disconnect(change = {}) {
       Object.assign(state, change);
       seen.connections.at(-1).close();

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import * as copies from "../../../src/backup/unchanged-copies.ts";
 import { CheckedStores } from "../../../src/embedded/backup/checked-stores.ts";
-import { findLack } from "../../../src/embedded/backup/store-check.ts";
+import { explainMissingData } from "../../../src/embedded/backup/store-check.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
 import { restoreStubs, stub } from "../../harness/stubs.ts";
 
@@ -26,7 +26,7 @@ const replaced = expect.stringMatching(
   /^the folder has store 0+2, but the backup has continued with store 0+3/,
 );
 const lackOf = (catalogs, currentRevision = async () => 20) =>
-  findLack(
+  explainMissingData(
     { identity: { id: 2, parent: 1, unnamedUntil: 0 }, source: { currentRevision }, target: {} },
     catalogs,
   );

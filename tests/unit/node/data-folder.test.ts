@@ -10,7 +10,7 @@ import { planCluster } from "../../../src/devcluster/cluster-plan.ts";
 import { claimEmbeddedFolder } from "../../../src/embedded/lock.ts";
 import { FolderClaim, isDataFile } from "../../../src/node/data-folder.ts";
 import { executableLocks as locks } from "../../../src/node/executable-claim.ts";
-import { lockTakeOver } from "../../../src/platform/locks/take-over-lock.ts";
+import { lockTakeover } from "../../../src/platform/locks/takeover-lock.ts";
 import { findFiles } from "../../harness/find-files.ts";
 import { runArgv } from "../cli/support.ts";
 
@@ -87,7 +87,7 @@ describe("a claim for deleting a data folder", () => {
 
   test("fails while a client of a shared node is taking over", async () => {
     const folder = newFolder();
-    const lock = await lockTakeOver(folder, nodeId(1));
+    const lock = await lockTakeover(folder, nodeId(1));
     await expect(claimToDelete(folder)).rejects.toMatchObject(locked);
     lock!.release();
   });

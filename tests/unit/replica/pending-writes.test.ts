@@ -19,18 +19,18 @@ test("the total size of pending writes is limited, and answering a write frees i
   const pendingWrites = new PendingWrites();
   const half = requestLimits.writeBytesMax / 2;
   pendingWrites.addWrite(write(3, 1, { term: 1, bytes: half }));
-  expect(pendingWrites.hasRoomForWrite()).toBe(true);
+  expect(pendingWrites.hasCapacityForWrite()).toBe(true);
   pendingWrites.addWrite(write(4, 2, { term: 1, bytes: half }));
-  expect(pendingWrites.hasRoomForWrite()).toBe(false);
+  expect(pendingWrites.hasCapacityForWrite()).toBe(false);
   pendingWrites.removeWrite(logIndex(3));
-  expect(pendingWrites.hasRoomForWrite()).toBe(true);
+  expect(pendingWrites.hasCapacityForWrite()).toBe(true);
 });
 
 test("replacing a write frees its space", () => {
   const pendingWrites = new PendingWrites();
   pendingWrites.addWrite(write(3, 1, { term: 1, bytes: requestLimits.writeBytesMax }));
   pendingWrites.addWrite(write(3, 2, { term: 2, bytes: 1 }));
-  expect(pendingWrites.hasRoomForWrite()).toBe(true);
+  expect(pendingWrites.hasCapacityForWrite()).toBe(true);
 });
 
 test("installing a snapshot drops only the pending writes that it covers", () => {
@@ -45,7 +45,7 @@ test("pending writes are limited to 64 MiB", () => {
   const pendingWrites = new PendingWrites();
   const megabyte = 1 << 20;
   let count = 0;
-  while (pendingWrites.hasRoomForWrite()) {
+  while (pendingWrites.hasCapacityForWrite()) {
     count += 1;
     pendingWrites.addWrite(write(count, count, { term: 1, bytes: megabyte }));
   }

@@ -4,7 +4,6 @@
  */
 import { expect, test } from "bun:test";
 import {
-  cutAtTimes,
   formatGroup,
   groupOfSchedule,
   isControlKey,
@@ -17,6 +16,7 @@ import {
   queueKeysOf,
   renewalOf,
   returnedKey,
+  splitAtTimes,
   waitingKey,
 } from "../../../src/store/operations/queue-keys.ts";
 import { formatDue, formatRank } from "../../../src/store/operations/timed-command.ts";
@@ -55,7 +55,7 @@ test.each([
     const key = all + path;
     expect(waitingKey(keys, position, part)).toBe(key);
     expect(parseWaiting(keys, key)).toEqual(position);
-    expect(cutAtTimes(key, parseQueueKey(key)!)?.head).toBe(key.slice(0, key.indexOf(due)));
+    expect(splitAtTimes(key, parseQueueKey(key)!)?.head).toBe(key.slice(0, key.indexOf(due)));
   },
 );
 
@@ -71,7 +71,7 @@ test.each([
     expect(parseRunning(keys, key).start).toEqual({ startedAt: 35, worker: "host~1" });
     expect(renewalOf(keys, key)).toEqual({ schedule: all + path, arrival: run });
     expect(returnedKey(keys, key, rank)).toBe(all + back);
-    expect(cutAtTimes(key, parseQueueKey(key)!)).toMatchObject({
+    expect(splitAtTimes(key, parseQueueKey(key)!)).toMatchObject({
       due: "0000000000ff",
       earlierDue: due,
     });

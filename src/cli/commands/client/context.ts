@@ -164,7 +164,7 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   const client = await Client.open(endpoint);
   // For a local cluster, cluster.json already lists all members, so a short-lived command does not
   // need to ask for them.
-  const members = new Members(client, { asksAtOnce: !target.isLocalCluster });
+  const members = new Members(client, { asksImmediately: !target.isLocalCluster });
   const signals = new Signals();
   const { interrupt, interrupted, interruptedBy } = createInterruption();
   void signals.next().then((signal) => {

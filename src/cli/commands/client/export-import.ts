@@ -179,7 +179,7 @@ export const importCommand = command({
 type ImportCall = CommandInput<typeof importArgs>;
 
 /** The state collected during one pass over the import's input. */
-class Reading {
+class ImportPass {
   readonly parser: ImportParser;
   /**
    * The result of verifying the checksum. It stays "missing" until the export's last line has been
@@ -235,7 +235,7 @@ export async function runImport(call: ImportCall, skippedLines: number): Promise
   }
   // If the input can be read twice, it is validated in full before anything is written.
   const checked = isFile || spool !== null ? await checkInput(call, open(), skippedLines) : null;
-  const reading = new Reading(args.format);
+  const reading = new ImportPass(args.format);
   reading.parser.knownRevision = checked?.reading.parser.knownRevision ?? 0;
   reading.checksum = checked?.reading.checksum ?? "missing";
   const batches = readBatches(open(), reading, skippedLines);
@@ -305,7 +305,7 @@ async function checkInput(
 ) {
   let keys = 0;
   let lines = 0;
-  const reading = new Reading(args.format);
+  const reading = new ImportPass(args.format);
   for await (const { puts, line } of readBatches(input, reading, skippedLines)) {
     keys += puts.length;
     lines = line;
@@ -426,7 +426,7 @@ async function* readRecords(
  */
 async function* readBatches(
   input: AsyncIterable<Uint8Array>,
-  reading: Reading,
+  reading: ImportPass,
   skippedLines: number,
 ): AsyncGenerator<ImportBatch> {
   const { parser } = reading;

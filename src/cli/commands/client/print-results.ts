@@ -308,7 +308,7 @@ function resultsOf(
   return results.length === operations.length && results.length === replies.length ? results : null;
 }
 
-const momentOf = (unixMs: number | undefined): string | undefined =>
+const formatIsoTime = (unixMs: number | undefined): string | undefined =>
   unixMs === undefined ? undefined : new Date(unixMs).toISOString();
 
 const metadataJson = ({ revision, created, version, lease, expiresAt }: KeyMetadata) => ({
@@ -316,7 +316,7 @@ const metadataJson = ({ revision, created, version, lease, expiresAt }: KeyMetad
   created,
   version,
   lease: lease === noLease ? undefined : lease,
-  expiresAt: momentOf(expiresAt),
+  expiresAt: formatIsoTime(expiresAt),
 });
 
 const storedJson = ({ value, ...metadata }: KeyMetadata & { readonly value: Uint8Array }) => ({
@@ -432,7 +432,7 @@ export async function printHistory(
         .map(({ revision: at, value, changedAt, author = "-" }) => {
           const text = value === null ? dim("(deleted)") : formatValue(value);
           const by = authorWidth === 0 ? "" : `${dim(escapeControl(author).padEnd(authorWidth))}  `;
-          const when = hasTimes ? `${dim((momentOf(changedAt) ?? "-").padEnd(24))}  ` : "";
+          const when = hasTimes ? `${dim((formatIsoTime(changedAt) ?? "-").padEnd(24))}  ` : "";
           return `${dim(String(at))}  ${when}${by}${text}`;
         })
         .join("\n"),
@@ -446,7 +446,7 @@ export async function printHistory(
         ...(value === null
           ? { revision: metadata.revision, value: null }
           : storedJson({ ...metadata, value })),
-        changedAt: momentOf(metadata.changedAt),
+        changedAt: formatIsoTime(metadata.changedAt),
         ...(author === undefined ? {} : { author }),
       })),
     }),

@@ -49,7 +49,10 @@ export function defaultClientUrls(options: {
   const { listen, nodeHost, certificate } = options;
   const isNodeLocal = isLoopback(nodeHost) || isWildcard(nodeHost);
   const host = isWildcard(listen.host) && !isNodeLocal ? nodeHost : listen.host;
-  const address = { ...listen, host: certificate === null ? host : certified(host, certificate) };
+  const address = {
+    ...listen,
+    host: certificate === null ? host : pickCertifiedHost(host, certificate),
+  };
   const urls = [`${certificate === null ? "http" : "https"}://${formatAddress(address)}`];
   return areClientUrls(urls) ? urls : [];
 }
@@ -58,7 +61,7 @@ export function defaultClientUrls(options: {
  * Returns a host name for this machine that matches the certificate, because TLS clients reject any
  * other name. Falls back to `host` if no name matches.
  */
-function certified(host: string, pem: string): string {
+function pickCertifiedHost(host: string, pem: string): string {
   if (isWildcard(host)) return host;
   const names = isLoopback(host) ? [host, "localhost"] : [host, hostname()];
   try {

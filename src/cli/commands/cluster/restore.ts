@@ -6,15 +6,15 @@ import { formatTime, parseBackupFileName } from "../../../backup/backup-file.ts"
 import { formatSpan } from "../../../backup/catalog.ts";
 import type { Difference } from "../../../backup/difference.ts";
 import { verifyBackup } from "../../../backup/load.ts";
-import type { Moment } from "../../../backup/moment.ts";
 import { formatAccess } from "../../../backup/restore/access.ts";
 import { abandonRestore, restoreBackup } from "../../../backup/restore/restore.ts";
+import type { RestorePoint } from "../../../backup/restore-point.ts";
 import { storeWord } from "../../../backup/stores.ts";
 import { type BackupTarget, chooseStore } from "../../../backup/target.ts";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { formatDuration, parseDuration } from "../../../base/duration.ts";
-import { parseMoment } from "../../../base/moment.ts";
+import { parseTimestamp } from "../../../base/timestamp.ts";
 import { explainRestore } from "../../../client/restore-mark.ts";
 import { argument, flag, keyType, option, text } from "../../args/flag-values.ts";
 import { pickExclusive } from "../../args/parse-args.ts";
@@ -31,12 +31,12 @@ import { storeType, targetType } from "./backup.ts";
  * Parses `--at` into a restore point. It accepts a revision, a time, or the name of a backup file,
  * which stands for the last revision in that file. The default is the latest point.
  */
-export function momentOf(word: string | undefined): Moment {
+export function parseRestorePoint(word: string | undefined): RestorePoint {
   if (word === undefined) return { kind: "latest" };
   const file = parseBackupFileName(word.trim().split(/[/\\]/).at(-1)!);
   const revision = file?.to ?? atRevision.parse(word);
   if (revision !== null) return { kind: "revision", revision };
-  const moment = parseMoment(word, { unixMs: Date.now() });
+  const moment = parseTimestamp(word, { unixMs: Date.now() });
   if (moment.kind === "time") return moment;
   let { problem } = moment;
   if (/^now$/i.test(word)) problem = "to restore the latest state in the backup, omit --at";
@@ -97,7 +97,7 @@ export const restoreCommand = command({
       pickExclusive(call, ["--verify", "--abandon", other]);
     if (call.args.abandon === true) return withConnection(call, abandon);
     const { at, store } = call.args;
-    const moment = momentOf(at);
+    const moment = parseRestorePoint(at);
     if (moment.kind === "time")
       await call.context.messages.printLine(
         `--at ${shellQuote(at!)} is ${formatWithAge(moment.timeMs)}`,
@@ -112,7 +112,11 @@ type RestoreArgs = CommandInput<typeof restoreArgs>["args"];
 
 const signs = { added: "+", changed: "~", deleted: "-", unchanged: "=" } as const;
 
-async function restore(scope: OperationScope, args: RestoreArgs, moment: Moment): Promise<void> {
+async function restore(
+  scope: OperationScope,
+  args: RestoreArgs,
+  moment: RestorePoint,
+): Promise<void> {
   const { messages, output } = scope.context;
   const isDryRun = args["dry-run"] === true;
   const startedAt = performance.now();

@@ -109,7 +109,7 @@ export const rotateSecretCommand = command({
         json: () => ({ ok: true, secret: id, outcome, keysToReissue: keys }),
       });
     const isAtRisk = keys?.length !== 0;
-    if (isAtRisk) await context.messages.printLine(describeEndingKeys(keys));
+    if (isAtRisk) await context.messages.printLine(describeInvalidatedKeys(keys));
     if (old !== undefined) {
       if (args["keep-old"] === true)
         return printOutcome("all nodes accept both the new and the old secret");
@@ -187,7 +187,7 @@ async function findKeysOfOldSecret(
   }
 }
 
-const describeEndingKeys = (names: readonly string[] | null): string =>
+const describeInvalidatedKeys = (names: readonly string[] | null): string =>
   [
     names === null
       ? "warning: removing the old secret invalidates named keys, and the cluster did not report which ones it has"

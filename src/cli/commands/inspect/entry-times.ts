@@ -18,7 +18,7 @@ import type { LogRecord } from "./log-reader.ts";
 /**
  * The offset from cluster time to Unix time, valid for the entries of `term` starting at `index`.
  */
-type Tie = { readonly term: number; readonly index: number; readonly unixOffset: number };
+type ClockOffset = { readonly term: number; readonly index: number; readonly unixOffset: number };
 
 /**
  * The first two bytes of an encoded "time" command. Checking them avoids decoding every other
@@ -33,11 +33,11 @@ const timeCommandStart = encodeCommand({ kind: "time", unixMs: 0, doubtMs: 0 }).
 const snapshotStartBytes = 1 << 14;
 
 export class EntryTimes {
-  readonly #ofSnapshot: Tie | null;
-  #ofLog: Tie | null = null;
+  readonly #ofSnapshot: ClockOffset | null;
+  #ofLog: ClockOffset | null = null;
 
   constructor(log: LogFiles) {
-    this.#ofSnapshot = tieInSnapshot(log);
+    this.#ofSnapshot = readSnapshotClockOffset(log);
   }
 
   /**
@@ -67,7 +67,7 @@ export function* withTimes(records: Iterable<LogRecord>, times: EntryTimes): Gen
  * is located by listing the folder, because the log record that names it is near the end of the
  * log.
  */
-function tieInSnapshot(log: LogFiles): Tie | null {
+function readSnapshotClockOffset(log: LogFiles): ClockOffset | null {
   const header = firstHeaderOf(log);
   if (header === null) return null;
   const { node, cluster } = header.identity;

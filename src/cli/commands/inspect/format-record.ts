@@ -36,11 +36,11 @@ export function recordToSexp(
   if (record.kind !== "entry")
     return tagged(record.kind, ...jsonToSexpFields({ offset, ...fieldsJson(record) }));
   const { index, term, time } = record.entry;
-  const fields = jsonToSexpFields({ offset, index, term, time, ...momentJson(unixMs) });
+  const fields = jsonToSexpFields({ offset, index, term, time, ...timestampJson(unixMs) });
   return tagged(record.kind, ...fields, bodySexp(record.entry));
 }
 
-const momentJson = (unixMs: number | undefined): object =>
+const timestampJson = (unixMs: number | undefined): object =>
   unixMs === undefined ? {} : { at: new Date(unixMs).toISOString() };
 
 function outcomeSexp(outcome: EntryOutcome): Sexp {
@@ -81,7 +81,7 @@ export function recordJson({ path, located, replaces, outcome, unixMs }: Selecte
     term: null,
     command: null,
     ...(record.kind === "entry" ? entryJson(record.entry) : fieldsJson(record)),
-    ...momentJson(unixMs),
+    ...timestampJson(unixMs),
     ...(replaces === null ? {} : { replaces }),
     ...(outcome === null ? {} : outcomeJson(outcome)),
   };

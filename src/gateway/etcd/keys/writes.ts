@@ -4,7 +4,7 @@ import { isUint48, revision as toRevision } from "../../../base/ids.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
 import type { ListOperation, Operation } from "../../../store/operations/command.ts";
 import { etcdError } from "../errors.ts";
-import { deleteAtOnce } from "../first-level.ts";
+import { deleteInOneRequest } from "../first-level.ts";
 import {
   type DeleteRangeRequest,
   type DeleteRangeResponse,
@@ -75,7 +75,7 @@ export async function deleteRange(
       refused = operation.to;
       return null;
     }
-    const reply = await deleteAtOnce(store, operation);
+    const reply = await deleteInOneRequest(store, operation);
     if (reply.kind === "range-too-large") return null;
     if (reply.kind !== "range-deleted") throw unexpected(reply);
     return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };

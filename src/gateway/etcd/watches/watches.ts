@@ -105,7 +105,7 @@ class Responses {
   }
 }
 
-type PatientRead = <Result>(read: () => Promise<Result>) => Promise<Result>;
+type RetryingRead = <Result>(read: () => Promise<Result>) => Promise<Result>;
 
 type WatchId = WatchCreateRequest["watchId"];
 
@@ -193,7 +193,7 @@ export class WatchSession {
    * Retries a read until the cluster responds. Ending the stream with a "no leader" error instead
    * would make the Go client abandon all watches on that stream.
    */
-  readonly #read: PatientRead = (read) =>
+  readonly #read: RetryingRead = (read) =>
     this.#source.feed.repeat(read, () => !this.#responses.isClosed);
 
   #create(
@@ -334,7 +334,7 @@ type WatchOptions = {
    */
   readonly createdAt: Revision;
   readonly permit: Permit | null;
-  readonly read: PatientRead;
+  readonly read: RetryingRead;
   readonly responses: Responses;
 };
 

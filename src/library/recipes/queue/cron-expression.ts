@@ -106,7 +106,7 @@ function matchesEveryDayByEitherField(cron: string): boolean {
  * treated as an interval and runs in both occurrences. Any other expression runs only once a day at
  * each of its times.
  */
-export function nextMoment(cron: string, timezone: string, after: number): number | null {
+export function nextCronTime(cron: string, timezone: string, after: number): number | null {
   const { second, minute, hour, pattern } = new CronPattern(cron);
   const listOf = (flags: readonly number[]): string =>
     [...flags.keys()].filter((value) => flags[value] === 1).join(",");

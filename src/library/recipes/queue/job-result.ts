@@ -168,7 +168,7 @@ class JobWait {
   async #endAt(revision: number, signal: AbortSignal): Promise<End> {
     const keys = this.#keys;
     const read = (key: string, at: number) =>
-      patiently(() => this.#host.root.get(key, { at, signal })).catch((error: unknown) => {
+      retryOnTimeout(() => this.#host.root.get(key, { at, signal })).catch((error: unknown) => {
         if (hasCode(error, "revision-unavailable")) return null;
         throw error;
       });
@@ -204,12 +204,12 @@ class JobWait {
   }
 
   #lookUp(signal: AbortSignal): ReturnType<typeof findJob> {
-    return patiently(() => findJob(this.#host.root, this.#keys, this.#id, { signal }));
+    return retryOnTimeout(() => findJob(this.#host.root, this.#keys, this.#id, { signal }));
   }
 }
 
 /** Retries a read after every timeout, until the read's signal is aborted. */
-async function patiently<Result>(read: () => Promise<Result>): Promise<Result> {
+async function retryOnTimeout<Result>(read: () => Promise<Result>): Promise<Result> {
   for (;;) {
     try {
       return await read();

@@ -23,7 +23,7 @@ import {
   checkArgument,
   checkCount,
   checkDelay,
-  checkMoment,
+  checkTimestamp,
   checkTtl,
   checkValue,
   fieldError,
@@ -196,7 +196,7 @@ const keyBytesMax = 1024;
 /** @internal Validates a queue name and returns the queue's keys and prefixes. */
 export function keysOfQueue(name: string): QueueKeys {
   const otherBytes = queueKeysOf("").waiting.length + stampBytesMax;
-  checkRoom({ call: "queue", name: "name" }, name, otherBytes);
+  checkKeyLength({ call: "queue", name: "name" }, name, otherBytes);
   checkNameType(name, "queue");
   if (name === "") throw argumentError("`name` is empty", "queue", "name-empty");
   checkValue(
@@ -212,7 +212,7 @@ export function keysOfQueue(name: string): QueueKeys {
  * @internal Throws if `text` is too long to fit in a key. `otherBytes` is the length of the rest of
  * the longest key that contains it.
  */
-export function checkRoom(argument: Argument, text: string, otherBytes: number): void {
+export function checkKeyLength(argument: Argument, text: string, otherBytes: number): void {
   const bytesMax = keyBytesMax - otherBytes;
   if (isLongerThan(text, bytesMax))
     throw tooLongError(argument, `at most ${bytesMax} bytes long`, text);
@@ -220,7 +220,7 @@ export function checkRoom(argument: Argument, text: string, otherBytes: number):
 
 /** @internal */
 export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id"): void {
-  checkRoom({ call, name }, id, encodeKey(keys.failed).length);
+  checkKeyLength({ call, name }, id, encodeKey(keys.failed).length);
   const isValid = typeof id === "string" && id !== "" && id.isWellFormed();
   checkValue(id, isValid, `\`${name}\` must be a non-empty string without lone surrogates`, call);
 }
@@ -258,7 +258,7 @@ export function checkJobTime({ delayMs, runAt }: JobTime, call: string): DueTime
   if (runAt === undefined)
     return { delayMs: checkDelay(delayMs === undefined ? 0 : delayMs, { call, name: "delayMs" }) };
   checkArgument(delayMs === undefined, "pass either `delayMs` or `runAt`, not both", call);
-  return { runAt: checkMoment(runAt, { call, name: "runAt" }) };
+  return { runAt: checkTimestamp(runAt, { call, name: "runAt" }) };
 }
 
 /** @internal Validates the job rules and returns the corresponding fields of the job record. */
@@ -374,12 +374,12 @@ export function newJob(
   checkJobId(keys, id, call);
   const rules = checkJobRules(options, { call, hasId: options.id !== undefined });
   const time = checkJobTime(options, call);
-  const record = { id, failures: 0, expiries: 0, ...rules, addedAt: now, runAt: momentIn(time) };
+  const record = { id, failures: 0, expiries: 0, ...rules, addedAt: now, runAt: runAtOf(time) };
   const value = encodeJob(record, checkJobData(keys, data, call), call);
   return { id, step: scheduleStep(keys, record, { value, ...time }), bytes: value.length };
 }
 
-const momentIn = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
+const runAtOf = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
 
 /**
  * @internal The field that makes a step use the store's real-time clock. Below feature level 3, a
@@ -438,7 +438,7 @@ export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime):
   // keeps blocking the schedule's next run, whereas a waiting job could be overtaken by that run.
   const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
   const fields = {
-    value: { ...record, runAt: momentIn(time), trace: linkedTrace(record) },
+    value: { ...record, runAt: runAtOf(time), trace: linkedTrace(record) },
     ...(keepsPlace ? { delayMs: 1 } : time),
   };
   return [...deleteId(keys, record), scheduleStep(keys, record, fields)];

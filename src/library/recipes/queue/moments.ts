@@ -26,7 +26,7 @@ const isNear = (a: number, b: number): boolean => Math.abs(a - b) <= shiftMsMax;
  * last call. A shift is detected by comparing the store's `shiftedMs` with `checkedAt`. Returns the
  * value to pass as `checkedAt` next time.
  */
-export async function moveMoments(
+export async function realignDelayedJobs(
   root: KeyCalls,
   keys: QueueKeys,
   checkedAt: number,

@@ -3,7 +3,7 @@ import { storeLimits } from "../../../store/operations/command.ts";
 import { argumentError, checkArgument, checkTtl, checkValue } from "../../arguments.ts";
 import { quote, shorten } from "../../errors.ts";
 import { warnOnce } from "../warnings.ts";
-import { nextMoment, toStandardCron } from "./cron-expression.ts";
+import { nextCronTime, toStandardCron } from "./cron-expression.ts";
 
 /** When a schedule adds its jobs. Set either `cron` or `everyMs`. */
 export type ScheduleTiming = {
@@ -67,7 +67,7 @@ export function checkTiming(
   let standard: string;
   try {
     standard = toStandardCron(cron);
-    next = nextMoment(standard, zone, now);
+    next = nextCronTime(standard, zone, now);
   } catch (error) {
     throw argumentError(
       `\`cron\` is invalid: ${shorten((error as Error).message.replace(/^\w+: /, ""))}`,
@@ -129,7 +129,7 @@ export function nextRun(
 ): number | null {
   const after = Math.max(last, now);
   if (cron === undefined) return last + everyMs * (Math.floor((after - last) / everyMs) + 1);
-  return nextMoment(cron, timeZone, after);
+  return nextCronTime(cron, timeZone, after);
 }
 
 /**

@@ -39,7 +39,7 @@ import {
   checkJobData,
   checkJobId,
   checkJobRules,
-  checkRoom,
+  checkKeyLength,
   encodeJob,
   type JobRecord,
   type JobRules,
@@ -210,7 +210,11 @@ export async function setSchedule(
   const call = "repeat";
   const { unixMs } = host;
   checkJobId(keys, name, call, "name");
-  checkRoom({ call, name: "name" }, name, encodeKey(keys.failed).length + jobIdOf("", 0).length);
+  checkKeyLength(
+    { call, name: "name" },
+    name,
+    encodeKey(keys.failed).length + jobIdOf("", 0).length,
+  );
   checkOptions(
     options,
     ["cron", "timeZone", "everyMs", "overlap", ...ruleOptions, ...callOptions],
@@ -458,7 +462,7 @@ function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
  */
 const warnedSchedules = new WeakMap<QueueKeys, Set<string>>();
 
-type AddedMoment = Readonly<Record<"now" | "periodMs", number>> & {
+type AddedRun = Readonly<Record<"now" | "periodMs", number>> & {
   readonly name: string;
   readonly previousId: string;
 };
@@ -467,7 +471,7 @@ type AddedMoment = Readonly<Record<"now" | "periodMs", number>> & {
 async function warnOfPileUp(
   root: KeyCalls,
   keys: QueueKeys,
-  { name, previousId, now, periodMs }: AddedMoment,
+  { name, previousId, now, periodMs }: AddedRun,
 ): Promise<void> {
   const warned = warnedSchedules.get(keys) ?? new Set<string>();
   warnedSchedules.set(keys, warned);

@@ -13,7 +13,7 @@ import {
 import type { JobState } from "../../../library/recipes/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
 import { describeSelection } from "../../../library/recipes/queue/queue-texts.ts";
-import { askFirst } from "../../components/confirmation.tsx";
+import { askForConfirmation } from "../../components/confirmation.tsx";
 import { formatCount, upperFirst } from "../../format.ts";
 import { report, useAction } from "../controls.tsx";
 import { writingCalls } from "./queue-access.tsx";
@@ -50,7 +50,7 @@ export function BulkActions(props: {
           text: "This deletes the jobs and their data. Their ids can then be reused.",
           action: call === "cancel" ? "Cancel the jobs" : "Discard",
         };
-        if (!(await askFirst(question))) return null;
+        if (!(await askForConfirmation(question))) return null;
       }
       const describe = (count: number): string => `${formatCount(count, "job")} ${doneTexts[call]}`;
       const onProgress = (count: number): void => report(`${describe(count)} so far …`);

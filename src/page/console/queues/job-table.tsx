@@ -15,7 +15,7 @@ import {
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
 import type { QueueSummary } from "../../../library/recipes/queue/queue-admin.ts";
 import { readGroup } from "../../../library/recipes/queue/queue-groups.ts";
-import { askFirst } from "../../components/confirmation.tsx";
+import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name } from "../../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
@@ -201,7 +201,7 @@ function useJobActions(queue: string) {
       text: "This deletes the job's data, and it will not be retried.",
       action: "Discard",
     };
-    if (call === "discard" && !(await askFirst(question))) return;
+    if (call === "discard" && !(await askForConfirmation(question))) return;
     await run(async () => {
       const count = await resolveJobs(writingCalls().root, keys, { call, target: id }, {});
       return `${formatCount(count, "job")} ${doneTexts[call]}.`;
@@ -215,7 +215,7 @@ function useJobActions(queue: string) {
   const cancel = async (id: string): Promise<void> => {
     const text =
       "This deletes the job. If it is running, its handler's signal is aborted and its writes are not committed.";
-    if (await askFirst({ title: titleOf("Cancel", id), text, action: "Cancel the job" }))
+    if (await askForConfirmation({ title: titleOf("Cancel", id), text, action: "Cancel the job" }))
       await change("The job was cancelled.", () => cancelJob(writingCalls(), keys, id, {}));
   };
   const start = (id: string) =>

@@ -7,7 +7,7 @@ import { useMemo } from "preact/hooks";
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { JobInfo } from "../../../library/recipes/queue/job-types.ts";
 import { Name, Pieces, ValuePreview } from "../../components/stored-text.tsx";
-import { formatCount, formatMoment, formatMs, toKey } from "../../format.ts";
+import { formatCount, formatDateTime, formatMs, toKey } from "../../format.ts";
 import { previewOf } from "../../model/folders.ts";
 import { textPieces } from "../../model/value-text.ts";
 import { Value } from "../value.tsx";
@@ -113,7 +113,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
   const moment = (at: number | undefined) =>
     at === undefined ? undefined : (
       <>
-        {formatMoment(at)}{" "}
+        {formatDateTime(at)}{" "}
         <span class="note wide">
           (<Moment at={at} />)
         </span>
@@ -149,7 +149,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
           <section key={position}>
             <h3>
               Attempt {`${attempt}`}{" "}
-              {at === undefined ? null : <span class="note">failed at {formatMoment(at)}</span>}
+              {at === undefined ? null : <span class="note">failed at {formatDateTime(at)}</span>}
             </h3>
             <p class="error stored">
               <Text text={`${name}${code === undefined ? "" : ` (${code})`}: ${message}`} />

@@ -12,7 +12,7 @@ import { type QueueSummary, summarizeQueue } from "../../../library/recipes/queu
 import { labelOfQueue } from "../../../library/recipes/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
 import { queueKeysOf } from "../../../store/operations/queue-keys.ts";
-import { formatMoment, formatSpan, toKey } from "../../format.ts";
+import { formatDateTime, formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
 import { canWrite, liveCluster } from "../store.ts";
@@ -50,7 +50,7 @@ export const jsonBytes = (value: unknown): Uint8Array => encodeUtf8(JSON.stringi
 export function Moment({ at }: { readonly at: number }) {
   const ms = at - Date.now();
   return (
-    <time title={formatMoment(at)}>
+    <time title={formatDateTime(at)}>
       {ms >= 1000 ? `in ${formatSpan(ms)}` : `${formatSpan(Math.max(0, -ms))} ago`}
     </time>
   );

@@ -17,7 +17,7 @@ import {
 } from "../../../library/recipes/queue/schedules.ts";
 import { queueExists } from "../../../library/recipes/queue-names.ts";
 import { Chart } from "../../components/charts.tsx";
-import { askFirst } from "../../components/confirmation.tsx";
+import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name, ValuePreview } from "../../components/stored-text.tsx";
 import { formatCount, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
@@ -78,7 +78,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
       );
       const text =
         "This deletes its jobs, schedules, limits and pauses. If an application adds a job afterwards, a new queue is created.";
-      if (!(await askFirst({ title, text, action: "Remove the queue" }))) return null;
+      if (!(await askForConfirmation({ title, text, action: "Remove the queue" }))) return null;
       const onProgress = (count: number): void =>
         report(`${formatCount(count, "job")} deleted so far …`);
       const count = await removeQueue(calls.root, keys, { onProgress });
@@ -165,7 +165,7 @@ function Schedules({ queue }: { readonly queue: string }) {
       </>
     );
     const text = "It will add no more jobs until an application calls repeat with this name again.";
-    if (!(await askFirst({ title, text, action: "Remove the schedule" }))) return;
+    if (!(await askForConfirmation({ title, text, action: "Remove the schedule" }))) return;
     await run(async () =>
       (await removeSchedule(writingCalls(), keys, name, {}))
         ? "The schedule was removed."

@@ -63,7 +63,7 @@ export class GroupIndex {
   }
 
   /** Returns the number of free slots in a group. It can be negative after the limit is lowered. */
-  roomOf(group: string): number {
+  freeSlotsOf(group: string): number {
     const limit = isGroupOfSchedule(group) ? 1 : this.limits.runningPerGroup;
     if (limit === undefined) return Number.POSITIVE_INFINITY;
     return limit - this.#view.countBelow(placePrefix(this.keys, group));
@@ -167,7 +167,7 @@ export class GroupIndex {
   }
 
   #entryOf(group: string, { rank, turn }: Readonly<Record<"rank" | "turn", number>>): GroupTurn {
-    if (this.roomOf(group) > 0) return { state: "open", order: rank, turn, group };
+    if (this.freeSlotsOf(group) > 0) return { state: "open", order: rank, turn, group };
     const order = isGroupOfSchedule(group) ? rankMax : this.fullOrder;
     return { state: "full", order, turn, group };
   }

@@ -148,7 +148,11 @@ function startJobs(view: QueueView, index: GroupIndex, step: Take, now: Now): It
   const { keys } = index;
   const stale: string[] = [];
   const plain = byRank(view, { prefix: keys.waiting, ranked: keys.ranked }, now);
-  const starts = firstPage(view, inTurns(index, plain, openGroups(view, index, stale)), step);
+  const starts = firstPage(
+    view,
+    inRoundRobinOrder(index, plain, openGroups(view, index, stale)),
+    step,
+  );
   const run = { leaseEnd: dueOf(step, now), label: step.label ?? "" };
   const newTurns = new Map<string, number>();
   const items = starts.map((start): Item => {
@@ -192,7 +196,7 @@ function* openGroups(
     if (entry !== null && formatTurn(entry) === rest) {
       const others = index.jobsOf(entry.group);
       const first = others.next().value;
-      const room = index.roomOf(entry.group);
+      const room = index.freeSlotsOf(entry.group);
       if (room > 0 && first?.rank === entry.order) {
         yield { turn: entry.turn, room, first, others };
         continue;
@@ -207,7 +211,7 @@ function* openGroups(
  * Yields jobs in the order in which they should start. After a group starts a job, it moves behind
  * the other groups of the same rank.
  */
-function* inTurns(
+function* inRoundRobinOrder(
   index: GroupIndex,
   plainJobs: Iterator<Scheduled, undefined>,
   stored: Iterator<OpenGroup, "unknown" | undefined>,

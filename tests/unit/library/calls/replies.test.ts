@@ -6,7 +6,7 @@
 import { describe, expect, test } from "bun:test";
 import { BoatError, TimeoutError } from "../../../../src/library/errors.ts";
 import { keyCallsOf } from "../../../../src/library/key-calls.ts";
-import { requestsBelow } from "../../../../src/library/namespace.ts";
+import { namespacedRequests } from "../../../../src/library/namespace.ts";
 import * as reads from "../../../../src/library/reads.ts";
 import { transact } from "../../../../src/library/transaction.ts";
 import * as writes from "../../../../src/library/writes.ts";
@@ -132,7 +132,7 @@ test("an error without a request ID can be settled only if `applied` is no", asy
 
 test("schedule and take steps in a namespace use only that namespace's keys", async () => {
   const store = createMemoryStore();
-  const inside = keyCallsOf(requestsBelow(store.requests, "n/"));
+  const inside = keyCallsOf(namespacedRequests(store.requests, "n/"));
   const run = async (step) => (await inside.txn({ do: [step] })).results[0].entries.length;
   const added = [
     await run({ schedule: "s/", value: "" }),
@@ -185,7 +185,7 @@ test.each([
 ])("a namespace sends the operations %s with fields %j as %j", async (kinds, fields, expected) => {
   for (const kind of kinds.split(" ")) {
     const calls = answering(listed([{ key: "n/a" }], "n/a"));
-    const { reply } = await requestsBelow(calls, "n/").read({ kind, ...fields });
+    const { reply } = await namespacedRequests(calls, "n/").read({ kind, ...fields });
     expect([calls.sent, reply]).toEqual([[{ kind, ...expected }], listed([{ key: "a" }], "a")]);
   }
 });

@@ -1,7 +1,7 @@
 /** Tests how delayed jobs are moved after the wall-clock time has been corrected. */
 
 import { expect, test } from "bun:test";
-import { moveMoments } from "../../../../src/library/recipes/queue/moments.ts";
+import { realignDelayedJobs } from "../../../../src/library/recipes/queue/moments.ts";
 import { Queue } from "../../../../src/library/recipes/queue/queue.ts";
 import {
   committed,
@@ -35,11 +35,11 @@ test.each([
       list: () => page(),
       txn: committed,
     });
-    expect([await moveMoments(s.root, keys, 2000), s.sent("list").length, s.sent("txn")]).toEqual([
-      checkedAt,
-      reads,
-      [],
-    ]);
+    expect([
+      await realignDelayedJobs(s.root, keys, 2000),
+      s.sent("list").length,
+      s.sent("txn"),
+    ]).toEqual([checkedAt, reads, []]);
   },
 );
 
@@ -55,7 +55,7 @@ test("after the clocks are set back, jobs with `runAt` keep their wall-clock tim
   await queue().add(1, { id: "delayed", delayMs: hourMs });
   await store.put(keys.waiting + stamp(epoch + hourMs, 1e6), "not a job");
   store.setTimeOfDay(epoch - 9000);
-  expect(await moveMoments(s.root, keys, 0)).toBe(9000);
+  expect(await realignDelayedJobs(s.root, keys, 0)).toBe(9000);
   expect(await Promise.all(["0", "199", "200", "ranked", "delayed"].map(dueTimeOf))).toEqual([
     ...Array(4).fill(runAt),
     runAt - 9000,
@@ -64,7 +64,7 @@ test("after the clocks are set back, jobs with `runAt` keep their wall-clock tim
 
   // The long scan left a marker, so the next worker does not have to scan again.
   const reads = s.sent("list").length;
-  expect([await moveMoments(s.root, keys, 0), s.sent("list").length]).toEqual([9000, reads]);
+  expect([await realignDelayedJobs(s.root, keys, 0), s.sent("list").length]).toEqual([9000, reads]);
 });
 
 test.each([
@@ -74,7 +74,7 @@ test.each([
   const store = s.useStore();
   await queue().add(1, { id: "a", runAt });
   store.setTimeOfDay(epoch - offMs);
-  await moveMoments(s.root, keys, -5000);
+  await realignDelayedJobs(s.root, keys, -5000);
   expect(await dueTimeOf("a")).toBe(dueAt);
 });
 
@@ -83,7 +83,7 @@ test("a job that is cancelled while it is being moved stays cancelled", async ()
   await queue().add(1, { id: "a", runAt });
   store.setTimeOfDay(epoch - 9000);
   s.beforeTxn(() => queue().cancel("a"));
-  await moveMoments(s.root, keys, 0);
+  await realignDelayedJobs(s.root, keys, 0);
   expect(await store.names(keys.waiting)).toEqual([]);
 });
 
@@ -92,6 +92,6 @@ test("a job that is already due stays due when the clocks are set back", async (
   await queue().add(1, { id: "a", runAt: epoch + 50 });
   s.block(60);
   store.setTimeOfDay(epoch - 9000);
-  await moveMoments(s.root, keys, 0);
+  await realignDelayedJobs(s.root, keys, 0);
   expect((await queue().get("a")).state).toBe("waiting");
 });

@@ -29,7 +29,7 @@ export const withUserJson = (record: object): object =>
   );
 
 /** Formats a timestamp as ISO 8601 in UTC, without fractions of a second. */
-const formatMoment = (at: number | null | undefined): string | undefined =>
+const formatTimestamp = (at: number | null | undefined): string | undefined =>
   typeof at === "number" ? new Date(at).toJSON()?.replace(/\.\d+Z$/, "Z") : undefined;
 
 const formatJson = (value: unknown): string | undefined => JSON.stringify(value);
@@ -46,7 +46,7 @@ const table = (columns: number, rows: readonly (readonly Cell[])[]): string =>
  * Formats names and values as a two-column table, omitting undefined values. Long values are left
  * for the terminal to wrap, so that they can be copied without line breaks.
  */
-function factsOf(facts: Readonly<Record<string, Cell>>): string {
+function formatFields(facts: Readonly<Record<string, Cell>>): string {
   const rows = Object.entries(facts).filter(([, fact]) => fact !== undefined);
   return table(unlimited, rows);
 }
@@ -61,13 +61,13 @@ export const formatCountsLine = (counts: readonly (string | number)[], name: str
   `${counts.map((cell) => `${cell}`.padStart(8)).join(" ")}  ${escapeControl(name)}`;
 
 export const formatGroup = (group: GroupInfo): string =>
-  factsOf({
+  formatFields({
     state: group.isPaused ? "paused" : "active",
     ...Object.fromEntries(countNames.map((state) => [state, group[state]])),
   });
 
 export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): string =>
-  factsOf({
+  formatFields({
     state: summary.isPaused ? "paused" : "active",
     ...Object.fromEntries(jobStates.map((state) => [state, summary[state]])),
     "longest wait":
@@ -101,7 +101,7 @@ export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
           `progress ${shorten(formatJson(progress)!, 40)}`,
         result !== undefined && `result ${shorten(formatJson(result)!, 40)}`,
       ].filter(Boolean);
-      const at = formatMoment(times.finishedAt ?? times.startedAt ?? times.runAt);
+      const at = formatTimestamp(times.finishedAt ?? times.startedAt ?? times.runAt);
       return [
         id,
         at,
@@ -113,7 +113,7 @@ export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
 
 export function formatJob(job: JobInfo): string {
   const { id, state, times, priority, attempts, worker, schedule } = job;
-  const facts = factsOf({
+  const facts = formatFields({
     id,
     state,
     priority,
@@ -122,16 +122,16 @@ export function formatJob(job: JobInfo): string {
     crashes: job.crashes,
     worker,
     schedule,
-    added: formatMoment(times.addedAt),
-    due: formatMoment(times.runAt),
-    started: formatMoment(times.startedAt),
-    finished: formatMoment(times.finishedAt),
+    added: formatTimestamp(times.addedAt),
+    due: formatTimestamp(times.runAt),
+    started: formatTimestamp(times.startedAt),
+    finished: formatTimestamp(times.finishedAt),
     data: formatJson(job.data),
     progress: formatJson(job.progress),
     result: formatJson(job.result),
   });
   const errors = job.errors.map(({ attempt, at, name, message, code, stack, cause }) => {
-    const title = [`attempt ${attempt}`, formatMoment(at), code].filter(Boolean).join("  ");
+    const title = [`attempt ${attempt}`, formatTimestamp(at), code].filter(Boolean).join("  ");
     const heading = `${name}: ${message}`;
     const text = [stack?.includes(message) ? null : heading, stack, cause && `caused by: ${cause}`]
       .filter(Boolean)
@@ -155,8 +155,8 @@ export function formatSchedules(schedules: readonly Schedule[], columns: number)
     ...schedules.map(({ name, cron, timeZone = "UTC", everyMs, nextAt, lastAt, data }) => [
       name,
       everyMs === undefined ? `${cron} (${timeZone})` : `every ${formatDuration(everyMs)}`,
-      formatMoment(nextAt),
-      formatMoment(lastAt),
+      formatTimestamp(nextAt),
+      formatTimestamp(lastAt),
       shorten(formatJson(data) ?? "-", 60),
     ]),
   ]);

@@ -20,7 +20,7 @@ import { jobCommands } from "./job-commands.ts";
 import { name, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
 
 /** The maximum number of queues whose jobs are counted concurrently. */
-const partQueuesMax = 50;
+const concurrentQueuesMax = 50;
 
 const listCommand = command({
   description:
@@ -44,8 +44,8 @@ const listCommand = command({
         return { fields, label: labelOfQueue(summary) };
       };
       const queues: Awaited<ReturnType<typeof count>>[] = [];
-      for (let at = 0; at < names.length; at += partQueuesMax)
-        queues.push(...(await Promise.all(names.slice(at, at + partQueuesMax).map(count))));
+      for (let at = 0; at < names.length; at += concurrentQueuesMax)
+        queues.push(...(await Promise.all(names.slice(at, at + concurrentQueuesMax).map(count))));
       if (queues.length === 0 && output.format === "text")
         return await messages.printLine("no queues");
       const rows = queues.map(({ fields, label }) =>

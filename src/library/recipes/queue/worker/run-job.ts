@@ -67,7 +67,7 @@ export type Runner = {
  * @internal Tells the worker that the handler will not run again. The job's completion is either
  * being committed or waiting for space in the store.
  */
-export type OnHandled = (waitsForRoom: boolean) => void;
+export type OnHandled = (waitsForSpace: boolean) => void;
 
 /** The number of conflicts after which an attempt counts as failed. */
 const conflictsMax = 10;

@@ -15,7 +15,7 @@ import { Alarm } from "../../alarm.ts";
 import { type Host, retryMs } from "../../host.ts";
 import { describeThrown } from "../job-errors.ts";
 import { countCompleted, idsOfNote, type QueueKeys } from "../jobs.ts";
-import { moveMoments } from "../moments.ts";
+import { realignDelayedJobs } from "../moments.ts";
 import { untilAnswered } from "./completions.ts";
 import type { Reports } from "./job-reports.ts";
 import { keepingLabels } from "./older-levels.ts";
@@ -60,7 +60,7 @@ export class Upkeep {
    */
   #recent = { jobs: 0, bytes: 0 };
   /**
-   * The last result of `moveMoments`. `#momentsDueAt` is the local clock time at which to call it
+   * The last result of `realignDelayedJobs`. `#momentsDueAt` is the local clock time at which to call it
    * again.
    */
   #shiftedMs = 0;
@@ -79,7 +79,7 @@ export class Upkeep {
    * worker has just claimed the job and holds a lease on it.
    */
   onTake(): void {
-    this.#lookAfter(this.#options.ttlMs);
+    this.#scheduleCheck(this.#options.ttlMs);
   }
 
   /**
@@ -88,7 +88,7 @@ export class Upkeep {
    */
   wake(): void {
     this.#momentsDueAt = 0;
-    this.#lookAfter(0);
+    this.#scheduleCheck(0);
   }
 
   onKeptRecent(valueBytes: number): void {
@@ -105,7 +105,7 @@ export class Upkeep {
     const { signal, reports } = this.#options;
     const onError = (error: unknown): void => {
       reports.onError(error);
-      this.#lookAfter(retryMs);
+      this.#scheduleCheck(retryMs);
     };
     while (!signal.aborted) {
       if (this.#dueAt <= this.#host.clock.now()) {
@@ -119,7 +119,7 @@ export class Upkeep {
     }
   }
 
-  #lookAfter(ms: number): void {
+  #scheduleCheck(ms: number): void {
     const time = this.#host.clock.now() + Math.min(ms, waitMsMax);
     if (time >= this.#dueAt) return;
     this.#dueAt = time;
@@ -134,7 +134,11 @@ export class Upkeep {
     const host = this.#host;
     if (host.clock.now() < this.#momentsDueAt) return;
     this.#momentsDueAt = host.clock.now() + momentsIntervalMs;
-    this.#shiftedMs = await moveMoments(host.inOneStore({}).root, this.#keys, this.#shiftedMs);
+    this.#shiftedMs = await realignDelayedJobs(
+      host.inOneStore({}).root,
+      this.#keys,
+      this.#shiftedMs,
+    );
   }
 
   async #handleDueKeys(): Promise<void> {
@@ -142,9 +146,9 @@ export class Upkeep {
     const taken = await this.#takeDue();
     const jobs = taken.slice(0, 2);
     const notes = taken.slice(2);
-    for (const { nextMs } of jobs) if (nextMs !== null) this.#lookAfter(nextMs);
+    for (const { nextMs } of jobs) if (nextMs !== null) this.#scheduleCheck(nextMs);
     for (const { nextMs } of notes)
-      if (nextMs !== null) this.#lookAfter(nextMs === 0 ? 0 : nextMs + idBatchMs);
+      if (nextMs !== null) this.#scheduleCheck(nextMs === 0 ? 0 : nextMs + idBatchMs);
     const outcomes = await Promise.allSettled([
       ...jobs.flatMap(({ entries }) => entries).map((entry) => this.#returnJob(entry)),
       this.#deleteCompleted(notes.flatMap(({ entries }) => entries)),

@@ -1,12 +1,12 @@
 /** Tests the timestamp parser, and the other values that `restore --at` accepts. */
 import { expect, test } from "bun:test";
-import { parseMoment } from "../../../src/base/moment.ts";
-import { momentOf } from "../../../src/cli/commands/cluster/restore.ts";
+import { parseTimestamp } from "../../../src/base/timestamp.ts";
+import { parseRestorePoint } from "../../../src/cli/commands/cluster/restore.ts";
 
 const unixMs = Date.parse("2026-12-26T21:10:00Z");
 
 function read(word: string, timeZone = "Europe/Berlin"): string {
-  const moment = parseMoment(word, timeZone === "file" ? null : { unixMs, timeZone });
+  const moment = parseTimestamp(word, timeZone === "file" ? null : { unixMs, timeZone });
   if (moment.kind === "invalid") return `refused: ${moment.problem}`;
   return new Date(moment.timeMs).toISOString();
 }
@@ -129,13 +129,13 @@ test.each([
 
 test("--at also accepts the name of a backup file, and explains what is wrong with invalid values", () => {
   const changes = "s3://b/p/000000000000043-000000000000057.20260301T120001.000Z.changes";
-  expect(momentOf(changes)).toEqual({ kind: "revision", revision: 57 });
-  expect(momentOf("000000000000042.20260301T120000.000Z.full").revision).toBe(42);
-  expect(momentOf("@1798311039")).toEqual({ kind: "time", timeMs: 1_798_311_039_000 });
-  expect(() => momentOf("10m")).toThrow("a duration needs a direction: '10m ago'");
-  expect(() => momentOf("now")).toThrow("to restore the latest state in");
-  expect(() => momentOf("2026-03-01")).toThrow("it has no time of day");
-  expect(() => momentOf("noon")).toThrow("expected a revision");
+  expect(parseRestorePoint(changes)).toEqual({ kind: "revision", revision: 57 });
+  expect(parseRestorePoint("000000000000042.20260301T120000.000Z.full").revision).toBe(42);
+  expect(parseRestorePoint("@1798311039")).toEqual({ kind: "time", timeMs: 1_798_311_039_000 });
+  expect(() => parseRestorePoint("10m")).toThrow("a duration needs a direction: '10m ago'");
+  expect(() => parseRestorePoint("now")).toThrow("to restore the latest state in");
+  expect(() => parseRestorePoint("2026-03-01")).toThrow("it has no time of day");
+  expect(() => parseRestorePoint("noon")).toThrow("expected a revision");
 });
 
 test("an ambiguous time zone abbreviation is interpreted in the local time zone", () => {

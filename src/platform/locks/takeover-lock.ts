@@ -14,7 +14,7 @@ const noLock: FileLock = { release: () => {} };
  * Takes the takeover lock. Returns null if another process holds it. If locking does not work at
  * all, every caller succeeds.
  */
-export async function lockTakeOver(folder: string, node: NodeId): Promise<FileLock | null> {
+export async function lockTakeover(folder: string, node: NodeId): Promise<FileLock | null> {
   const result = await acquireSocketLock(folder, nameOf(node), options).catch(() => null);
   if (result?.kind === "running") return null;
   return result?.kind === "acquired" ? result : noLock;
@@ -24,7 +24,7 @@ export async function lockTakeOver(folder: string, node: NodeId): Promise<FileLo
  * Returns the process that holds the takeover lock and is about to start the node, or null if there
  * is none.
  */
-export async function findTakeOver(folder: string, node: NodeId): Promise<LockHolder | null> {
+export async function findTakeover(folder: string, node: NodeId): Promise<LockHolder | null> {
   const holder = await findHolder(folder, nameOf(node), options).catch(() => null);
   return holder?.kind === "running" ? holder : null;
 }

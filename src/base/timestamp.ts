@@ -15,7 +15,7 @@ type Refusal = { readonly kind: "invalid"; readonly problem: string | null };
  * The current time and local time zone. `timeZone` is the IANA zone to assume when the input does
  * not specify one, and defaults to the process's zone.
  */
-export type Present = { readonly unixMs: number; readonly timeZone?: string };
+export type TimeContext = { readonly unixMs: number; readonly timeZone?: string };
 
 const invalid = (problem: string | null = null): Refusal => ({ kind: "invalid", problem });
 
@@ -29,7 +29,7 @@ const atTime = (timeMs: number): Time | Refusal =>
  * Parses an absolute or relative time into Unix milliseconds. Pass null for `present` if the text
  * comes from a file, whose meaning must not depend on when or where it is read.
  */
-export function parseMoment(text: string, present: Present | null): Time | Refusal {
+export function parseTimestamp(text: string, present: TimeContext | null): Time | Refusal {
   const word = text.trim();
   if (/^@\d{13}$/.test(word)) return atTime(Number(word.slice(1)));
   const [, seconds, fraction] = /^@(\d{1,11})(?:\.(\d+))?$/.exec(word) ?? [];
@@ -54,7 +54,7 @@ const clockPattern = /(?:^|[\sT_])(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?:\s?
  */
 const notePattern = /\(([^()]*)\)$|\[([^[\]]*)\]$/;
 
-function parseDateAndTime(text: string, present: Present | null): Time | Refusal {
+function parseDateAndTime(text: string, present: TimeContext | null): Time | Refusal {
   const note = notePattern.exec(text)?.slice(1).join("").trim() ?? "";
   const plain = text.replace(compactPattern, "$1-$2-$3T$4:$5:$6").replace(notePattern, "");
   const clock = clockPattern.exec(plain);
@@ -172,7 +172,7 @@ const offsetAdvice = "specify the offset, like +01:00";
 function toUtc(
   wallMs: number,
   { zone, note }: { readonly zone: string; readonly note: string },
-  present: Present | null,
+  present: TimeContext | null,
 ): number | Refusal {
   if (zone === "" && note !== "") return toUtc(wallMs, { zone: note, note: "" }, present);
   const [, sign, hours, minutes = 0, name = note] = offsetPattern.exec(zone.toUpperCase()) ?? [];
@@ -197,7 +197,7 @@ function meaningsOf(wallMs: number, name: string): readonly number[] | null {
   return times.length === 0 ? null : times;
 }
 
-function inNamedZone(wallMs: number, zone: string, present: Present | null): number | Refusal {
+function inNamedZone(wallMs: number, zone: string, present: TimeContext | null): number | Refusal {
   const localTimes = () => present && timesShownAs(wallMs, present.timeZone);
   const times = zone === "" ? localTimes() : meaningsOf(wallMs, zone);
   if (times === null) {
