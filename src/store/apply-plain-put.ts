@@ -67,9 +67,9 @@ export function applyPlainPut(
 }
 
 /**
- * Returns a "store-full" reply if the put would exceed a quota, or null if it fits. The first check
- * ignores the space that overwriting the old value would free, so the old value is looked up only
- * if that check fails.
+ * Returns a "store-full" reply if the put would exceed a quota, or null if it fits. To avoid a key
+ * lookup, a quick check first treats the key as new. Only when the quick check fails is the space
+ * freed by overwriting the old value taken into account.
  */
 function refusePlainPut(store: Store, put: EncodedPut): Reply | null {
   const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);

@@ -9,8 +9,8 @@ import type { Store } from "./store.ts";
 /** Estimated cost of each unit of work, in microseconds. */
 const prices = {
   /**
-   * Cost of a plain put. The measured cost is 1 µs, but with that value, snapshots are frequent
-   * enough to reduce put throughput by 5%. The estimate is therefore deliberately lower.
+   * Cost of a plain put. This is deliberately below the measured cost of 1 µs. Using the measured
+   * cost would trigger snapshots so often that put throughput would drop by 5%.
    */
   plainPut: 0.3,
   /**

@@ -74,7 +74,8 @@ export function applyRestoreStep(
     setIdentity(store, { id, parent, unnamedUntil: noRevision, restoreMark });
     applyJump(store, context, { kind: "jump", revision, compactsAlways: true });
     for (const lease of leases.byId.values()) removeLease(leases, lease);
-    // The session that sent this request is kept, so that it can cache the reply.
+    // The session that sent this request is kept, because the reply must be cached in that session
+    // for retries.
     removeSessions(store.sessions, { except: store.sessions.lastUsedId });
   }
   return { kind: "identity", identity: store.identity };

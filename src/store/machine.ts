@@ -57,8 +57,9 @@ import { WatcherGroup } from "./watches/watchers.ts";
  * Interval at which the leader appends an empty "expire" entry while leases exist and no client is
  * writing. The leader also appends such an entry when it shuts down.
  *
- * Followers learn the cluster time from heartbeats, but only log entries survive a restart. These
- * entries ensure that a crash of all nodes extends leases by at most this interval.
+ * The empty entries persist the cluster time. Followers also learn that time from heartbeats, but
+ * they forget it when they restart. With the entries, a crash of all nodes extends leases by at
+ * most this interval.
  */
 export const clockEntryIntervalMs = 10_000;
 
@@ -78,14 +79,13 @@ type StoreOptions = {
    */
   readonly watchBytesMax?: number;
   /**
-   * Number of keys that a large command changes in one slice (keys/slices.ts). It is also the
-   * number of changes per part when a large revision is sent to a watcher. The simulator uses a
-   * small value.
+   * Number of keys that a large command changes in one slice (keys/slices.ts). A large revision is
+   * also sent to watchers in parts of this many changes. The simulator uses a small value.
    */
   readonly sliceKeys?: number | undefined;
   /**
-   * Returns the amount of state that this node can currently hold. If this option is omitted or the
-   * function returns null, there is no limit.
+   * Returns this node's current memory and disk capacity for the store. If this option is omitted
+   * or the function returns null, there is no limit.
    */
   readonly capacity?: () => Capacity | null;
   /**
@@ -99,8 +99,8 @@ type StoreOptions = {
    */
   readonly chooseId?: () => StoreIdCommand;
   /**
-   * Returns this machine's wall-clock time. If it is omitted, this node does not help determine the
-   * store's wall-clock time.
+   * Returns this machine's wall-clock time. If this option is omitted, the node's clock is not used
+   * to determine the store's wall-clock time.
    */
   readonly unixMs?: () => number;
   /**
@@ -210,8 +210,9 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (decoded.kind === "client-urls" || decoded.kind === "store-id") return null;
     if (decoded.kind === "time") return null;
     const level = levelOfCommand(decoded, this.#levels);
-    // Registering a session is marked as upkeep, which exempts it from write throttling. A new
-    // client could not delete anything without a session.
+    // Session registration is exempt from write throttling (`isUpkeep`), like deletes. A client
+    // needs a session before it can delete keys, so throttling registration would also hold up its
+    // deletes.
     if (decoded.kind === "register") {
       // Session IDs are derived from the store ID, so registration waits until the store has one.
       const waitsAtLevel = this.store.identity.id === noStore ? identityLevel : undefined;
@@ -224,8 +225,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       (operation.kind === "access" &&
         operation.change.kind === "users" &&
         operation.change.change.kind === "enable-auth");
-    // An access read must not go through the log, because its answer depends on the caller and it
-    // may contain a key's seed.
+    // A read of the access settings must not go through the log. Its answer depends on the caller
+    // and may contain the seed of a named key.
     if (operation.kind === "access-read") return null;
     return {
       session,
@@ -249,8 +250,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     this.#onWork?.(bytes.length);
     const command = decoded ?? decodeCommand(bytes);
     if (command === null) return null;
-    // The command's level does not need to be checked if the store is at the highest level, which
-    // supports every command that can be decoded.
+    // The highest feature level supports every command that can be decoded, so the command's level
+    // is checked only while the store is at a lower level.
     const { level } = this.store;
     if (level < this.#levels.limits.length && levelOfCommand(command, this.#levels) > level)
       return null;
@@ -400,9 +401,9 @@ type Summary = Readonly<Record<"revision" | "keys" | "sessions" | "hash" | "leas
 const leaseItemBytes = 32;
 
 /**
- * Number of bytes charged for each key that a paged count scans. A count returns no keys, but the
- * scan still takes time. It therefore counts toward the limit on bytes read per replica turn, as a
- * list does.
+ * Number of bytes charged for each key that a paged count scans. A count returns no keys, but its
+ * scan still takes time. The charge makes the scan subject to the same limit as a list read, which
+ * is the limit on bytes read per replica turn.
  */
 const countedKeyBytes = 16;
 const measuredKeyBytes = 128;

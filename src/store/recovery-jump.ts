@@ -39,8 +39,9 @@ export function recoveryJumpEntries(
     (max, entry) => Math.max(max, jumpTarget(entry)),
     snapshotRevision,
   );
-  // `knownRevision` must be an upper bound for both lease IDs and revisions. Lease IDs are derived
-  // from the log index, and each entry may have raised the revision by one.
+  // `knownRevision` must be an upper bound for both lease IDs and revisions. The first argument
+  // bounds the lease IDs, which are derived from the log index. The second bounds the revisions,
+  // because each entry may have raised the revision by one.
   const knownRevision = Math.max(snapshotLeaseOffset + index, highest + entries.length);
   const jump = { ...chooseJump({ unixMs, knownRevision }), compactsAlways: true };
   const id = randomStoreId(random);
@@ -94,8 +95,8 @@ function createsKey(entry: Entry): boolean {
 }
 
 /**
- * Returns the number that revisions or lease IDs jump to in this entry, or 0 if the entry is not a
- * jump.
+ * If the entry makes revisions or lease IDs jump ahead, returns the value that they jump to.
+ * Otherwise, returns 0.
  */
 function jumpTarget(entry: Entry): number {
   const command = commandIn(entry);

@@ -78,8 +78,9 @@ const labelledPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}~/;
 const rankPattern = /-([0-9a-f]{8})$/;
 const rankBytes = 9;
 /**
- * Retry delay for a worker that uses feature level 2 steps and is blocked by a pause or a
- * concurrency limit. Such workers do not notice when keys are deleted, so they have to poll.
+ * Polling interval for a worker that is blocked by a pause or a concurrency limit. It applies only
+ * to workers that use feature level 2 steps. These workers do not notice key deletions, so they
+ * cannot tell when they become unblocked.
  */
 const blockedRetryMs = 1000;
 
@@ -124,7 +125,7 @@ export function dueOf(step: Schedule | Take, now: Now): number {
   return Math.max(now.real + step.delayMs, runAt === undefined ? 0 : deadlineAt(now.clock, runAt));
 }
 
-/** Returns the time remaining until `due`, which is negative if it has passed. */
+/** Returns the time remaining until `due`. The result is negative if `due` is in the past. */
 export const waitMs = (due: number, now: Now): number =>
   due - (due >= realTimeMin && now.clock.isSet ? now.real : now.cluster);
 
@@ -135,8 +136,8 @@ export const waitMs = (due: number, now: Now): number =>
 export const laterTime = ({ clock, real, cluster }: Now): number => (clock.isSet ? real : cluster);
 
 /**
- * Returns the ranges of stamps that are due, or that are not yet due if `isDue` is false. There is
- * one range per time scale.
+ * Returns the key ranges that contain the due stamps, with one range per time scale. If `isDue` is
+ * false, returns the ranges of the stamps that are not yet due.
  */
 export function stampRanges(now: Now, isDue: boolean): readonly Record<"from" | "to", string>[] {
   const end = "\u0100";
@@ -203,8 +204,9 @@ export function nextDueMs(
 }
 
 /**
- * Returns the suffix that follows the new due time in a claimed key. Returns undefined if the old
- * suffix cannot be kept and a new one must be generated.
+ * Returns the suffix to put after the new due time when a key is claimed. The suffix is derived
+ * from the old key. Returns undefined if the old suffix cannot be reused, in which case a new
+ * suffix must be generated.
  */
 function arrivalAfter(
   { label, prefix, into }: Take,
@@ -214,8 +216,8 @@ function arrivalAfter(
   const arrival = stamp.slice(digits);
   if (arrivalPattern.test(arrival))
     return label ? `${arrival}~${formatDue(due)}~${label}` : arrival;
-  // A worker claims a job with an expired lease in order to requeue it. A longer suffix is allowed
-  // in that case, so that a grouped job keeps the name of its group.
+  // When a job's lease has expired, a worker claims the job again in order to requeue it. That
+  // claim allows a longer suffix, because the key of a grouped job must keep the group's name.
   const bytesMax =
     level >= queueLimitsLevel && prefix === into ? groupedArrivalBytesMax : arrivalBytesMax;
   const isKept = label !== undefined && labelledPattern.test(arrival) && arrival.length <= bytesMax;

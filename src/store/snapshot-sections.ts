@@ -149,8 +149,9 @@ type SnapshotSection = {
   readonly name: string;
   /**
    * Captures the section's current state and returns it as blocks of about `blockBytes` each. A
-   * block is valid only until the next one is requested. The iterator may return an empty block to
-   * keep a single call short. Empty blocks are not written to the snapshot.
+   * block is valid only until the next one is requested. To keep each call short, the iterator may
+   * return an empty block when it has no data ready yet. Empty blocks are not written to the
+   * snapshot.
    */
   readonly serialize: (
     store: Store,
@@ -178,8 +179,8 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   const compactRevision = toRevision(readU48(block, 6));
   const revision = toRevision(readU48(block, 12));
   if (compactRevision < emptyRevision || revision < compactRevision) return false;
-  // A revision this high is rejected. No real store gets there, and a store loaded with it would
-  // soon overflow the 48-bit revision.
+  // Revisions close to the 48-bit limit are rejected. No real store reaches them, and the revision
+  // would soon overflow after such a snapshot was loaded.
   if (revision > 2 ** 48 - 2 ** 32) return false;
   store.keys.beginRestore(compactRevision, revision, createRestoreListener(store));
   return true;
@@ -679,8 +680,8 @@ export type SectionVisitor = {
 /**
  * Returns a function that feeds one snapshot block at a time to `visitor`, without building a
  * store. The function returns false if a block is malformed, and skips sections for which the
- * visitor has no callback. If a key version has a TTL that has not ended, its `expiresAt` is
- * reported as the TTL's current expiry time.
+ * visitor has no callback. For a key version whose TTL still exists, `expiresAt` is the TTL's
+ * current expiry time, not the expiry time as of the write.
  */
 export function visitSections(visitor: SectionVisitor): (block: SectionBlock) => boolean {
   const expiries = new PendingExpiries();

@@ -324,8 +324,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       }
       const value = encodeInteger(result.value);
       const expiry = ownExpiryOf(operation);
-      // Incrementing an existing key does not check the lease limits, because a lease converted
-      // from file format 1 may already exceed them.
+      // The lease limits are not checked when an existing key is incremented. The key's lease may
+      // already exceed the limits if it was converted from file format 1.
       const lease =
         stored === undefined
           ? leaseForPut(store, context, { key, value, expiry })
@@ -387,8 +387,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
 }
 
 /**
- * Returns true if deleting this key must also update a queue's bookkeeping. As a result, a job's
- * concurrency slot is freed even when an operator deletes the job's key directly.
+ * Returns true if deleting this key must also update a queue's bookkeeping. The update frees a
+ * job's concurrency slot even when an operator deletes the job's key directly.
  */
 const needsIndexUpdate = (store: Store, key: string): boolean =>
   store.level >= queueLimitsLevel && affectsSlots(key);

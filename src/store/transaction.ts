@@ -75,8 +75,8 @@ type Refused = Extract<Reply, { kind: "txn-refused" }>;
 type Transacted = Extract<Reply, { kind: "transacted" }>;
 
 /**
- * The branch of a transaction that its condition selected, with all nested transactions resolved in
- * the same way.
+ * The branch of a transaction that runs, as determined by the transaction's condition. Each nested
+ * transaction is likewise replaced by its selected branch.
  */
 type SelectedBranch = {
   readonly kind: "selected";
@@ -148,10 +148,10 @@ class TransactionView implements QueueView {
   groupCaps: GroupCaps | null = null;
   hasIndexWork = false;
   /**
-   * True if the transaction has written a key or value that exceeds the size limit. Validating the
-   * request does not catch this, because queue steps derive new keys and values from stored data,
-   * which any client can write. An oversized key would fail an assertion in the key table and crash
-   * every replica.
+   * True if the transaction has written a key or value that exceeds the size limit. Request
+   * validation cannot catch every such write. Queue steps derive new keys and values from stored
+   * data, and any client can write that data. An oversized key would fail an assertion in the key
+   * table and crash every replica.
    */
   hasOversizedWrite = false;
   roomBytes = Number.POSITIVE_INFINITY;
@@ -425,16 +425,16 @@ function listWithinReply(view: TransactionView, operation: ListOperation): TxnOp
 }
 
 /**
- * If an unbounded transaction's reply is larger than this, the results of its list operations are
- * left out of the cached copy. At this size, a session can cache a reply for each of its
- * `sessionWindow` requests.
+ * Maximum size of an unbounded transaction's reply that is cached in full. A larger reply is cached
+ * without the results of its list operations. The limit is small enough for a session to cache the
+ * replies to `sessionWindow` requests.
  */
 const cachedReplyBytesMax = 2048;
 
 /**
- * Returns the form of a reply to cache for retries. If an unbounded transaction has a large reply,
- * the results of its list operations are left out, because the client can read them again. A retry
- * then gets a partial reply instead of none at all.
+ * Returns the version of a reply that is cached for retries. A large reply to an unbounded
+ * transaction is cached without the results of its list operations. A retry then gets a partial
+ * reply instead of none at all, and the client can list the keys again.
  */
 export function replyToCache(operation: Operation, reply: Reply): Reply {
   const isUnbounded = operation.kind === "txn" && operation.isUnbounded === true;
@@ -480,9 +480,9 @@ function commit(store: Keyspace, { writes, writeRevision, commitCalls }: Transac
 }
 
 /**
- * Answers an "exists" comparison on a `place/GROUP~` prefix, which workers use to check whether a
- * schedule has an unfinished run. At feature level 5 and above these keys are not stored, so the
- * answer comes from the index. Returns null for any other range.
+ * Evaluates an "exists" comparison on the prefix `place/GROUP~`, and returns null for any other
+ * range. Workers use this comparison to check whether a schedule has an unfinished run. At feature
+ * level 5 and above, no keys are stored under the prefix, so the answer comes from the job index.
  */
 function holdsSlot(view: TransactionView, keys: KeyRange): boolean | null {
   if (view.level < queueIndexLevel) return null;
@@ -508,8 +508,9 @@ function isCompareTrue(view: TransactionView, compare: Compare): boolean {
         return satisfies([...valuesIn(view, compare.keys)].length - operand, relation);
       const orderOf = (stored: KeyMetadata): number =>
         field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
-      // Unless the transaction is unbounded, the loop must continue after a mismatch. The number of
-      // keys visited determines whether the transaction is rejected as too large.
+      // A mismatch already determines the result, but only an unbounded transaction may stop early.
+      // Any other transaction must visit every key, because the number of visited keys determines
+      // whether it is rejected as too large.
       let isEmpty = true;
       let isTrue = true;
       for (const stored of valuesIn(view, compare.keys)) {

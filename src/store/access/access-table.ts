@@ -1,6 +1,6 @@
 /**
- * The replicated table of principals (see access-commands.ts). The table's contents are not enough
- * to authenticate with a named key.
+ * The replicated table of principals (see access-commands.ts). Reading the table does not reveal
+ * enough to authenticate with a named key.
  *
  * In a snapshot, an ACCESS BLOCK is an array of `itemSchema`. All authors come first, ordered by
  * author number, followed by the principals.
@@ -59,8 +59,8 @@ export class AccessTable {
   readonly authors: string[] = [];
   readonly #authorNumbers = new Map<string, number>();
   /**
-   * Byte counts for ranges of the store's keys. The writable ranges of every principal that has a
-   * quota are tracked here.
+   * Tracks the number of bytes stored in selected key ranges. If a principal has a quota, all
+   * ranges that it may write are tracked.
    */
   readonly sizes: RangeSizes;
 

@@ -1,6 +1,6 @@
 /**
- * Resolves a caller, or the author header of a command, to the principal or child key that it
- * refers to.
+ * Looks up the principal or child key behind a request. A request identifies its sender either by
+ * the caller's credentials or by the author header of its command.
  */
 import { toBinaryString, toHex } from "../../base/bytes.ts";
 import type { Caller } from "../../machine/access.ts";
@@ -17,9 +17,9 @@ import type { UserRights } from "./user-table.ts";
 export const isDenial = (found: Actor | Denial): found is Denial => "kind" in found;
 
 /**
- * Returns true if the caller has the full rights of its role key and is not limited to a
- * principal's rights. This includes etcd clients while authentication is disabled, because they
- * then have the rights of their gateway.
+ * Returns true if the caller has the full rights of its role key, as opposed to the limited rights
+ * of a principal. While authentication is disabled, this is also true for etcd clients, which then
+ * share their gateway's rights.
  */
 export const isUnrestricted = ({ users }: AccessTable, caller: Caller): boolean =>
   caller.role !== "named" &&
@@ -77,7 +77,10 @@ function unlessExpired(actor: Actor | Denial, unixMs: number): Actor | Denial {
   return { kind: "expired", name: actor.name };
 }
 
-/** Cache of recently decoded child keys, grouped by parent. It only saves decoding them again. */
+/**
+ * Cache of recently decoded child keys, grouped by parent. The cache is purely an optimization that
+ * avoids decoding a key for every request.
+ */
 const children = new WeakMap<Principal, Map<string, Actor | Denial>>();
 const childrenMax = 1024;
 

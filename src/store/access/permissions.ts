@@ -4,12 +4,12 @@
  * before they are proposed and again when they are applied, so that a revocation takes effect at
  * its position in the log.
  *
- * The check does not depend on which keys exist, so a denial reveals nothing about them. The rights
- * must cover a range in full, and both branches of a transaction are checked.
+ * The check does not depend on which keys exist, so a denial reveals nothing about the stored keys.
+ * The rights must cover a range in full, and both branches of a transaction are checked.
  *
- * Leases are the one exception. A principal may use the leases that it created, and any other lease
- * if it may write all of that lease's keys. A key's TTL (key-ttls.ts) records no creator, so only
- * the second rule applies to it.
+ * Lease checks are the only checks that depend on the stored keys. A principal may use any lease
+ * that it created. To use another lease, it needs write access to all of that lease's keys. A key's
+ * TTL (key-ttls.ts) records no creator, so using a TTL always requires this write access.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -95,11 +95,13 @@ export function authorize(check: Check, operation: Operation): Denial | null {
         findDenial(operation.failure, (step) => authorize(check, step))
       );
     case "lease-grant":
-      // A request made on a principal's behalf may choose its lease ID, because etcd clients rely
-      // on this. The operator that forwards the request is responsible for the ID.
+      // etcd clients rely on choosing their own lease IDs, so a request that is forwarded on a
+      // principal's behalf may specify the ID. The forwarding process is responsible for the ID
+      // being safe to use.
       if (check.isOnBehalf) return null;
-      // A named key may not choose the lease ID. Otherwise it could reuse the ID of a lease that
-      // has just expired, and the previous owner would believe that it still holds a lock.
+      // A client with a named key may not choose the lease ID. Otherwise, the client could reuse
+      // the ID of a lease that has just expired, and the old lease's owner would believe that it
+      // still holds its lock.
       if (operation.lease !== noLease)
         return needsRole(actor, "choose the id of a lease", "client");
       return actor.rights.write.length > 0 ? null : needsRole(actor, "create a lease", "client");
@@ -195,8 +197,8 @@ function checkLease(check: Check, id: LeaseId): Denial | null {
   if (!hasLease(leases, id) || actor.user?.isRoot === true || check.usable?.has(id)) return null;
   const lease = leases.byId.get(id);
   const isOwn = lease !== undefined && lease.owner === actor.owner;
-  // A named key may always use its own lease. An etcd user must also pass the check below, because
-  // its roles can change and it may have lost access to the lease's keys.
+  // A named key may always use its own lease. An etcd user's roles can change, so the user may have
+  // lost access to the keys of its own lease and must still pass the check below.
   if (isOwn && actor.user === undefined) return null;
   if ((lease?.keys.size === 0 && !isOwn) || !coversKeys(actor, "write", keysOfLease(leases, id)))
     return { kind: "lease", name: actor.name, lease: id };

@@ -54,9 +54,10 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
       isMarked !== isRestorer(caller) &&
       (decoded === null || (decoded.kind === "request" && needsKeys(decoded.operation)))
     )
-      // While a restore is in progress, all callers except the restorer must wait. Once the restore
-      // has ended, late writes from a second restoring client are rejected. They could bring back a
-      // key that an application has since deleted.
+      // While a restore is in progress, only the restoring client may proceed, and all other
+      // callers must wait. If two clients were running the restore, one may still be writing after
+      // the other has ended it. Such late writes are rejected, because they could bring back a key
+      // that an application has since deleted.
       return isMarked ? "wait" : { kind: "restore-ended", name: "" };
     const { access, leases } = this.#store;
     const actor = actorOfCaller(access, caller, unixMs);
@@ -115,8 +116,8 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
 
 /**
  * Returns true if the caller is running a restore. All other callers must wait until the restore
- * finishes. Otherwise, applications would act on a half-restored store, whose state never existed
- * in the original.
+ * finishes. Otherwise, applications would act on half-restored data, which is a state that the
+ * original store was never in.
  */
 const isRestorer = (caller: Caller): boolean =>
   caller.role !== "named" && caller.onBehalfOf === restoringCaller;
@@ -131,7 +132,8 @@ const kindsWithoutKeys: ReadonlySet<Operation["kind"]> = new Set([
 ] as const);
 
 function needsKeys(operation: Operation): boolean {
-  // Listing an empty range or an empty history only reads the current revision.
+  // A read of an empty range or an empty history accesses no keys. It only returns the current
+  // revision.
   if (operation.kind === "list") return operation.to === "" || operation.from < operation.to;
   if (operation.kind === "history") return operation.before !== 1;
   // Clients of every release read the key "\0" to confirm that a node is the leader. This read must

@@ -1,12 +1,12 @@
 /**
  * Keeps the store's quota (machine/quota.ts) in line with the members' capacity, at feature level 2
- * and above. The quota is limited by the member with the least memory, and by the disk space of a
- * majority. The rules differ because a member with a full disk only falls behind, whereas a member
- * that runs out of memory crashes.
+ * and above. The store must fit in the memory of every member, but only on the disks of a majority.
+ * The rules differ because a member with a full disk only falls behind, whereas a member that runs
+ * out of memory crashes.
  *
- * If a member stops reporting, its last memory size keeps limiting the quota, because the member
- * must be able to restart. Its last disk size is ignored after a while, so that one stopped node's
- * disk cannot keep the whole store from growing.
+ * If a member stops reporting, its last reported memory size keeps limiting the quota, because the
+ * member must be able to restart. Its last reported disk size is ignored after a while, so that one
+ * stopped node's disk cannot keep the whole store from growing.
  */
 import { addMs, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
@@ -21,14 +21,15 @@ import type { Store } from "../store.ts";
 export const diskSilenceMsMax = 10_000;
 
 /**
- * Changes in disk capacity up to this fraction of the quota are not written to the log, because
- * free disk space fluctuates constantly.
+ * Tolerance for changes in disk capacity, as a fraction of the quota. Free disk space fluctuates
+ * constantly, so changes within this tolerance are not written to the log.
  */
 const diskTolerance = 1 / 16;
 
 /**
- * Creates the capacity `Fact`, which announces this node's capacity to the other members. On the
- * leader, it also proposes the store's quota. `ownCapacity` returns null if this node has no limit.
+ * Creates the `Fact` (information that members exchange) that announces this node's capacity. On
+ * the leader, the `Fact` also proposes the store's quota. `ownCapacity` returns null if this node
+ * has no limit.
  */
 export function capacityFact(
   host: FactHost<{ readonly store: Store }>,
@@ -45,8 +46,9 @@ export function capacityFact(
     beginRound: () => true,
     command(heard, now) {
       const current = host.machine()?.store.quota ?? null;
-      // A member that has not reported to this process yet might be the one that limits the quota.
-      // Its capacity is therefore assumed to equal the current quota.
+      // Some members may not have reported their capacity since this process started. Any of them
+      // could be the reason for the current quota, so each is assumed to have a capacity equal to
+      // that quota.
       const unheard = current === null ? [] : [{ ...current, at: host.startedAt }];
       const reportsOf = (ids: readonly NodeId[]) =>
         ids.flatMap((id) => {

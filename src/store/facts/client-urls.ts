@@ -15,7 +15,10 @@ import type { Store } from "../store.ts";
 
 type Message = Extract<Announcement, { kind: "client-urls" }>;
 
-/** Creates the `Fact` that announces this node's etcd client URLs (`urls`) to the other members. */
+/**
+ * Creates the `Fact` (information that members exchange) that announces this node's etcd client
+ * URLs, which are passed in `urls`.
+ */
 export function clientUrlsFact(
   host: FactHost<{ readonly store: Store }>,
   urls: readonly string[],

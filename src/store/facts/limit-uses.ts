@@ -41,8 +41,8 @@ const nameOfPrefix = (prefix: string): string =>
     : `prefix ${formatSexp(stringOrBytes(fromBinaryString(prefix.slice(0, shownPrefixBytesMax))))}`;
 
 /**
- * A queue is reported as the cause of a named key's full quota only if it accounts for at least
- * this fraction of the used bytes.
+ * Threshold for blaming a queue when a named key's quota is full. The queue must account for at
+ * least this fraction of the used bytes.
  */
 const fillingShareMin = 0.1;
 
@@ -65,7 +65,8 @@ function describeLargestQueue(store: Store, within: Intervals): TopUser | null {
 }
 
 /**
- * Finds the largest group of keys under a prefix. Each call to `advance` scans one page of keys.
+ * Finds the sub-prefix that uses the most space under a given prefix. Each call to `advance` scans
+ * one page of keys.
  */
 class PrefixSearch {
   readonly #prefix: string;
@@ -141,8 +142,8 @@ export class StoreUses {
     const uses: MeasuredUse[] = [
       { limit: "bytes", used, max, findTop: () => this.#allKeys.advance(store) },
     ];
-    // The quota is based on the disks of a majority, so this node's disk may be too small for it.
-    // In that case, the node reports its disk as a separate limit.
+    // The quota only has to fit on the disks of a majority of the nodes, so it may exceed this
+    // node's disk capacity. In that case, the node reports its disk as a separate limit.
     if (capacity !== null && scarceResource(capacity) === "disk" && capacity.diskBytes < 0.9 * max)
       uses.push({ limit: "disk", used, max: capacity.diskBytes, findTop: () => null });
     const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);

@@ -25,8 +25,8 @@ import { setClock, timeOfDay } from "../time/clock.ts";
 
 export const clockLimits = {
   /**
-   * Maximum tolerated difference between the store's time and the nodes' clocks. A smaller
-   * difference causes no log entry and does not count as a clock jump.
+   * Maximum tolerated difference between the store's time and the nodes' clocks. A difference
+   * within this tolerance is neither written to the log nor treated as a clock jump.
    */
   driftMsMax: 100,
   /**
@@ -35,15 +35,15 @@ export const clockLimits = {
    */
   lostMsMax: 2,
   /**
-   * Maximum age of a clock poll whose responses are still used. The limit does not apply while
-   * client requests are waiting for the responses.
+   * Responses to a clock poll are ignored once the poll is older than this. The limit does not
+   * apply while client requests are blocked waiting for the poll's result.
    */
   answerAgeMsMax: 2000,
   /** Interval at which the leader repeats its clock poll while client requests are waiting. */
   askMs: 50,
   /**
-   * Maximum time that client requests wait for more clock readings when the readings so far differ
-   * by more than `skewMsMax`.
+   * Maximum time that the leader delays client requests to collect more clock readings. The delay
+   * applies when the readings so far differ by more than `skewMsMax`.
    */
   waitMsMax: 500,
   skewMsMax: 1000,
@@ -73,8 +73,8 @@ type LoggedTime = {
 };
 
 /**
- * Creates the `Fact` that polls the other nodes' clocks and proposes "time" commands. `ownClock`
- * returns this machine's wall-clock time.
+ * Creates the `Fact` (information that members exchange) that polls the other nodes' clocks and
+ * proposes "time" commands. `ownClock` returns this machine's wall-clock time.
  */
 export function timeOfDayFact(
   host: FactHost<{ readonly store: Store }>,
@@ -83,8 +83,8 @@ export function timeOfDayFact(
   const readClock = (): number =>
     Math.min(Math.max(0, Math.floor(ownClock())), clockLimits.unixMsMax);
   /**
-   * The term in which this node is polling as the leader, and the difference between its wall clock
-   * and its monotonic clock.
+   * This node's state as the leader. `term` is the term in which it is polling the other clocks,
+   * and `offset` is its wall-clock time minus its monotonic time.
    */
   let own: { readonly term: Term; readonly offset: number } | null = null;
   /**
@@ -106,8 +106,8 @@ export function timeOfDayFact(
     );
     for (const [id, { message, at }] of heard) {
       if (own === null || message.wantsAnswer || message.askedAt < oldest) continue;
-      // A poll that appears to have been sent after its response arrived must date from before this
-      // node restarted, so the response is ignored.
+      // If the poll's send time is later than the response's arrival time, the poll must have been
+      // sent before this node restarted. Such a response is ignored.
       if (message.askedAt > at) continue;
       const ahead = message.unixMs - own.offset;
       // The interval is widened by 1 ms on each side because both clock readings were rounded down.
@@ -144,8 +144,8 @@ export function timeOfDayFact(
     }),
     answer: (question) => ({ ...question, unixMs: readClock(), wantsAnswer: false }),
     beginRound() {
-      // Below feature level 3 the leader sends no polls, so the wait for responses starts with the
-      // first poll.
+      // The timeout for responses starts with the first poll, because the leader sends no polls
+      // until the cluster reaches feature level 3.
       if (askedAt === distantPast) validFrom = host.now();
       askedAt = host.now();
       return host.leadership() !== null;
@@ -201,8 +201,9 @@ export function timeOfDayFact(
       const stepMs = Math.round(unixMs - current);
       const undoneMs = clock.setBackMs - setClock(clock, clusterTime, command).setBackMs;
       const isCorrection = undoneMs > clockLimits.skewMsMax;
-      // At the start of a term, a forward step normally just reflects the time spent without a
-      // leader. It is reported as a clock jump only if it undoes an earlier backward jump.
+      // At the start of a term, the store's time normally moves forward to make up for the period
+      // without a leader. Such a step is reported as a clock jump only if it undoes an earlier
+      // backward jump.
       const isDowntime = last === null && stepMs > 0 && !isCorrection;
       if (Math.abs(stepMs) > clockLimits.skewMsMax && !isDowntime) {
         jump = { stepMs, isCorrection, at: now };
@@ -244,8 +245,8 @@ export function timeOfDayFact(
  * the clocks are known.
  *
  * Every majority includes a correct clock, so the true time lies between the slowest and the
- * fastest clock of each majority. A reading that agrees with the leader's clock is replaced by the
- * leader's own reading, which has no measurement error.
+ * fastest clock of each majority. If another node's reading agrees with the leader's clock, the
+ * leader's reading is used in its place, because a local reading has no measurement error.
  */
 function majorityRange(skews: readonly Skew[], majority: number): Skew {
   if (skews.length < majority) return unbounded;

@@ -9,8 +9,8 @@ import type { KeyTable } from "./key-table.ts";
 import { firstKey, type KeyView } from "./keyspace.ts";
 
 /**
- * Relative cost of a key lookup. Skipping over this many overwrites in the history takes about as
- * long as looking up one key.
+ * Cost of a key lookup relative to scanning the history. Skipping this many overwrite entries in
+ * the history takes about as long as looking up one key.
  */
 const changesPerKey = 32;
 

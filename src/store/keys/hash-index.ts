@@ -16,8 +16,8 @@ import { noRecord, type SlabPointer } from "./slab-allocator.ts";
 const shardBits = 8;
 const shardOf = (hash: number): number => hash >>> (32 - shardBits);
 /**
- * Shared initial shard with a single free bucket. It is never written, because a shard grows before
- * its first key is inserted.
+ * The initial array that all empty shards share, with a single free bucket. The array is never
+ * modified, because a shard is reallocated before its first key is inserted.
  */
 const emptyShard = new Int32Array(2);
 /**

@@ -127,8 +127,9 @@ export type VersionScan = {
 };
 
 /**
- * Callbacks that tell the table's owner which keys exist while a snapshot is being loaded. A
- * version that is replaced soon afterward in the snapshot may not be reported.
+ * Callbacks that report added and removed keys while a snapshot is being loaded. The loader may
+ * skip the callbacks for a version if a newer version of the key follows shortly afterward in the
+ * snapshot.
  */
 export type RestoreListener = {
   onKeyAdded(key: string, lease: LeaseId): void;
@@ -147,9 +148,9 @@ export type RestoreListener = {
 export type AuthoredVersion = KeyVersion & { readonly authorNumber?: number };
 
 /**
- * Maximum number of keys that one `readScan` call visits. A byte limit alone would not bound the
- * call's duration, because keys that have changed since `compactRevision` are visited but not
- * returned.
+ * Maximum number of keys that one `readScan` call visits. The call skips keys that have changed
+ * since `compactRevision`. Skipping takes time but returns no bytes, so a byte limit alone would
+ * not bound the call's duration.
  */
 const scanKeysMax = 250;
 /**
@@ -169,13 +170,13 @@ const movedSlabsPerReclaim = 4;
  */
 const indexedPerReclaim = 500;
 /**
- * Defragmentation skips a version if its key has more than this many newer versions. Moving the
- * version would require checking all of the newer ones for links to it.
+ * Defragmentation skips a version if its key has more than this many newer versions. Any newer
+ * version may link to the moved version, so all of them would have to be checked.
  */
 const newerVersionsMax = 16;
 /**
- * Maximum size of a record that is overwritten in place. Values this small are copied when they are
- * read, so overwriting the record cannot corrupt a reader's value.
+ * Maximum size of a record that may be overwritten in place. Readers always receive a copy of such
+ * a small value, so overwriting the record cannot affect them.
  */
 const copiedBytesMax = viewBytesMin;
 /** Number of keys whose versions are prefetched into the CPU cache in one batch. */
@@ -207,8 +208,8 @@ export class KeyTable {
   liveBytes = 0;
   readonly sizes = new RangeSizes();
   /**
-   * Size of the compacted versions that are retained for a snapshot scan, measured the same way as
-   * for the quota. This number can differ between replicas.
+   * Size of the compacted versions that a snapshot scan still needs, calculated with the quota's
+   * size formula. This number can differ between replicas.
    */
   heldBytes = 0;
   limits: StoreLimits;
@@ -234,9 +235,9 @@ export class KeyTable {
   /** Keys that are currently deleted but still exist at an earlier readable revision. */
   readonly #deletedKeys = new OrderedKeys();
   /**
-   * Position in `#changes` before which deletions have not been added to `#deletedKeys` yet. These
-   * deletions were loaded from a snapshot, and sorting them would take longer than the rest of the
-   * load. They are added later, by `reclaim` or by the first list operation that needs them.
+   * End of the range in `#changes` whose deletions are still missing from `#deletedKeys`. These
+   * deletions come from a snapshot, and sorting them up front would take longer than the rest of
+   * the load. They are added later, by `reclaim` or by the first list operation that needs them.
    */
   #unindexedEnd = 0;
   #loader: VersionLoader | null = null;
@@ -245,7 +246,10 @@ export class KeyTable {
   #compactRevision = emptyRevision;
   /** One row for each write and deletion, in the order in which they happened. */
   readonly #changes = new RowQueue(Object.keys(columns).length);
-  /** Position in `#changes` of the first change whose replaced version has not been freed yet. */
+  /**
+   * Position in `#changes` up to which old versions have been freed. The version that this change
+   * replaced is the next to be freed.
+   */
   #nextRelease = 0;
   /** Position in `#changes` of the first change after `#compactRevision`. */
   #firstChange = 0;
@@ -315,9 +319,9 @@ export class KeyTable {
   }
 
   /**
-   * Returns a view of the key's current value, or undefined if the key does not exist. Unlike
-   * `peek`, this does not copy short values. The next write can therefore overwrite the returned
-   * bytes, even if that write belongs to the same log entry.
+   * Returns a view of the key's current value, or undefined if the key does not exist. `peek`
+   * copies short values, but this method never copies. The next write can therefore overwrite the
+   * returned bytes, even if that write belongs to the same log entry.
    */
   valueViewOf(key: string): Uint8Array | undefined {
     const record = this.#findLive(key);
@@ -395,9 +399,9 @@ export class KeyTable {
   }
 
   /**
-   * Filters out keys whose deletion has been compacted but whose tombstone has not been freed yet.
-   * Replicas free tombstones at different times, so including these keys would give different
-   * results on different replicas.
+   * Filters out keys that were deleted at or before `compactRevision`. Such a key stays in memory
+   * until its tombstone is freed. Replicas free tombstones at different times, so including these
+   * keys would give different results on different replicas.
    */
   *#readable(deletedKeys: Iterable<string>): Generator<string, undefined> {
     for (const key of deletedKeys) {
@@ -532,8 +536,9 @@ export class KeyTable {
    * Appends a row to `#changes` for the version that was just written, and adds `bytes` to
    * `historyBytes`.
    *
-   * `bytes` is nonzero even for a new key, which replaces nothing. Otherwise a million new keys
-   * could accumulate in the history, and a single later write would have to compact them all.
+   * `bytes` is nonzero even for a new key, although such a write replaces no version. If new keys
+   * counted as zero bytes, a million of them could accumulate in the history, and a single later
+   * write would have to compact them all.
    */
   #recordChange(record: SlabPointer, bytes: number): void {
     const revision = this.#revisionOf(record);
@@ -553,8 +558,8 @@ export class KeyTable {
 
   /**
    * Loads the newest version of each key into the CPU cache before the keys are written. In this
-   * tight loop, the CPU can overlap the cache misses. Without it, each write would stall on its own
-   * miss. `hashes` contains the `bucketHash` of each key.
+   * tight loop, the CPU can overlap the cache misses. Without prefetching, each write would stall
+   * on its own miss. `hashes` contains the `bucketHash` of each key.
    */
   prefetchKeys(hashes: readonly number[]): void {
     const count = Math.min(prefetchCount, hashes.length);
@@ -730,9 +735,9 @@ export class KeyTable {
 
   /**
    * Frees some of the memory that no readable revision needs: first compacted versions, then
-   * sparsely used slabs. After a snapshot is loaded, this also rebuilds `#deletedKeys` a little at
-   * a time. The call does not change the results of reads, but it invalidates existing views of
-   * values.
+   * sparsely used slabs. After a snapshot is loaded, each call also rebuilds a small part of
+   * `#deletedKeys`. The call does not change the results of reads, but it invalidates existing
+   * views of values.
    */
   reclaim(): void {
     this.#indexDeletedKeys(indexedPerReclaim);
@@ -963,9 +968,9 @@ export class KeyTable {
   }
 
   /**
-   * Returns the record for a key's next version, which may be `newest` itself. The record still
-   * holds the metadata of the replaced version, so the caller must write the new metadata and the
-   * value.
+   * Returns the record to write a key's next version into. This may be the record `newest` itself.
+   * The returned record still holds the old version's metadata, so the caller must write the new
+   * metadata and the value.
    */
   #replaceRecord(newest: SlabPointer, valueLength: number): SlabPointer {
     const keyLength = this.#wordOf(newest, atKeyLength);
@@ -974,8 +979,8 @@ export class KeyTable {
     let record = newest;
     let replaced = newest;
     const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
-    // A version that the running scan needs stays where it is. A copy would have to be retained
-    // until the scan ends, which would keep the copy's whole append slab in memory.
+    // The old version is not moved if the running snapshot scan needs it. The moved copy could not
+    // be freed until the scan ends, so it would keep a whole append slab in memory.
     if (fits && !this.#existedAtScanStart(newest)) {
       replaced = this.#slabs.append(oldBytes);
       this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });

@@ -226,8 +226,8 @@ class KeyBlock {
   }
 
   /**
-   * Moves the second half of the keys, measured in bytes, to a new block. Both blocks keep at least
-   * one key.
+   * Splits the block in half by size in bytes, and moves the upper half of the keys to a new block.
+   * Both blocks keep at least one key.
    */
   split(): KeyBlock {
     const half = this.#offsets.findIndex((offset) => offset >= blockBytesMax / 2);

@@ -50,9 +50,9 @@ export type SizedKeys = {
   /** The store's quota, or null if no log entry has set one. */
   quota: Capacity | null;
   /**
-   * The store size from which the reserve (reserve.ts) is measured, recorded whenever a write uses
-   * the reserve. It normally equals the quota, but it is larger if the quota was lowered below the
-   * store's size. Null if the reserve has never been used.
+   * The store size at which the reserve (reserve.ts) begins, or null if the reserve has never been
+   * used. The value is recorded whenever a write uses the reserve. It normally equals the quota,
+   * but it is larger if the quota was lowered below the store's size.
    */
   reserveBase: number | null;
   /**
@@ -77,8 +77,9 @@ export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
 export type StoreFull = Extract<Reply, { kind: "store-full" }>;
 
 export function changeQuota(store: SizedKeys, quota: Capacity): void {
-  // Since `reserveBase` was recorded, ordinary writes may have filled the store up to the old
-  // quota, so the reserve must start no lower than that quota.
+  // Ordinary writes may have filled the store up to the old quota after `reserveBase` was last
+  // recorded. That data must not count as using the reserve, so the base is raised to at least the
+  // old quota.
   if (store.reserveBase !== null && store.quota !== null)
     store.reserveBase = Math.max(store.reserveBase, quotaBytesOf(store.quota));
   store.quota = quota;
@@ -112,8 +113,8 @@ function refuseByKeyQuota({ keys, keyQuota }: SizedKeys, growthBytes: number): S
 }
 
 /**
- * Tries to fit `growthBytes` into the reserve. Returns false if that would exceed the share of the
- * reserve that `use` may fill.
+ * Returns true if the store may use its reserve to grow by `growthBytes`. `use` is the kind of
+ * write, which determines how much of the reserve may be filled.
  */
 function useReserve(store: SizedKeys, use: ReserveUse | null, growthBytes: number): boolean {
   const { quota, level } = store;
@@ -135,8 +136,8 @@ type Excess = {
  *
  * A named key has one reserve for its locks. At feature level 4 and above, it has a second reserve
  * for its jobs. Job results and errors may fill only half of the job reserve, which leaves enough
- * space to pause a queue. Moving jobs between states is always allowed, because a different named
- * key may have filled the queue.
+ * space to pause a queue. Moving jobs between states is always allowed. A producer with a different
+ * named key may have filled the queue, and workers must still be able to drain it.
  */
 function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Excess): boolean {
   const { keys, keyQuota, level } = store;
@@ -158,8 +159,8 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
 function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   let bytes = 0;
   for (const [key, write] of writes) {
-    // Two leases per key is an upper bound. `refuseWrites` counts at most one TTL or lease for the
-    // key's old version and one for its new version.
+    // This assumes the worst case of two leases per key. `refuseWrites` counts at most one TTL or
+    // lease for the key's old version and one for its new version.
     bytes += 2 * Math.max(leaseBytes, ttlBytes);
     if (write !== null) bytes += itemBytes(key.length, write.value.length);
   }
@@ -188,8 +189,8 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
     add(write, 1);
   }
   let growthBytes = keyGrowthBytes + addedTtls * ttlBytes;
-  // The size of new leases is added, and the size of leases that lose their last key is subtracted.
-  // Both are needed, because a put that renews its key's TTL replaces one lease with another.
+  // New leases add to the growth, and leases that lose their last key reduce it. A put that renews
+  // its key's TTL replaces one lease with another, so the two amounts cancel out.
   for (const [id, count] of addedKeys) {
     const lease = store.leases.byId.get(id);
     if (lease === undefined) growthBytes += leaseBytes;
@@ -209,9 +210,9 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
 }
 
 /**
- * Checks the writes of an "admit" step against the share of the quota that rate limits may use.
- * Creating a new rate limit is rejected at a lower threshold, so that existing rate limits still
- * have space to record requests.
+ * Checks the writes of an "admit" step against the share of the quota that rate limits may use. A
+ * write that creates a new rate limit must fit within a smaller share, so that existing rate limits
+ * still have space to record requests.
  */
 export function refuseAdmissions(store: SizedKeys, writes: KeyWrites): StoreFull | null {
   const { keys, quota, level } = store;

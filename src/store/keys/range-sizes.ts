@@ -1,7 +1,7 @@
 /**
- * Tracks the sizes of selected key ranges, measured the same way as for the quota. Every write
- * updates them, so a quota on a range can be enforced without a scan. The sizes are derived from
- * the keys and are not stored in snapshots.
+ * Tracks the sizes of selected key ranges, using the quota's size formula. Every write updates the
+ * sizes, so a quota on a range can be enforced without a scan. The sizes are derived from the keys
+ * and are not stored in snapshots.
  */
 import type { ByteRange } from "../../base/bytes.ts";
 import { itemBytes, lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";

@@ -1,8 +1,8 @@
 /**
  * Decides which writes a full store still accepts, at feature level 3 and above. These writes use a
- * reserve of extra space above the quota. Each kind of write has a share, and is rejected once that
- * fraction of the reserve is full. A kind with a larger share therefore always has space that kinds
- * with smaller shares cannot use up.
+ * reserve of extra space above the quota. Each kind of write is assigned a share, and is rejected
+ * once that fraction of the reserve is full. For example, job results are rejected once a quarter
+ * of the reserve is full, so they cannot use up the space that locks need.
  */
 
 import { type LeaseId, noLease } from "../operations/command.ts";
@@ -125,8 +125,9 @@ const storedIndexKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
  */
 const singleKeyKinds: readonly QueueKeyKind[] = ["clock", "signal", "wake", "totals"];
 /**
- * Maximum number of rate limit window keys per queue that are treated as bookkeeping (see
- * `bookkeepingAt`). These keys track the queue's `rate` and its workers' `limit` options.
+ * Maximum number of rate limit keys per queue that count as bookkeeping (see `bookkeepingAt`). Each
+ * key records the job starts in a time window, either for the queue's `rate` or for a worker's
+ * `limit` option.
  */
 const windowKeysMax = 8;
 

@@ -30,8 +30,8 @@ const sharedSlabRecordBytesMax = slabBytes / 8;
 const spareSlabsMax = 512;
 const noSlot = -1;
 /**
- * Defragmentation starts when enough memory has been freed. The used bytes must be below their peak
- * by more than `max(freedShareMax * total slab size, freedBytesMin)`.
+ * Thresholds for starting defragmentation. It starts once memory use has dropped from its peak by
+ * more than `max(freedShareMax * total slab size, freedBytesMin)`.
  */
 const freedShareMax = 1 / 16;
 const freedBytesMin = 4 * slabBytes;
@@ -46,8 +46,8 @@ const anySize = 0;
 type SlabInfo = {
   readonly slotBytes: number;
   /**
-   * The list of slabs with this slot size that have free slots. All slabs of that size share the
-   * list.
+   * The list of all slabs that have this slot size and at least one free slot. Slabs with the same
+   * slot size share one list.
    */
   readonly partial: number[];
   usedSlots: number;
@@ -159,7 +159,7 @@ export class SlabAllocator {
     }
   }
 
-  /** Whether enough memory has been freed that moving records could release some slabs. */
+  /** True if enough records have been freed to make defragmentation worthwhile. */
   get isFragmented(): boolean {
     if (this.#sparseSlabs.length > 0) return true;
     const slabsBytes = (this.bytes.length - this.#freeSlabs.length) * slabBytes;
@@ -178,8 +178,8 @@ export class SlabAllocator {
   }
 
   /**
-   * For each slot size, selects the emptiest slabs whose records fit into the free slots of the
-   * remaining slabs.
+   * Selects the slabs to defragment. For each slot size, the emptiest slabs are selected, as long
+   * as their records fit into the free slots of the other slabs.
    */
   #findSparseSlabs(): void {
     const usedSlots = (slab: number): number => this.#slabInfo[slab]!.usedSlots;
@@ -197,7 +197,8 @@ export class SlabAllocator {
 
   #recordsIn(slab: number): readonly SlabPointer[] {
     const { slotBytes, usedSlots, firstFreeSlot, unusedOffset } = this.#slabInfo[slab]!;
-    // Since the slab was selected, it may have been released and its number reused.
+    // The slab may have been released after it was selected, and another slab may have reused its
+    // number.
     if (usedSlots === 0 || slotBytes === anySize) return [];
     const free = new Set<number>();
     for (let at = firstFreeSlot; at !== noSlot; at = this.words[slab]![at >> 2]!) free.add(at);

@@ -215,9 +215,10 @@ export class VersionLoader {
    * Removes a replaced version from the pending queue, or deactivates the version if it was already
    * activated.
    *
-   * A record stores its queue position in the word that holds the key hash after activation.
-   * `position` may therefore be a hash that only looks like a valid position. This case is detected
-   * because the queue holds a different record at that position.
+   * The same word of a record holds the queue position while the version is pending, and the key
+   * hash after activation. `position` may therefore be a hash that only looks like a valid
+   * position. To tell the two apart, this method checks whether the queue really holds `record` at
+   * that position.
    */
   #retire(record: SlabPointer, position: number): void {
     const pending = this.#pending;

@@ -83,8 +83,8 @@ export function listLeasesAndTtls(
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const { after, limit } = page;
   const { leases, clock } = store;
-  // To look up lease N, a client lists one lease after ID N - 1. Detecting this case avoids a scan
-  // over all the TTLs that the caller is not allowed to see.
+  // A client looks up the lease with ID N by listing with `after: N - 1` and `limit: 1`. Handling
+  // this case separately avoids a scan over all the TTLs that the caller is not allowed to see.
   const isLookup = limit === 1 && reader !== null && hasLease(leases, after + 1);
   const readable = reader?.readable;
   const ordinary = listLeases(leases, page, reader?.isVisible);
@@ -101,7 +101,7 @@ export function listLeasesAndTtls(
 
 /**
  * Maximum number of consecutive TTLs that a listing skips because the caller may not see them.
- * Beyond this, it is faster to scan the keys that the caller may read.
+ * After this many, the listing switches to scanning the caller's readable keys, which is faster.
  */
 const hiddenTtlsMax = 10_000;
 

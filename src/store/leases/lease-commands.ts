@@ -143,8 +143,8 @@ export function leaseForPut(
 }
 
 /**
- * Expires the leases that the leader has proposed, and deletes their keys. A lease is skipped if an
- * earlier log entry has renewed it in the meantime.
+ * Expires the leases in an "expire" command from the leader, and deletes their keys. A lease is
+ * skipped if an earlier log entry has renewed it in the meantime.
  *
  * One entry may delete only a limited number of keys (`storeLimits`). If the leases have more keys
  * than that, only some of the leases expire, and the leader proposes the rest again. The limit has

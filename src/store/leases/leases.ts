@@ -85,9 +85,10 @@ export function hasRoomForLease(leases: Leases, { usesReserve } = { usesReserve:
 }
 
 /**
- * Increment used to find a free lease ID when the derived ID is already in use. The increment is
- * far larger than any log index, so the result cannot collide with an ID that a later entry
- * derives. It is also odd, so that repeated increments can reach every ID.
+ * Increment used to find a free lease ID when the ID derived from the log index is already in use.
+ * The increment is far larger than any log index, so the result cannot collide with the ID derived
+ * from a later entry's index. The increment is also odd, so that repeated increments can reach
+ * every ID.
  */
 const leaseIdStep = 2 ** 40 + 1;
 
@@ -182,7 +183,8 @@ export function removeLease(leases: Leases, lease: Lease): void {
 }
 
 function noteEnded(leases: Leases, id: LeaseId, ttlMs: number): void {
-  // The number of ended leases to remember equals the maximum number of changes in the history.
+  // Each change in the history may refer to a different ended lease, so the store remembers as many
+  // ended leases as the history can hold changes.
   const { historyChangesMax, historyBytesMax, changeHeaderBytes } = leases.limits;
   const countMax = Math.min(historyChangesMax, historyBytesMax / changeHeaderBytes);
   leases.ended.add(id, ttlMs, countMax);
@@ -219,8 +221,9 @@ export function listLeases(
   isVisible?: (lease: Lease) => boolean,
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const later: LeaseId[] = [];
-  // To look up lease N, a client lists one lease after ID N - 1. Such a lookup does not need to
-  // sort all leases, and finding one more ID is enough to set `hasMore`.
+  // A client looks up the lease with ID N by listing with `after: N - 1` and `limit: 1`. In that
+  // case there is no need to sort all leases. The loop stops at the first higher ID, which is
+  // enough to set `hasMore`.
   const next = limit === 1 ? leases.byId.get(after + 1) : undefined;
   const isLookup = next !== undefined && isVisible?.(next) !== false;
   if (isLookup) later.push(after + 1);

@@ -25,9 +25,9 @@ import { operandsOf } from "../operations/validation.ts";
 
 /**
  * Limits for finding the expired keys in an operation's ranges. If the store has at most
- * `dueKeysMax` expired keys, each of them is tested against the ranges. Otherwise, the ranges are
- * scanned, provided that they contain at most `rangeKeysMax` keys. Such a scan takes up to about
- * 5 ms.
+ * `dueKeysMax` expired keys, each of them is tested against the ranges. With more expired keys, the
+ * ranges are scanned instead. That scan is limited to ranges with at most `rangeKeysMax` keys, and
+ * takes up to about 5 ms.
  */
 const dueKeysMax = 1000;
 const rangeKeysMax = 10_000;
@@ -91,8 +91,8 @@ function dueKeys({ leases: { ttls } }: Keyspace, now: number, countMax: number):
 
 /**
  * Yields the keys and ranges whose current state affects the operation's result. Rate limit keys
- * are left out. Their values record the age of each request, so an expired key does not change the
- * result.
+ * are left out. They store the time of each request, so a rate limit gives the same result whether
+ * or not its expired key has been deleted.
  */
 function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
   switch (operation.kind) {

@@ -80,10 +80,10 @@ export class TransactionLeases {
   }
 
   /**
-   * Prepares the leases before the transaction commits. Each new lease with at least one key is
-   * created. Every lease in `attached` is also protected from removal until its new keys are
-   * written. Without this protection, a lease created by a put would be removed as soon as its last
-   * old key is detached.
+   * Prepares the leases before the transaction commits. Creates each new lease that has at least
+   * one key, and protects every lease in `attached` from removal until its new keys are written.
+   * The protection is needed because a lease created by a put is normally removed as soon as its
+   * last key is detached.
    *
    * If the new leases would exceed the lease limit, changes nothing and returns false.
    */

@@ -21,8 +21,8 @@ export type Ttl = {
   readonly deadline: number;
   readonly ttlMs: number;
   /**
-   * Set if the deadline is a fixed wall-clock time instead of the end of a duration. A renewal that
-   * moves the deadline clears the flag. Used at feature level 4 and above.
+   * Set if the TTL was given as a fixed wall-clock time instead of a duration. The flag is cleared
+   * when a renewal moves the deadline. Used at feature level 4 and above.
    */
   readonly isMoment?: true;
 };
@@ -404,9 +404,9 @@ const blockOf = (rows: Float64Array): Block => ({
 });
 
 /**
- * Returns the capacity to allocate for `count` rows. The capacity is halfway between `count` and
- * the maximum that `slackMax` allows, so that adding and removing a row does not resize the block
- * every time.
+ * Returns the capacity to allocate for `count` rows, which is halfway between `count` and the
+ * maximum allowed by `slackMax`. This leaves a margin in both directions, so repeatedly adding and
+ * removing a row does not resize the block.
  */
 const capacityFor = (count: number): number => Math.floor((count * (1 + slackMax)) / 2) + 1;
 

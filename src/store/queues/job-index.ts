@@ -33,9 +33,9 @@ export type Lane = { readonly group: string; readonly rank: string };
 export type IndexedJob = { readonly key: string; readonly rank: string; readonly stamp: string };
 
 /**
- * A group's ability to start a job. An "idle" group has no due job. The other states all have a due
- * job: an "open" group can start it, a "full" group is at its concurrency limit, and a "paused"
- * group has been paused.
+ * A group's ability to start a job. An "idle" group has no due job. In the other three states, the
+ * group has a due job. An "open" group can start that job, a "full" group is at its concurrency
+ * limit, and a "paused" group has been paused.
  */
 type GroupState = "idle" | "open" | "full" | "paused";
 
@@ -76,7 +76,10 @@ export type Group = {
  * from the keys.
  */
 export type Turns = {
-  /** Delayed jobs with stamps <= this string are considered due. */
+  /**
+   * The cutoff for due jobs. A delayed job counts as due if its stamp (its sort key, which starts
+   * with the due time) is <= this string.
+   */
   readonly dueUntil: string;
   readonly lastStarts: readonly { readonly group: string; readonly stamp: string }[];
 };
@@ -143,16 +146,17 @@ export class JobIndex {
   /** One `GROUP~RANK-STAMP` entry for each key under `later/`. */
   readonly #later = new OrderedKeys();
   /**
-   * The lanes whose first key under `later/` is due, stored as `GROUP~RANK`. `#timers` holds the
-   * lanes whose first such key is not due yet, stored as that key's `STAMP` followed by
-   * `GROUP~RANK`.
+   * These two sets divide the lanes that have jobs under `later/`. If a lane's first such job is
+   * due, the lane is in `#dueLanes` as `GROUP~RANK`. Otherwise, it is in `#timers` as the job's
+   * `STAMP` followed by `GROUP~RANK`.
    */
   readonly #dueLanes = new OrderedKeys();
   readonly #timers = new OrderedKeys();
   /** One `GROUP~TIME-ID` entry for each failed job that has a group. */
   readonly #failed = new OrderedKeys();
   /**
-   * The open groups in start order. Each entry is the concatenation of `RANK`, `TURN` and `GROUP`.
+   * The groups that can start a job, in the order in which they will be served. Each entry
+   * concatenates the next job's `RANK`, the round-robin position `TURN`, and the `GROUP` name.
    */
   readonly #open = new OrderedKeys();
   readonly #stale = new Set<Group>();
@@ -275,8 +279,8 @@ export class JobIndex {
   }
 
   /**
-   * Marks every lane whose first delayed job is due at `time` as due, starting with the earliest.
-   * Stops early and returns false after `lanesMax` lanes.
+   * Marks lanes as due, earliest first. A lane becomes due once `time` reaches the due time of its
+   * first delayed job. After `lanesMax` lanes, the method stops early and returns false.
    */
   advance(time: string, lanesMax: number): boolean {
     return this.#advanceTo(time + afterStamps, lanesMax);
@@ -287,8 +291,8 @@ export class JobIndex {
     let until = stamp;
     for (const timer of this.#timers.keysFrom("")) {
       if (timer.slice(0, stampLength) > until) break;
-      // When the limit is reached, the loop still finishes the current stamp, so that lanes with
-      // equal stamps become due together.
+      // After reaching the limit, the loop still processes the remaining lanes with the same stamp,
+      // so that those lanes all become due together.
       if (passed.push(timer) === lanesMax) until = timer.slice(0, stampLength);
     }
     if (until > this.#dueUntil) this.#dueUntil = until;
@@ -381,8 +385,8 @@ export class JobIndex {
   /** Yields a group's due jobs in the order in which they should start. */
   *dueJobs(group: Group): Generator<IndexedJob, undefined> {
     const { name } = group;
-    // A scheduled run that is waiting under `later/` for a retry has not finished yet, so the
-    // schedule's next run under `ready/` must not start.
+    // Runs of this schedule must not overlap. A run that is waiting under `later/` for a retry has
+    // not finished yet, so the next run under `ready/` is skipped.
     const skipsReady = group.ready === 0 || (group.later > 0 && isGroupOfSchedule(name));
     const prefix = this.#readyPrefix(name);
     const ready = skipsReady ? null : suffixesUnder(this.#table, prefix);

@@ -30,9 +30,9 @@ export const mustDropPayloads = (store: Keyspace): boolean =>
   hasPayloads(store) && excessBytes(store) > 0;
 
 /**
- * Drops the data of completed jobs if the store is low on space. It processes a full page of jobs
- * even if fewer would free enough space. Otherwise, every subsequent write could trigger another
- * log entry to drop more data.
+ * Drops the data of completed jobs if the store is low on space. It always processes a full page of
+ * jobs, which may free more space than necessary. Freeing only the minimum would leave the store at
+ * the threshold, so every later write could trigger another cleanup entry in the log.
  */
 export function dropPayloads(store: Keyspace, revision: Revision): void {
   if (!mustDropPayloads(store)) return;

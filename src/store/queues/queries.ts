@@ -31,9 +31,9 @@ import { selectJobs } from "./select-jobs.ts";
  */
 const passedMax = 5000;
 /**
- * A lane (the jobs with the same group and rank) is marked as due only by a "take" step. When a
- * query counts groups by state, it also checks up to this many lanes that have become due since the
- * last "take".
+ * Maximum number of timers that a query checks when it counts groups by state. Only a "take" step
+ * marks delayed jobs as due in the index. The query therefore checks the timers itself to find jobs
+ * that have become due since the last "take".
  */
 const sampledTimersMax = 100;
 
@@ -122,12 +122,13 @@ export const largestGroup = (index: JobIndex | null): Group | undefined =>
   index === null ? undefined : firstOf(namedGroups(index), 1, byBacklog)[0];
 
 /**
- * Emulates the `turn/open/` and `turn/full/` keys, which are not stored at feature level 5 and
- * above. In release 0.4.0, the client's `summary` lists these keys to find the groups with due
- * jobs. It lists them at a given revision and without values.
+ * Emulates the `turn/open/` and `turn/full/` keys for clients of release 0.4.0, whose `summary`
+ * method lists these keys to find the groups with due jobs. At feature level 5 and above, the keys
+ * are not stored.
  *
- * This function answers such a list from the index, with the groups that have waited longest. It
- * returns null for any other list.
+ * `summary` sends a list request for a specific revision and without values. This function answers
+ * such a request from the index, returning the groups that have waited longest. It returns null for
+ * any other list request.
  */
 export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   const { prefix, from, to, after, limit, revision } = list;

@@ -39,7 +39,8 @@ export type Queue = Usage & {
 const payloadBytesMin = 256;
 /**
  * Minimum size of the fields that every completed job has (`id`, `failures`, `expiries` and `end`).
- * It allows short records to be ruled out without scanning for their data.
+ * A record shorter than this plus `payloadBytesMin` cannot contain enough data to be worth
+ * dropping, so it does not have to be parsed.
  */
 const otherFieldsBytesMin = 64;
 

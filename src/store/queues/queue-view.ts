@@ -4,7 +4,10 @@ import type { WritableView } from "../schedule.ts";
 import type { QueueTable } from "./queue-table.ts";
 
 export type QueueView = WritableView & {
-  /** The keys as they were before the transaction. `queues` also reflects that state. */
+  /**
+   * The key table as it was before the transaction. `queues` holds the queue metadata from the same
+   * point in time.
+   */
   readonly committed: KeyTable;
   readonly queues: QueueTable;
   /** Bytes of quota that were free before the transaction. Negative if the reserve is in use. */
@@ -19,8 +22,8 @@ export type QueueView = WritableView & {
   /** Like `countBelow`, but counts the keys as they were before the transaction. */
   countCommitted(prefix: string): number;
   /**
-   * Lets the transaction exceed the normal request limits. "sweep" steps and "take" steps with
-   * groups need this. Their own page sizes limit them instead.
+   * Exempts the transaction from the normal request limits. Called by "sweep" steps and by "take"
+   * steps with groups, which are bounded by their own page sizes instead.
    */
   allowIndexWork(): void;
   /**

@@ -62,8 +62,9 @@ function* runningJobs({ table, keys, group, after }: Selection): Generator<Selec
 }
 
 /**
- * Yields the failed jobs in ID order, or newest first if a group is selected. A job that is retried
- * and fails again is not visited twice.
+ * Yields the failed jobs in ID order, or newest first if a group is selected. With either order, a
+ * paginated scan never visits a job twice, even if the job is retried and fails again during the
+ * scan.
  */
 function* failedJobs({ table, keys, index, group, after }: Selection): Generator<Selected> {
   if (group === undefined) return yield* keysAfter(table, keys.failed, after);
@@ -72,8 +73,9 @@ function* failedJobs({ table, keys, index, group, after }: Selection): Generator
 }
 
 /**
- * Yields the waiting or delayed jobs, ordered by rank, group and time. A job's position does not
- * depend on any other job.
+ * Yields the waiting or delayed jobs, ordered by rank, group and time. Each job's `position` (its
+ * pagination cursor) is independent of the other jobs, so it stays valid as jobs are added and
+ * removed.
  */
 function* queuedJobs(selection: Selection, isDue: boolean): Generator<Selected> {
   const plain = selection.group === undefined ? plainJobs(selection, isDue) : null;
@@ -103,9 +105,9 @@ function* rankedJobs({ index, group, after, now }: Selection, isDue: boolean): G
 const plainLane = formatListedLane({ rank: formatRank(plainRank), group: noGroup });
 
 /**
- * Yields the jobs under `waiting/` that are due, or those that are not yet due if `isDue` is false.
- * The due times can be on two time scales (schedule.ts). Each scale is scanned as a separate range,
- * because due keys sort first only within their own scale.
+ * Yields the jobs under `waiting/`. `isDue` selects either the due jobs or the jobs that are not
+ * yet due. A due time can be on either of two time scales (schedule.ts). Each scale is scanned as a
+ * separate range, because due jobs sort first only within their own scale.
  */
 function* plainJobs(
   { table, keys, after, now }: Selection,

@@ -34,9 +34,9 @@ import { runningChanges } from "./transaction-end.ts";
  */
 const advancedLanesMax = 4000;
 /**
- * Maximum number of suspect jobs that one "take" step skips. A job is suspect if it may be crashing
- * its workers. Once the limit is reached, a group whose next job is suspect has to wait until some
- * of the suspect jobs have run.
+ * Maximum number of suspect jobs (jobs that may be crashing their workers) that one "take" step
+ * skips. Beyond this limit, the step does not look past a suspect job, so the jobs behind it must
+ * wait until some of the suspect jobs have run.
  */
 const passedSuspectsMax = 10_000;
 const plainRankText = formatRank(plainRank);
@@ -105,9 +105,10 @@ export function startJobs(
 }
 
 /**
- * Returns true if, after the jobs in `starts` have started, some group has a due job but no free
- * slot. For a group that becomes full through these starts, only jobs under `ready/` are
- * considered. The result is only a hint, which saves the worker a round trip.
+ * Returns true if some group will have a due job but no free slot once the jobs in `starts` are
+ * running. The result is only a hint that saves the worker a round trip, so it may be inexact. If
+ * these jobs fill a group's last slot, the check only looks for that group's remaining jobs under
+ * `ready/`.
  */
 function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
   if (index.states.full > 0) return true;
@@ -144,8 +145,8 @@ function choosePage(
 }
 
 /**
- * The equivalent of `inRoundRobinOrder` for a queue without an index. Such a queue has no groups, so no round
- * robin is needed.
+ * The equivalent of `inRoundRobinOrder` for a queue without an index. Such a queue has no groups,
+ * so no round robin is needed.
  */
 function* inOrder(view: QueueView, step: Take, now: Now): Generator<Start, undefined> {
   let { suspectsMax: suspectRoom = 0 } = step;
@@ -163,8 +164,8 @@ function* inOrder(view: QueueView, step: Take, now: Now): Generator<Start, undef
 }
 
 /**
- * Yields jobs in the order in which they should start. After a group starts a job, it moves behind
- * the other groups of the same rank.
+ * Yields jobs in the order in which they should start. Each time a job starts, its group moves
+ * behind the other groups of the same rank.
  */
 function* inRoundRobinOrder(
   view: QueueView,

@@ -163,13 +163,14 @@ class SweptPage {
     const record = new RecordFields(stored.value);
     const id = state === "failed" ? key.slice(keys.failed.length) : record.text("id");
     const hasIdKey = id !== undefined && record.lengthOf("keepIdMs") > 0;
-    // For an unfinished job, the `id/ID` key's creation revision shows when the job was added. The
-    // job's own key cannot show this, because it is replaced on every start, renewal and backoff.
+    // For an unfinished job, the creation revision of its `id/ID` key shows when the job was added.
+    // The key that holds the job itself is no use for this, because it is replaced on every start,
+    // renewal and backoff.
     const idKey = hasIdKey && state !== "failed" ? this.#view.peek(keys.id + id) : undefined;
     const since = idKey?.created ?? (state === "running" ? 0 : stored.revision);
     if (since > untilRevision || !this.#isOldEnough(record)) return;
     // A value without a `failures` field was not written by the library, so the job is not retried.
-    // A retry edits the value, which would cut off any part that cannot be parsed.
+    // Retrying rewrites the value, and any part that cannot be parsed would be lost.
     if (action === "retry" && record.number("failures") === undefined) return;
     this.jobs += 1;
     if (action === "count") return;
@@ -178,8 +179,9 @@ class SweptPage {
     if (state === "running" && id !== undefined) {
       const json = record.json("id")!;
       this.#cancelled.push(json);
-      // The cancelled IDs are written to the `signal` key. Counting each ID a second time toward
-      // the page's size limit keeps their total below half of that limit, so they fit in one value.
+      // All cancelled IDs must fit in the value of the `signal` key. Each ID has already counted
+      // toward the page's size limit as part of its job. Counting it again here keeps the total
+      // size of the IDs below half of that limit.
       this.#bytes += json.length;
     }
     const finishedAt = state === "failed" ? finishedAtOf(record) : undefined;
@@ -217,11 +219,11 @@ class SweptPage {
       value,
       ...position,
       prefix: waitingPrefix(this.#keys, position),
-      // A retried run of a non-overlapping schedule is delayed by 1 ms. The schedule's next run
-      // waits only for delayed runs, so without the delay it could overtake the retried run.
+      // If a schedule's runs must not overlap, a retried run is delayed by 1 ms. Only a delayed run
+      // blocks the schedule's next run, so without the delay the next run could start first.
       delayMs: placement.overlap === undefined ? 0 : 1,
-      // A job without an `id/ID` key must get its due time from the queue's clock key, because
-      // lookups search for such jobs only on that time scale.
+      // A job without an `id/ID` key must use the time scale of the queue's clock key for its due
+      // time. A lookup finds such a job by scanning, and scans only the due times on that scale.
       time: unique === "" ? undefined : ("real" as const),
     };
     applyScheduleStep(this.#view, step, { time: this.#times.time, clock: this.#times.now.clock });
@@ -275,8 +277,9 @@ class SweptPage {
   /**
    * Writes the queue's `signal` key, which lists the running jobs that workers must abort.
    *
-   * Cancelling jobs writes this key even if none of them was running. The key prevents an import
-   * from bringing the cancelled jobs back, because an import skips any queue that already has keys.
+   * The key is written for every cancellation, even if no cancelled job was running. An import
+   * skips any queue that already has keys, so the `signal` key prevents an import from bringing the
+   * cancelled jobs back.
    */
   signalWorkers(): void {
     const { action, state } = this.#step;

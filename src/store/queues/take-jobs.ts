@@ -81,8 +81,8 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
 }
 
 /**
- * Returns one "admit" step for the queue's rate limit and one for the worker's, if those limits are
- * set. The steps only check the limits and do not record a job start.
+ * Returns an "admit" step for each rate limit that applies: the queue's limit, the worker's limit,
+ * or both. The steps only check the limits and do not record a job start.
  */
 function windowsOf(
   keys: QueueKeys,

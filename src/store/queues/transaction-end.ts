@@ -50,7 +50,8 @@ export function finishJobChanges(view: QueueView, clock: StoreClock): void {
   const queues = new Set<string>();
   for (const key of view.jobKeys) {
     if (view.writes.get(key) !== null) continue;
-    // Deleting a due job, as every "take" does, frees no slot and ends no run.
+    // Only the deletion of a running or delayed job matters here. Every "take" deletes the keys of
+    // waiting jobs, but that neither frees a slot nor finishes a job.
     const keys = queueKeysOf(queueNameOf(key)!);
     if (key.startsWith(keys.anyRunning) || isLaterKey(keys, key)) queues.add(keys.name);
   }
@@ -65,9 +66,10 @@ export function finishJobChanges(view: QueueView, clock: StoreClock): void {
 }
 
 /**
- * The index forgets a group when its last key is deleted. Requeuing a group's only job deletes one
- * key and writes another, so the group would lose its last start and move to the front of the round
- * robin. This function restores the last start after the commit.
+ * Preserves a group's round-robin position when its only job is requeued. Requeuing deletes one key
+ * and writes another, and the index forgets a group when its last key is deleted. The group would
+ * lose its `lastStart` and move to the front of the round robin, so this function restores
+ * `lastStart` after the commit.
  */
 function keepTurns(view: QueueView, index: JobIndex, { byGroup }: RunningChanges): void {
   for (const name of byGroup.keys()) {
@@ -78,7 +80,8 @@ function keepTurns(view: QueueView, index: JobIndex, { byGroup }: RunningChanges
       const current = view.queues.indexOf(index.keys.name);
       if (current === null || current.groups.get(name)?.lastStart !== "") return;
       current.onStarted(name, lastStart);
-      // If this was the queue's only group, the whole index is new.
+      // If this was the queue's only group, the whole index has been recreated, so `lastPlainStart`
+      // must be restored too.
       current.lastPlainStart ||= index.lastPlainStart;
     });
   }
@@ -115,9 +118,9 @@ function freesSlot(
 }
 
 /**
- * Returns true if the group still has a queued job after the transaction. If it does not, there is
- * no need to write the key that wakes the workers. This matters when the whole queue is deleted,
- * because no keys may be left behind.
+ * Returns true if the group still has a queued job after the transaction. Workers need to be woken
+ * only in that case. Waking them writes a key, so doing it unconditionally would leave a key behind
+ * when the whole queue is deleted.
  */
 function keepsQueuedJob(view: QueueView, { name }: Group, index: JobIndex): boolean {
   for (const lane of index.lanesFrom({ group: name, rank: "" }, name))

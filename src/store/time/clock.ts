@@ -39,7 +39,10 @@ export type StoreClock = {
    * up to this much.
    */
   readonly doubtMs: number;
-  /** Whether a TTL or delay may have started while `doubtMs` was nonzero. */
+  /**
+   * True if a TTL or delay may have started while the wall-clock time was uncertain (`doubtMs` was
+   * nonzero).
+   */
   readonly isDoubtUsed: boolean;
   /**
    * Running total of all changes in the difference between wall-clock time and real time, summed as
@@ -81,12 +84,12 @@ export const clusterTimeOf = (clock: StoreClock, deadline: number): Millis =>
 /**
  * Applies a "time" command and returns the new clock.
  *
- * When wall-clock time jumps forward, the jump normally counts as elapsed time. The exception is a
- * jump that appears to correct a clock that was behind. If such a correction counted as elapsed
- * time, TTLs and delays that started while the clock was behind would end early.
+ * When wall-clock time jumps forward, the jump normally counts as elapsed time. However, a jump
+ * that appears to correct a slow clock does not count. Otherwise, TTLs and delays that started
+ * while the clock was behind would end early.
  *
- * Downtime that lasts about as long as the clock error cannot be told apart from a correction. In
- * that case, TTLs and delays end late.
+ * A period of downtime can be mistaken for such a correction if it lasts about as long as the clock
+ * was behind. In that case, TTLs and delays end late.
  */
 export function setClock(
   clock: StoreClock,
@@ -105,15 +108,16 @@ export function setClock(
 }
 
 /**
- * Returns the amount by which the deadline for a fixed wall-clock time moves when the clock changes
- * from `before` to `after`. A positive result means that the deadline moves later.
+ * Returns how far a deadline must move to stay at the same wall-clock time when the store's clock
+ * changes from `before` to `after`. A positive result means that the deadline moves later.
  */
 export const shiftBetween = (before: StoreClock, after: StoreClock): number =>
   after.realOffset - after.unixOffset - (before.realOffset - before.unixOffset);
 
 /**
- * Returns the part of a forward clock jump of `stepMs` that counts as correcting a clock error of
- * `errorMs`. A jump of less than half the error does not count as a correction.
+ * Returns how much of a forward clock jump is a correction and not elapsed time. `stepMs` is the
+ * size of the jump, and `errorMs` is how far the clock may have been behind. A jump of less than
+ * half of `errorMs` is never treated as a correction.
  */
 const correctionIn = (stepMs: number, errorMs: number): number =>
   2 * stepMs >= errorMs ? Math.min(stepMs, errorMs) : 0;

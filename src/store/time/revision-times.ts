@@ -14,8 +14,8 @@ import { type StoreClock, timeOfDay } from "./clock.ts";
 export const tierUnitsMs: readonly number[] = [1, 1000, 60_000, 3_600_000, 86_400_000];
 
 /**
- * Each tier keeps at least its newest `kept` marks. Older marks move to the next tier in batches of
- * `moved`, so that this happens rarely.
+ * Limits on the (revision, time) marks in a tier. Each tier keeps at least its newest `kept` marks.
+ * Older marks move to the next tier in batches of `moved`, so that moves are infrequent.
  */
 export const markLimits = { kept: 8192, moved: 1024 } as const;
 

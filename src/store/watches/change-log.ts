@@ -64,8 +64,8 @@ export class ChangeLog {
   }
 
   /**
-   * The oldest revision from which existing watchers can still receive all of their changes, even
-   * after compaction.
+   * The oldest revision from which existing watchers can resume without missing changes. The store
+   * itself may already have compacted this revision.
    */
   get first(): Revision {
     return this.#first;

@@ -11,8 +11,9 @@ export const packedFiltersMin = 4096;
 export class PackedFilters {
   readonly #list: FilterList;
   /**
-   * Indexes into the filter list, sorted by key. Filters that are already covered by a prefix
-   * filter are left out. A key can therefore only match the last filter that sorts at or before it.
+   * Indexes into the filter list, sorted by key. A filter is left out if a prefix filter already
+   * covers it. As a result, matching a key only requires checking the last filter that sorts at or
+   * before the key.
    */
   readonly #sorted: Uint32Array;
 

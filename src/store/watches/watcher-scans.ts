@@ -173,10 +173,9 @@ export class WatcherScans {
   }
 
   /**
-   * Advances the scan for lagging watchers. The scan always continues to the newest revision before
-   * it goes back for watchers that need older revisions, so no watcher starves. Watchers that are
-   * nearly up to date, including most new watchers, are served separately and do not have to wait
-   * for this scan.
+   * Advances the scan for lagging watchers. To avoid starving any watcher, the scan always runs to
+   * the newest revision before it restarts at an older one. Nearly up-to-date watchers, which
+   * include most new watchers, are served separately and do not have to wait for this scan.
    */
   #catchUp(): void {
     for (const watcher of this.#catchingUp) {
@@ -247,9 +246,9 @@ export class WatcherScans {
         for (const watcher of group) if (this.#firstNeeded(watcher) <= revision) return true;
         return false;
       });
-    // Revisions that are about to be compacted are first scanned for the up-to-date watchers. If
-    // there is then not enough space to copy these revisions, only the watchers that actually need
-    // them lose changes.
+    // Before revisions are compacted, they are scanned for the up-to-date watchers to find out
+    // which watchers need them. Then, if there is no space to keep a copy of these revisions, the
+    // other watchers are unaffected.
     const beforeCompaction = (last: Revision): void => {
       while (this.#current.size > 0 && this.#head >= table.firstKnownRevision && this.#head <= last)
         this.#head = this.#scan(this.#current, this.#head, nextRevision(last));

@@ -46,7 +46,8 @@ export class Watcher {
   filters: readonly KeyFilter[] | PackedFilters = [];
   /**
    * The first revision that has not been scanned for this watcher yet. While the watcher is up to
-   * date, this field can lag behind the shared scan, so the higher of the two positions applies.
+   * date, this field can lag behind the position of the scan that all watchers share. The effective
+   * position is then the higher of the two.
    */
   nextToScan: Revision;
   /** True if the client is owed a response. A batch is then sent even if it has no events. */

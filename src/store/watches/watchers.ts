@@ -52,8 +52,9 @@ import { WatcherScans } from "./watcher-scans.ts";
 
 /**
  * A batch of events for one watcher. `count` is the number of queued revisions that the batch
- * covers. `isFull` is true if the batch ended at the batch size limit or at a per-turn limit. It is
- * false if the watcher's queue or send window ran out.
+ * covers. `isFull` is true if the batch was cut off by the batch size limit or by a limit on the
+ * work per replica turn. `isFull` is false if the batch ended because no revisions were left or the
+ * send window was used up.
  */
 type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
@@ -95,8 +96,9 @@ export class WatcherGroup implements MachineService {
   }
 
   /**
-   * Maximum staleness of the store before the node requests a new read index. The node needs a
-   * recent read index because it reports its staleness to watchers. Null if there are no watchers.
+   * Maximum time since the store was last confirmed to be up to date, or null if there are no
+   * watchers. After this time, the node requests a new read index, because it must tell watchers
+   * how stale their data may be.
    */
   get ageMsMax(): number | null {
     return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
@@ -183,8 +185,8 @@ export class WatcherGroup implements MachineService {
   nextDeadline(): Millis {
     if (this.#scans === null) return noDeadline;
     const now = this.#host.now();
-    // Another replica turn is requested immediately, so that `serve` can measure how long the
-    // current turn took.
+    // After hitting a limit, `serve` pauses for a multiple of the replica turn's duration. The next
+    // turn is requested immediately so that `serve` can measure that duration.
     if (this.#limitReachedAt !== null) return now;
     return this.#resumeAt > now ? this.#resumeAt : this.#checkAt;
   }
@@ -241,8 +243,9 @@ export class WatcherGroup implements MachineService {
   }
 
   /**
-   * Returns true if the watcher may read these keys, and removes the watcher otherwise. If the node
-   * cannot decide yet, the watcher is removed silently and the client's next request recreates it.
+   * Returns true if the watcher may read the keys that match `filters`. Otherwise, removes the
+   * watcher and returns false. If the node cannot check the rights yet, the client is not notified
+   * of the removal, and its next request recreates the watcher.
    */
   #mayRead(watcher: Watcher, filters: Iterable<KeyFilter>): boolean {
     const { caller, id, address } = watcher;
@@ -300,9 +303,9 @@ export class WatcherGroup implements MachineService {
     const route = clients.routeTo(watcher.address);
     const batch = this.#readBatch(scans, watcher, route);
     if (batch === "large" && route.features.isFirstRelease && watcher.isWindowEmpty) {
-      // The first releases cannot receive a revision this large, so the watch is ended. "compacted"
-      // is the closest reason that they understand. The application then lists the keys again, and
-      // gets an error if the keys are too large.
+      // Clients of the earliest releases cannot receive a revision this large, so the watch is
+      // ended. Of the reasons that those clients understand, "compacted" fits best. The application
+      // then lists the keys again, and gets an error if the keys are too large.
       this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
       return false;
     }
@@ -379,7 +382,8 @@ export class WatcherGroup implements MachineService {
     const { isFirstRelease } = route.features;
     const wholeBytesMax = route.wholeBytesMax - watchHeaderBytesMax;
     const bytesMax = Math.min(watcherLimits.batchBytesMax, wholeBytesMax);
-    // The first releases do not support revisions that are split into parts.
+    // Clients of the earliest releases cannot receive a revision in parts, so they get the whole
+    // revision at once.
     const part = isFirstRelease
       ? {
           position: 0,

@@ -55,8 +55,8 @@ export class GroupIndex {
   }
 
   /**
-   * The `order` value for a group that has reached the current concurrency limit. A full group with
-   * a lower `order` became full while the limit was lower.
+   * The `order` value to store for a full group, which is the current concurrency limit. A lower
+   * stored value means that the limit has been raised since the group became full.
    */
   get fullOrder(): number {
     return this.limits.runningPerGroup ?? rankMax;
@@ -128,8 +128,8 @@ export class GroupIndex {
   }
 
   /**
-   * Updates the index after job keys have changed. `changed` lists the affected keys of this queue,
-   * and `newTurns` holds the new turn of each group that has started a job.
+   * Updates the index after job keys have changed. `changed` lists the affected keys of this queue.
+   * `newTurns` holds the new round-robin position of each group that has started a job.
    */
   onJobsChanged(changed: readonly string[], newTurns?: ReadonlyMap<string, number>): void {
     const view = this.#view;
@@ -153,8 +153,8 @@ export class GroupIndex {
       }
     }
     for (const [place, { group, isHeld }] of places) {
-      // If the slot's key already exists, the group is unchanged. This happens for a renewal, and
-      // for an import that wrote the slot's key earlier.
+      // If the key that marks the slot as occupied already exists, the group needs no update. This
+      // happens when a job is renewed, or when an import has already written that key.
       if (isHeld && view.peek(place) !== undefined) continue;
       if (isHeld) this.#put(place, "");
       else this.#deleteIfPresent(place);

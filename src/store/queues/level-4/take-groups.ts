@@ -43,8 +43,8 @@ import type { GroupIndex, LastTurns, ReadyJob } from "./group-index.ts";
 const repairedKeysMax = 1000;
 
 /**
- * Maximum number of grouped jobs that one step moves in a full store, where the group index has to
- * use the reserve.
+ * Maximum number of grouped jobs that one step moves when the store is full. The page is small
+ * because the index keys for these jobs must fit in the store's reserve.
  */
 const fullStorePageJobs = 16;
 
@@ -110,8 +110,8 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
 }
 
 /**
- * Re-evaluates one page of the groups that were full under an earlier, lower limit. Returns true if
- * this was the last page.
+ * Re-evaluates one page of the groups that became full before the concurrency limit was raised.
+ * Returns true if this was the last page.
  */
 function reopenGroups(view: QueueView, index: GroupIndex): boolean {
   const page = firstReopened(view, index, repairedKeysMax);
@@ -136,8 +136,8 @@ function* keysBelow(view: QueueView, prefix: string): Generator<string, undefine
 }
 
 /**
- * A job to start, with the round-robin counters as they will be after it starts. For a grouped job,
- * `turns.last` is the new turn of its group.
+ * A job to start. `turns` holds the round-robin counters as they will be after the job starts. For
+ * a grouped job, `turns.last` is the group's new round-robin position.
  */
 type Start = { readonly key: string; readonly value: Uint8Array; readonly turns: LastTurns } & (
   | { readonly kind: "plain"; readonly entry: Scheduled }
@@ -208,8 +208,8 @@ function* openGroups(
 }
 
 /**
- * Yields jobs in the order in which they should start. After a group starts a job, it moves behind
- * the other groups of the same rank.
+ * Yields jobs in the order in which they should start. Each time a job starts, its group moves
+ * behind the other groups of the same rank.
  */
 function* inRoundRobinOrder(
   index: GroupIndex,
