@@ -385,8 +385,8 @@ export class JobIndex {
   /** Yields a group's due jobs in the order in which they should start. */
   *dueJobs(group: Group): Generator<IndexedJob, undefined> {
     const { name } = group;
-    // Runs of this schedule must not overlap. A run that is waiting under `later/` for a retry has
-    // not finished yet, so the next run under `ready/` is skipped.
+    // If the group belongs to a schedule, its runs must not overlap. A run that is waiting under
+    // `later/` for a retry has not finished yet, so the next run under `ready/` must wait.
     const skipsReady = group.ready === 0 || (group.later > 0 && isGroupOfSchedule(name));
     const prefix = this.#readyPrefix(name);
     const ready = skipsReady ? null : suffixesUnder(this.#table, prefix);

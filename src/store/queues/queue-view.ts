@@ -13,8 +13,9 @@ export type QueueView = WritableView & {
   /** Bytes of quota that were free before the transaction. Negative if the reserve is in use. */
   readonly roomBytes: number;
   /**
-   * The written or deleted keys for which `affectsSlots` is true, possibly with duplicates. The
-   * level 4 index removes keys from this list as it processes them.
+   * The written or deleted keys that can occupy or free a concurrency slot (see `affectsSlots`),
+   * possibly with duplicates. At feature level 4, the group index removes keys from this array as
+   * it processes them.
    */
   readonly jobKeys: string[];
   /** Returns the number of keys with the prefix, without scanning them. */
