@@ -1,7 +1,10 @@
 # Prometheus alert rules for rusty-boat. Add this file to `rule_files` in prometheus.yml.
 #
 # The rules assume one scrape job for each cluster, with "rusty-boat" in its name, and one target
-# for each node. docs/guides/troubleshooting.md explains what to do about each alert.
+# for each node. If one target reports all nodes (a gateway, or `metrics()` on a client from
+# `connect`), `up` says nothing about the nodes, and RustyBoatPeerSilent detects a failed one.
+#
+# docs/guides/troubleshooting.md covers lost nodes, full stores and disks, and queue problems.
 groups:
   - name: rusty-boat-nodes
     rules:
@@ -20,6 +23,14 @@ groups:
         annotations:
           summary: "At least half of the nodes of {{ $labels.job }} cannot be scraped."
           description: Without a majority of the voters, the cluster accepts no writes.
+
+      - alert: RustyBoatPeerSilent
+        expr: max by (job, from) (rusty_boat_peer_silence_seconds) > 30
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "At least one member no longer receives messages from node {{ $labels.from }}."
+          description: The node is down, or UDP is blocked between the two nodes.
 
       - alert: RustyBoatNoLeader
         expr: rusty_boat_has_leader == 0
@@ -91,7 +102,7 @@ groups:
       - alert: RustyBoatQueueBacklog
         expr: >
           max by (job, queue) (rusty_boat_queue_oldest_due_seconds) > 600
-          unless max by (job, queue) (rusty_boat_queue_paused) == 1
+          unless max by (job, queue) (rusty_boat_queue_blocked{reason="pause"}) == 1
         for: 5m
         labels: { severity: warning }
         annotations:

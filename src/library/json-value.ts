@@ -225,7 +225,7 @@ const hasData = (object: object): boolean =>
   Object.values(object).some((field) => typeof field !== "function");
 
 function lossOf(value: unknown): Loss | null {
-  if (value === undefined) return ["undefined", "pass null, or delete the key"];
+  if (value === undefined) return ["undefined", "pass null instead"];
   if (value === invalidDate) return ["an invalid Date", "pass a valid one, or null"];
   if (typeof value === "function") return ["a function", "call it, and pass its result"];
   const tag = tagOf(value);

@@ -29,6 +29,7 @@ const cases = {
     ['up{node="2"}', "1x30", "0x30"],
     ['up{node="3"}', "1x30", "1x30"],
   ],
+  RustyBoatPeerSilent: [['rusty_boat_peer_silence_seconds{from="2"}', "1x30", "0+60x30"]],
   RustyBoatNoLeader: [["rusty_boat_has_leader{}", "1x30", "0x30"]],
   RustyBoatFrequentElections: [["rusty_boat_leader_changes_total{}", "9x30", "0+1x30"]],
   RustyBoatSlowDisk: [
@@ -49,7 +50,7 @@ const cases = {
   ],
   RustyBoatQueueBacklog: [
     ['rusty_boat_queue_oldest_due_seconds{queue="q"}', "700x30", "700x30"],
-    ['rusty_boat_queue_paused{queue="q"}', "1x30", "0x30"],
+    ['rusty_boat_queue_blocked{queue="q",reason="pause"}', "1x30", "0x30"],
   ],
   RustyBoatJobsFailing: [['rusty_boat_queue_failed_jobs_total{queue="q"}', "5x30", "5x20 6x10"]],
   RustyBoatBackupBehind: [["rusty_boat_backup_lag_seconds{}", "1x30", "90x30"]],
