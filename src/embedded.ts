@@ -109,8 +109,8 @@ function reportFailure(
 ): BoatError {
   const message = `the embedded node has failed: ${cause.message}`;
   const error = new BoatError(message, { code: "node-failed", applied: "no", cause });
-  // Defer the callbacks so that they run after the client has closed. An exception from a callback
-  // then also surfaces as an uncaught exception in the application.
+  // Defer `log` and `onFailure` until the client has closed. Deferring also means that if either
+  // callback throws, the application sees an uncaught exception.
   systemClock.defer(() => {
     log({ level: "error", message });
     onFailure?.(error);
@@ -150,8 +150,9 @@ async function startBackup(
  * Allows `open` to use a data folder that was copied or moved to another disk while its node was
  * stopped. Call this function once after the move. Returns false if the folder is not a copy.
  *
- * Never call it on a cluster member's folder that was restored from a backup. The node would forget
- * the votes that it has cast since the backup was made.
+ * Never call this function after restoring a cluster member's data folder from a backup. The
+ * restored folder lacks the node's most recent votes, so the node could vote twice in the same
+ * election.
  */
 export async function acceptCopiedData(
   options: Pick<OpenOptions, "data" | "id">,

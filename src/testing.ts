@@ -57,9 +57,9 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
 const electionMsMax = 60_000;
 const pollMs = 10;
 /**
- * The time that the cluster is given to react after the wall clock changes. Time without a leader
- * does not count. `min` is enough for a few sequential requests, and `max` bounds the wait for
- * clients that never become idle.
+ * The minimum and maximum time that the cluster is given to react after the wall clock changes.
+ * Only periods in which the cluster has a leader count toward these limits. `min` is enough for a
+ * few sequential requests. `max` ends the wait if a client never becomes idle.
  */
 const reactionMs = { min: 100, max: 5000 };
 const openChannels: ClientMachine["openChannels"] = (options) => new SecureChannels(options);
@@ -121,8 +121,8 @@ export class TestCluster {
       machine,
     };
     const boat = await Boat.open(target, options.timeoutMs);
-    // Close a paused client before disposing it. Its requests and timers are frozen, so it could
-    // neither release its locks nor time out.
+    // If the client is paused, close it before disposing it. A paused client's requests and timers
+    // are frozen, so `dispose` would hang while trying to release the client's locks.
     const dispose = boat.dispose.bind(boat);
     boat.dispose = ((...options: []) => {
       if (machine.isPaused) boat.close();
@@ -221,8 +221,8 @@ export class TestCluster {
     let isBusy = false;
     for (const machine of this.#machines.values()) {
       if (machine.isPaused || machine.unreachable.has(address)) continue;
-      // A watch can appear to lag just because none of its keys have changed. It would only learn
-      // the latest revision with its next keep-alive, so request a progress update now.
+      // A watch can appear to lag simply because none of its keys have changed. Such a watch would
+      // not learn the latest revision until its next keep-alive, so request a progress update now.
       if (lagging.has(machine)) machine.client?.askForProgress();
       isBusy ||= lagging.has(machine) || machine.client?.hasPendingRequests === true;
     }

@@ -11,9 +11,9 @@ export type RunCoordinator = {
 };
 
 /**
- * Minimum TTL of the key that marks a run as claimed. An instance will not repeat the run as long
- * as its clock lags by less than this TTL. The key includes the scheduled time, so it does not
- * block the next run.
+ * The minimum TTL of the key that marks a run as claimed. As long as the key exists, an instance
+ * whose clock is behind cannot execute the same run again. A long TTL does not block the next run,
+ * because each run's key includes its scheduled time.
  */
 const rememberMsMin = 3_600_000;
 

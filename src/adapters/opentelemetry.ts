@@ -84,9 +84,9 @@ function endSpan(started: Context, { attributes, error }: Message): void {
 }
 
 /**
- * Starts a span for a client call, but only if the active span is still recording. This keeps a
- * queue worker's own requests out of the trace. They would otherwise become children of the span
- * that was active when `Queue.work` was called, which has already ended.
+ * Starts a span for a client call, but only if the active span is still recording. This check keeps
+ * a queue worker's background requests out of the trace. Those requests inherit the active span
+ * from the `Queue.work` call, and would otherwise become its children long after it has ended.
  */
 function startCall({ attributes }: CallMessage): Context | null {
   // We cannot use `trace.getActiveSpan`. It is missing from `@opentelemetry/api` 1.1, which our

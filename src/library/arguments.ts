@@ -39,8 +39,8 @@ export function checkValue(
 
 /**
  * @internal Throws a BoatError unless the value is an object with only the listed fields. Without
- * this check, an unknown field would be silently ignored. A value that is safe to ignore (see
- * `isIgnorable`) only causes a warning.
+ * this check, an unknown field would be silently ignored. If the caller passed a harmless object by
+ * mistake, such as a signal, this function warns instead of throwing (see `isIgnorable`).
  */
 export function checkFields(
   value: object,

@@ -75,8 +75,9 @@ import * as writes from "./writes.ts";
 const defaultTimeoutMs = 5000;
 
 /**
- * Describes how a client is derived from the root client. A derived client is either a namespace,
- * or a view that sends all of its requests to the same store and fails if that store is replaced.
+ * Describes how a client is derived from the root client. A derived client is either a namespace or
+ * a pinned client. A pinned client remembers which store it is talking to, and its calls fail if
+ * that store is replaced, for example by a restore.
  */
 type Origin = { readonly root: Boat; readonly prefix: string; readonly pin?: StorePin };
 
@@ -141,8 +142,8 @@ export class Boat {
   }
 
   /**
-   * @internal Exposed for testing.ts, which in the published package can import only what index.ts
-   * exports.
+   * @internal Exposed here for testing.ts. In the published package, that file can only import the
+   * exports of index.ts.
    */
   static readonly checkFields = checkFields;
   /** @internal */
@@ -429,9 +430,9 @@ export class Boat {
   }
 
   /**
-   * Joins a leader election and runs `work` once this process is elected. This behaves like `lock`,
-   * but is meant for long-running tasks that the elected process performs until it exits. While
-   * this process is the leader, `leader` returns its `candidate`.
+   * Joins a leader election and runs the `work` callback once this process is elected. It behaves
+   * like `lock`, but is meant for long-running tasks that continue until the process exits. While
+   * this process is the leader, the `leader` method returns the `candidate` string passed here.
    */
   elect<T>(
     name: string,
@@ -565,15 +566,16 @@ export class Boat {
   /**
    * Shuts the client down gracefully. `await using` does the same.
    *
-   * This lets running jobs finish. It then aborts the callbacks that are running under this
-   * client's locks, waits for them to return, releases all locks and leases, and closes the client.
+   * The client first lets running jobs finish. Next, it aborts any callbacks that are running under
+   * its locks and waits for them to return. Finally, it releases all locks and leases and closes.
    * Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
    *
-   * When called with options, it returns the jobs that it had to abort. Those jobs will run again.
+   * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run
+   * again.
    */
   dispose<Outcome extends { cutJobs: CutJob[] }>(options: DisposeOptions): Promise<Outcome>;
-  // The overload above is generic only so that tests can still mock `dispose` with
-  // `async () => {}`, which must type-check against both overloads.
+  // A test may mock `dispose` with `async () => {}`, and that mock must type-check against both
+  // overloads. This is the only reason why the overload above is generic.
   dispose(): Promise<void>;
   async dispose(options?: DisposeOptions): Promise<unknown> {
     const resultOf = (cutJobs: CutJob[]) => (options === undefined ? undefined : { cutJobs });

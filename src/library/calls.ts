@@ -56,8 +56,8 @@ type SendOptions = {
   readonly retryOf?: RequestId | null;
   readonly pin?: StorePin | undefined;
   /**
-   * Tells `settle` whether a reply means that the call took effect. By default, any write that the
-   * store executed counts as having taken effect.
+   * Returns whether a reply means that the call took effect. `BoatError.settle` uses this function
+   * to report the outcome. By default, every write that the store executed counts as applied.
    */
   readonly isApplied?: IsApplied;
 };
@@ -100,8 +100,9 @@ export class Calls {
   readonly #target: ClientTarget;
   readonly #closed = new AbortController();
   /**
-   * A promise that is pending while the newest watch fetches its start revision. Writes wait for
-   * this promise, so that the watch is guaranteed to report them.
+   * A promise that is pending while the most recently created watch fetches its start revision.
+   * Writes are held back until the promise settles, which guarantees that the watch reports those
+   * writes.
    */
   #startingWatch: Promise<unknown> | null = null;
 
@@ -269,8 +270,8 @@ export class Calls {
   }
 
   /**
-   * Adds the embedded node's data folder to the CLI commands that a failure suggests. The CLI needs
-   * the folder to find an embedded node.
+   * A failure's advice may suggest CLI commands. This method adds the embedded node's data folder
+   * to those commands, because the CLI needs the folder to find the node.
    */
   #withFolder(failure: Failed["failure"]): Failed["failure"] {
     if (this.#node === null || failure.advice === undefined) return failure;
@@ -317,8 +318,8 @@ export class Calls {
 }
 
 /**
- * Converts a reply to the result of `settle`. `succeeded` is non-enumerable, so that the result is
- * still deeply equal to `{ applied }`, which applications compare it with.
+ * Converts a reply to the result of `settle`. Applications check that result for deep equality with
+ * `{ applied }`, so `succeeded` is non-enumerable to keep such checks passing.
  */
 function settledBy(reply: Reply, isApplied: IsApplied): SettledOutcome {
   const outcome = { applied: isApplied(reply) };

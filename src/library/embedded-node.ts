@@ -20,8 +20,9 @@ export type EmbeddedNode = {
   readonly secretFile: string | null;
   readonly datagramBytesMax: number;
   /**
-   * The transports for reaching the node. A client in the node's process uses the direct route. If
-   * the node has no port, other clients use the socket in its data folder.
+   * The transports for reaching the node. A client in the same process as the node uses
+   * `openDirectRoute`. If the node does not listen on a port, clients in other processes use
+   * `openSocket` to connect to a socket in the node's data folder.
    */
   readonly ways: Partial<Pick<ClientMachine, "openSocket" | "openDirectRoute">>;
   readonly warn: (message: string) => void;
@@ -29,7 +30,10 @@ export type EmbeddedNode = {
   readonly hasPeers: boolean;
   /** Resolves with the error if the node fails. */
   readonly failed: Promise<BoatError>;
-  /** Returns false while another client of the same data folder is responsible for the backup. */
+  /**
+   * Returns whether this client is responsible for the backup. If several clients share a data
+   * folder and a backup location, only one of them runs the backup.
+   */
   readonly makesBackup: () => boolean;
   /** Fetches the status of the backup. Present only if the `backup` option is set. */
   readonly backupStatus?: ((timeoutMs: number) => Promise<BackupStatus>) | undefined;

@@ -21,12 +21,13 @@ export type Entry = {
   readonly key: string;
   /**
    * The store revision at which the key was last written. Revisions increase with every write to
-   * the store. Pass it as `ifRevision` to write only if the key has not changed since.
+   * the store. Pass this value as `ifRevision` to make a write fail if the key has changed in the
+   * meantime.
    */
   readonly revision: number;
   /**
-   * When the key's TTL expires, in Unix milliseconds. Absent if the key has no TTL or is attached
-   * to a `lease`, and on clusters below feature level 3.
+   * The time at which the key's TTL expires, in Unix milliseconds. Absent if the key has no TTL or
+   * is attached to a `lease`. Always absent on clusters below feature level 3.
    */
   readonly expiresAt?: number;
   /**

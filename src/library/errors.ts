@@ -235,9 +235,9 @@ export class AddManyError extends BoatError {
    */
   doneCount: number;
   /**
-   * The number of jobs whose outcome is unknown. They directly follow the first `doneCount` jobs,
-   * and either all of them were added or none was. `settle` finds out which, updates `doneCount`,
-   * and sets this field to 0.
+   * The number of jobs whose outcome is unknown. These jobs directly follow the first `doneCount`
+   * jobs in the list. They were sent in one commit, so either all or none of them were added.
+   * `settle` determines the outcome, updates `doneCount`, and sets this field to 0.
    */
   unknownCount: number;
 
@@ -264,8 +264,9 @@ export class AddManyError extends BoatError {
 
 const markOf = (className: string): symbol => Symbol.for(`rusty-boat.${className}`);
 
-// Bundlers can duplicate the library, and a client created by one copy can be used with another.
-// `instanceof` therefore checks for a global symbol that all copies share.
+// A bundle can contain several copies of the library, and code that imports one copy may use a
+// client created by another. To make `instanceof` work across copies, the error classes check for a
+// global symbol that all copies share.
 const classes = {
   BoatError,
   ConditionFailedError,
@@ -362,8 +363,8 @@ export function replyError(reply: Reply, operation?: Operation): BoatError {
 }
 
 /**
- * @internal The maximum number of attempts for a call that starts over whenever a value it has read
- * is changed concurrently. Without a limit, a faster writer could keep the call retrying forever.
+ * @internal The maximum number of attempts for a call that retries after a concurrent write.
+ * Without a limit, a fast writer could keep the call retrying forever.
  */
 export const racesMax = 20;
 

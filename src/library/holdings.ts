@@ -104,8 +104,9 @@ export class Holdings {
     const { closed, timeoutMs } = this.#calls;
     this.#isDisposing = true;
     for (const lock of this.#locks) lock.abort();
-    // Wait for the aborted callbacks before releasing anything. Until they return, they may still
-    // rely on the client's leases and on locks that were acquired without a callback.
+    // Wait for the aborted callbacks to return before releasing anything. A callback that is still
+    // running may depend on the client's leases, or on other locks that the application acquired
+    // directly.
     const running = [...this.#works.values(), ...this.#grants];
     if (running.length > 0)
       await this.#waitFor(
@@ -187,8 +188,9 @@ export class Holdings {
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
     let requestedAt = startedAt;
-    // The client counts the TTL from when it sent the request, so after a slow reply the lease may
-    // be about to expire. Keep renewing the lease until a request completes within half the TTL.
+    // The client measures the TTL from the time it sent the request. If the reply was slow, the
+    // lease may therefore be about to expire. Keep renewing the lease until a reply arrives in less
+    // than half the TTL.
     while (client.now - requestedAt > ttlMs / 2) {
       const waitedMs = client.now - requestedAt;
       const timeoutMs = startedAt + (options.timeoutMs ?? this.#calls.timeoutMs) - client.now;

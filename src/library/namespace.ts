@@ -91,7 +91,8 @@ function fieldsBelow(prefix: string, operation: Operation): object {
         success: operation.success.map((step) => addPrefix(prefix, step)),
         failure: operation.failure.map((step) => addPrefix(prefix, step)),
       };
-    // Queue operations use absolute keys, and the other operations here need no prefix either.
+    // None of these operations needs a prefix. In particular, the queue operations already use
+    // absolute keys.
     case "sweep":
     case "queue-query":
     case "access":
@@ -133,8 +134,9 @@ function compareBelow(prefix: string, compare: Compare): Compare {
 }
 
 /**
- * Strips the namespace prefix from the keys in a reply. Steps with absolute keys (see
- * `markAbsolute`) are not exempt, so the keys in their replies end up mangled and must not be used.
+ * Strips the namespace prefix from the keys in a reply. This function does not know which steps
+ * used absolute keys (see `markAbsolute`), so it truncates the keys in their replies too. Callers
+ * must not use those truncated keys.
  */
 function removePrefix<Kind extends Reply>(prefix: string, reply: Kind): Kind {
   const strip = (key: string): string => key.slice(prefix.length);

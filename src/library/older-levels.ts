@@ -1,6 +1,7 @@
 /**
- * Fallbacks for `txn` on older clusters. Below feature level 4, job traces are omitted. Below level
- * 3, steps use cluster time instead of the store's real-time clock.
+ * Fallbacks for `txn` on older clusters. Below feature level 4, jobs are stored without their trace
+ * context. Below level 3, delays are measured in cluster time, which pauses while there is no
+ * leader, instead of on the store's real-time clock.
  */
 import type { Committed } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
@@ -9,9 +10,12 @@ import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError } from "./errors.ts";
 
 /**
- * @internal Sends a transaction that includes job traces. Returns null if the caller should retry
- * without the traces. That is the case if the cluster does not support traces, or if the
- * transaction was rejected and the traces or their feature level check could be the cause.
+ * @internal Sends a transaction whose jobs include a trace context. Returns null to tell the caller
+ * to retry without the trace contexts. This happens in two cases:
+ *
+ * - The cluster is known not to support tracing.
+ * - The transaction was rejected, and tracing may be the cause. Tracing makes the transaction
+ *   larger and adds a step that checks the feature level.
  */
 export async function sendTraced(
   calls: Requests,
@@ -30,8 +34,9 @@ export async function sendTraced(
 }
 
 /**
- * Returns whether the step is a `schedule` step that uses the real-time clock, but can fall back to
- * its clock key below feature level 3.
+ * Returns whether the step is a `schedule` step with a fallback for older clusters. Such a step
+ * normally uses the store's real-time clock. Below feature level 3, it can use the key named in
+ * `clock` instead.
  */
 const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: "schedule" }> =>
   step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;

@@ -185,9 +185,10 @@ export async function remainingTtl(
         cause: "the key's TTL is changing too fast to be read",
         advice: "try again",
       });
-    // Every put with a TTL gives the key a new lease with a higher ID, so a busy writer can replace
-    // the lease before we have read it. A retry therefore reads the key in parallel with a whole
-    // page of newer leases, which should include the key's current lease.
+    // Every put with a TTL attaches the key to a new lease with a higher ID. If the key is written
+    // frequently, its lease may be replaced before we can read that lease. On a retry, we therefore
+    // read the key and a whole page of newer leases in parallel. That page should contain the key's
+    // current lease.
     const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
     const [current, { now, items }] = await Promise.all([
       attempt === 1 ? item : readKey(),
@@ -220,9 +221,9 @@ export async function readClock(
   checkOptions(options, callOptions, "readClock");
   const { reply } = await calls.read(operation, options);
   if (reply.kind !== "found" && reply.kind !== "absent") throw replyError(reply);
-  // Get the cluster time by listing leases, since no other read reports it. This must happen after
-  // the clock key has been read. Otherwise the cluster time could be earlier than the time in the
-  // key, which would be mistaken for a restore.
+  // List leases to get the cluster time, because no other read reports that time. The clock key
+  // must be read first. Otherwise the key could hold a later time than the cluster time that we
+  // read, and `clockReading` would wrongly conclude that the store had been restored.
   const leases = { kind: "leases", after: idLimits.uint48Max, limit: 1 } as const;
   const { now } = await reader(calls, options, "leases-listed")(leases);
   return clockReading(reply.kind === "found" ? reply : undefined, now).now;

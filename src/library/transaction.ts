@@ -107,14 +107,18 @@ export type Rate = { readonly limit: number; readonly windowMs: number; readonly
  * level 2.
  *
  * If a step names a `clock` key, its delays are measured in cluster time, which pauses while the
- * cluster has no leader. The clock key preserves that time across a restore. Without a `clock` key,
- * delays also keep running while the cluster is down, which requires feature level 3.
+ * cluster has no leader. The cluster time is saved in that key so that it survives a restore.
+ *
+ * If a step has no `clock` key, its delays continue to elapse even while the cluster is down.
+ * Omitting `clock` requires feature level 3.
  */
 export type TxnTimedStep =
   /**
    * Creates a key under the prefix given in `schedule`. The key becomes due after `delayMs` or at
-   * `runAt`. `unique` names an additional key for deduplication: the step does nothing if that key
-   * exists, and creates it otherwise.
+   * `runAt`.
+   *
+   * Set `unique` to the name of another key to prevent duplicates. If that key already exists, the
+   * step does nothing. Otherwise the step creates both keys.
    */
   | {
       readonly schedule: string;
@@ -133,8 +137,9 @@ export type TxnTimedStep =
       readonly group?: string | undefined;
     }
   /**
-   * Moves due keys from the prefix given in `take` to the prefix given in `into`, where their
-   * values are scheduled again. It moves the first `limit` keys (default: 1).
+   * Moves keys that are due from the prefix given in `take` to the prefix given in `into`. The
+   * moved keys keep their values and are scheduled again. At most `limit` keys are moved (default:
+   * 1), starting with the first.
    */
   | {
       readonly take: string;
@@ -373,7 +378,8 @@ function toCompare(condition: TxnCondition, path: string): Compare {
   const field = fieldOf(path, test);
   if ("exists" in condition) {
     const exists = { kind: "exists", keys } as const;
-    // Reject undefined, because `exists` is required here and has no default value.
+    // `exists` is required and has no default value. Convert undefined to null so that `checkFlag`
+    // rejects it.
     return checkFlag(condition.exists ?? null, field) === true
       ? exists
       : { kind: "not", operand: exists };

@@ -150,8 +150,8 @@ export const queueMetricTable: readonly QueueMetric[] = [
   },
   {
     // Earlier releases exported this gauge, so dashboards may depend on its name and type. The
-    // equivalent counter above is deliberately not named `…_moments_total`, because OpenMetrics
-    // would then put both metrics in the same family.
+    // counter above reports the same number under a different base name. If the counter were named
+    // `…_moments_total`, OpenMetrics would treat it and this gauge as one metric family.
     name: "rusty_boat_queue_skipped_moments",
     help: "The same number as rusty_boat_queue_skipped_runs_total, as a gauge. Prefer the counter.",
     samples: skippedRuns,
@@ -177,8 +177,8 @@ export class QueueMetrics {
 
   /**
    * Returns the queue metrics in Prometheus text format. Never throws, because an error would fail
-   * the whole scrape, including the node metrics. Those are needed most when the store is
-   * unreadable.
+   * the whole scrape. The scrape also carries the node metrics, which matter most when the store
+   * cannot be read.
    */
   async format(waitMs: number = queueMetricLimits.waitMs): Promise<string> {
     const { freshMs, staleMs } = queueMetricLimits;

@@ -9,9 +9,9 @@ import { warn } from "./warnings.ts";
 /** Options for `dispose`. */
 export type DisposeOptions = {
   /**
-   * The time in milliseconds that running jobs are given to finish. The client is closed at most 4
-   * seconds after this timeout. If omitted, jobs get 10 seconds, and the 4-second limit on the rest
-   * of the shutdown does not apply.
+   * The time in milliseconds that running jobs are given to finish. The rest of the shutdown then
+   * takes at most 4 more seconds. If you omit this option, jobs are given 10 seconds and the rest
+   * of the shutdown can take longer than 4 seconds.
    */
   readonly timeoutMs?: number;
 };
@@ -48,8 +48,9 @@ export type Workers = {
 };
 
 /**
- * @internal The time allowed for each remaining shutdown step after the `timeoutMs` of `dispose`
- * has elapsed. The first of these steps is to wait for aborted job handlers.
+ * @internal The time limit for each shutdown step that remains once the `timeoutMs` of `dispose`
+ * has elapsed. Examples of such steps are waiting for aborted job handlers, requeuing their jobs,
+ * and releasing locks.
  */
 export const lastStepMs = 1000;
 
@@ -79,8 +80,10 @@ export async function windDown(
 
 /**
  * Returns the timeout from the options of `dispose`. Invalid options only cause a warning, because
- * `dispose` never throws. A string such as "SIGTERM" is ignored, because `dispose` receives the
- * signal's name when it is used as a process signal listener.
+ * `dispose` never throws.
+ *
+ * A string such as "SIGTERM" is silently ignored. `dispose` receives such a string when it is
+ * registered directly as a listener with `process.on`.
  */
 function timeoutIn(options: DisposeOptions): number | undefined {
   if (typeof options === "string" && /^SIG/.test(options)) return undefined;

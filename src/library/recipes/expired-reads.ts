@@ -29,10 +29,10 @@ type Run = { readonly hasEnded: boolean };
  */
 export class ExpiredReads {
   /**
-   * The ranges that have been checked for expired keys, each with the attempt that checked it.
-   * Later attempts skip these ranges, because they read at a newer revision in which the expired
-   * keys are gone. Without this, a range in which keys expire constantly could keep the transaction
-   * retrying forever.
+   * Maps each range that has been checked for expired keys to the transaction attempt that checked
+   * it. Later attempts skip the check for these ranges, because they read at a newer revision where
+   * the expired keys are already deleted. If every attempt repeated the check, constantly expiring
+   * keys could keep the transaction retrying forever.
    */
   readonly #checkedIn = new Map<string, Run>();
 
@@ -47,8 +47,9 @@ export class ExpiredReads {
     const name = JSON.stringify(range);
     if ((this.#checkedIn.get(name) ?? run) !== run) return null;
     const listed = await calls.list(range, { ...options(), limit, keysOnly: true });
-    // Record the check only if this attempt is still running. Otherwise the next attempt may have
-    // picked its revision before the check, and has to check the range itself.
+    // Mark the range as checked only if this attempt is still running. If the attempt has ended,
+    // the next attempt may already be reading at a revision that predates our check, so it must
+    // check the range again.
     if (!run.hasEnded) this.#checkedIn.set(name, run);
     const present = new Map(listed.map((item) => [item.key, item]));
     const expired = expiring.find(({ key, revision, expiresAt }) => {

@@ -27,8 +27,9 @@ export type Host = {
   readonly boat: PublicCalls;
   readonly root: PublicCalls;
   /**
-   * Returns a host whose calls are pinned to the store that sends the first reply. If that store is
-   * replaced, they fail with the code "replaced".
+   * Returns a host whose calls all go to the same store. The first reply determines which store
+   * that is. If the store is later replaced, for example by a restore, calls fail with the code
+   * "replaced".
    */
   readonly inOneStore: (pin: StorePin) => Host;
   /** See `Client.onStoreReplaced`. */

@@ -166,9 +166,10 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * Waits until a node has started serving the watch. A `deadline` overrides the client's timeout,
-   * which `watch.ready` would otherwise use. Reaching the deadline is not an error, because the
-   * copy is usable even though it may not be current yet.
+   * Waits until a node has started serving the watch. If `deadline` is null, this waits for up to
+   * the client's timeout, as `watch.ready` does. Otherwise it waits until the deadline. Reaching
+   * the deadline is not an error, because the mirror is already usable, although it may be out of
+   * date.
    */
   async #waitUntilServed(watch: Watch, deadline: number | null): Promise<void> {
     const host = this.#host;

@@ -14,9 +14,9 @@ import type { BoatError } from "../errors.ts";
  */
 const pendingLimits = { reads: 500_000, cancels: 100_000, keyLength: 2 ** 32 } as const;
 /**
- * The maximum number of pending reads that are sent immediately. Further reads are deferred by a
- * microtask. If a synchronous loop starts so many reads that it exceeds a limit, the deferred reads
- * are never sent.
+ * The number of pending reads above which new reads are deferred by a microtask instead of being
+ * sent immediately. A synchronous loop that starts too many reads then exceeds `pendingLimits`
+ * before any of the deferred reads is sent.
  */
 const eagerReadsMax = 1000;
 

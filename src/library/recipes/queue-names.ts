@@ -9,15 +9,15 @@ import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
 
 /**
- * @internal A page of queue names. Pass `next` as `from` to get the following page. It is null on
- * the last page.
+ * @internal A page of queue names. Pass `next` as `from` to get the following page. `next` is null
+ * on the last page.
  */
 export type QueueNames = { readonly names: readonly string[]; readonly next: string | null };
 
 /**
- * @internal Returns a page of queue names, using at most one short list request per queue
- * regardless of its job count. The page can be shorter than `limit` if there are unrelated keys
- * under `queue/`.
+ * @internal Returns a page of queue names. This takes at most one short list request per queue, no
+ * matter how many jobs the queue holds. The page can be shorter than `limit` if there are unrelated
+ * keys under `queue/`.
  */
 export async function pageOfQueues(
   boat: KeyCalls,

@@ -62,8 +62,8 @@ export async function rateLimit(
   if (isLook) return await send({ mode: "look" });
   const { windowMs } = options;
   const { resetMs = windowMs, ...admission } = await countAtAnyLevel(host, { key, windowMs }, send);
-  // `resetMs` is non-enumerable, so that the result is still deeply equal to
-  // `{ allowed, remaining, retryAfterMs }`, which applications compare it with.
+  // Applications check this result for deep equality with `{ allowed, remaining, retryAfterMs }`,
+  // so `resetMs` is non-enumerable to keep such checks passing.
   return Object.defineProperty(admission as RateLimitResult, "resetMs", { value: resetMs });
 }
 

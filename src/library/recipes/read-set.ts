@@ -58,8 +58,8 @@ export class ReadSet {
   }
 
   /**
-   * True if a single transaction can validate all these reads and still has capacity for a few
-   * other conditions.
+   * True if the conditions that validate these reads fit in a single transaction, with space left
+   * for some additional conditions.
    */
   get fitsTransaction(): boolean {
     const { compareNodesMax, txnRangeKeysMax } = storeLimits;

@@ -30,7 +30,7 @@ const foldersMax = 64;
 const nameLengthMax = 300;
 /**
  * The maximum TTL of a reservation, and thus the longest time that a dead process can block other
- * processes. A transaction that takes longer than this does not use reservations.
+ * processes. If a transaction's attempts take longer than this, it does not reserve anything.
  */
 const ttlMsMax = 60_000;
 
@@ -141,8 +141,8 @@ export async function awaitReservations(
       for (;;) {
         const { signal, timeoutMs = host.timeoutMs } = options();
         if (await host.wait(sleep(host, timeoutMs, { signal, until: ended }))) break;
-        // Read the key as well, because a watch would wait silently forever if the cluster were
-        // unreachable.
+        // Also poll the key directly. If the cluster is unreachable, this read fails with an error,
+        // whereas the watch alone would wait forever.
         if ((await root.get(key, options()))?.revision !== revision) break;
       }
     } finally {

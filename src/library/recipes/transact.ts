@@ -54,8 +54,9 @@ type Parts<T> = {
    */
   readonly readsAfter?: Promise<unknown>;
   /**
-   * The maximum number of steps that `commit` adds itself. If set, the transaction is committed and
-   * its reads are validated even if the callback writes nothing.
+   * The maximum number of steps that `commit` adds to the callback's writes. Setting this field
+   * forces a commit even if the callback writes nothing, so the transaction's reads are always
+   * validated.
    */
   readonly reservedSteps?: number;
   /**
@@ -66,13 +67,15 @@ type Parts<T> = {
 };
 
 /**
- * The minimum timeout for a request that follows a conflict. Otherwise the call's deadline could
- * cut the request short, and the error would blame an unresponsive cluster instead of the conflict.
+ * The minimum timeout for requests that are sent after a conflict. Without a minimum, a request
+ * sent just before the call's deadline would time out. The error would then blame an unresponsive
+ * cluster, although the real cause is the conflict.
  */
 const requestMsMin = 500;
 /**
- * A transaction starts reserving the keys that it reads once `losses` of its commits have failed
- * because of other processes, and those attempts took at least `ms` in total.
+ * The thresholds at which a transaction starts reserving the keys that it reads. The transaction
+ * must have had `losses` conflicts with other processes, and the failed attempts must have taken at
+ * least `ms` milliseconds in total.
  */
 const reservesAfter = { losses: 2, ms: 100 };
 /**
@@ -83,8 +86,9 @@ const conflictWarningMs = 60_000;
 /** The time of each client's last conflict warning, keyed by the client's `closed` signal. */
 const conflictWarnings = new WeakMap<AbortSignal, number>();
 /**
- * The maximum time that a hung callback can hold its latch and so block the client's other
- * transactions. If twice the client's timeout is longer, that value is used instead.
+ * The time after which a latch is released automatically, so that a hung callback cannot block the
+ * client's other transactions forever. The actual limit is `max(latchMsMax, 2 * timeoutMs)`, where
+ * `timeoutMs` is the client's timeout.
  */
 const latchMsMax = 10_000;
 /**
@@ -154,8 +158,9 @@ class Runs<T> {
    */
   #obstacle: string | null = null;
   /**
-   * The names of the latches that an attempt must acquire after a conflict. The attempt only waits
-   * for the latches at its first read, because it cannot conflict before it has read anything.
+   * The names of the latches (in-process locks) that the next attempt must acquire after a
+   * conflict. An attempt cannot conflict until it has read something, so it does not wait for the
+   * latches until its first read.
    */
   #latchNames: ReadonlySet<string> = new Set();
   #latch: Latch | null = null;
@@ -242,8 +247,8 @@ class Runs<T> {
     // the callback aborts the signal.
     const running = Promise.resolve().then(() => {
       const result = this.#parts.work(tx);
-      // Keep the latch from the previous attempt only if the callback started a read synchronously.
-      // Otherwise release it.
+      // This attempt may still hold the latch from the previous attempt. Release that latch unless
+      // the callback has already started a read.
       if (!tx.hasRead) this.#endLatch();
       return tx.jobs.after(result);
     });
@@ -431,8 +436,9 @@ function takeLatch(host: Host, names: ReadonlySet<string>): Latch {
 }
 
 /**
- * Runs one attempt of the callback. Returns null if a read found the attempt's revision to be
- * outdated, regardless of how the callback handled that error.
+ * Runs the callback once and returns its result. Returns null if the attempt must be repeated
+ * because it was reading at an outdated revision. This applies even if the callback caught the
+ * error from the failed read.
  */
 async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result: T } | null> {
   try {

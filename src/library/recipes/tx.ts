@@ -69,9 +69,9 @@ const comparedReadsMax = storeLimits.compareNodesMax - 1;
  */
 export class Tx {
   /**
-   * @internal Set if the attempt must be repeated because the revision that it reads from is
-   * outdated. `key` is an expired key that this revision still contains, or null if the revision
-   * has been compacted.
+   * @internal Set if the attempt must be repeated because it is reading at an outdated revision. If
+   * that revision still contains a key that has expired, `key` names that key. If the revision has
+   * been compacted, `key` is null.
    */
   outdated: { readonly key: string | null } | null = null;
   /** @internal */
@@ -158,8 +158,8 @@ export class Tx {
       [...this.#writes].filter(([key]) => isInRange(encoded, encodeKey(key))),
     );
     let stored = await this.#read(range, limit + written.size);
-    // A key that is not valid UTF-8 cannot serve as the end of the recorded range, so read the
-    // whole range instead.
+    // A truncated read is recorded as a range that ends at the last returned key. That is not
+    // possible if the key is not valid UTF-8, so read the whole range in that case.
     if (stored.hasMore && isInexact(stored.at(-1)!)) stored = await this.#read(range, Infinity);
     this.reads.addRange(range, stored);
     if (this.#stepCount > 0) this.#checkComparisons("tx.list");
@@ -305,8 +305,9 @@ export class Tx {
   }
 
   /**
-   * @internal Returns the latch names for the keys and ranges that were read. If `which` is
-   * "written", only the names that this transaction also writes are returned.
+   * @internal Returns the latch names for the keys and ranges that this transaction has read. If
+   * `which` is "written", the result is limited to the keys and ranges that the transaction also
+   * writes to.
    */
   readNames(which: "all" | "written"): string[] {
     const { prefix } = this.#host;

@@ -91,8 +91,8 @@ type Sweep = { readonly action: "count" | "delete" | "retry"; readonly selection
 
 /**
  * Processes the selected jobs page by page, and yields the number of jobs in each page. This
- * normally uses the store's `sweep` step. That step does not exist below feature level 5, so there
- * the client processes failed jobs one by one.
+ * normally uses the store's `sweep` step. Clusters below feature level 5 lack that step, so the
+ * client falls back to processing failed jobs one by one.
  */
 async function* pagesAtAnyLevel(
   root: KeyCalls,
@@ -124,9 +124,10 @@ async function* sweepPages(
     olderThanMs,
   } as const;
   const { states } = selection;
-  // Go through the states twice, because a job can move into a state that has already been
-  // processed. For example, a running job becomes delayed when it is retried. Only a few jobs move
-  // like this, so the second pass is quick enough to catch them before they move again.
+  // Make two passes over the job states, because a job can move into a state that the first pass
+  // has already visited. For example, a running job becomes delayed when it is retried. Few jobs
+  // escape the first pass, so the second pass is fast enough to catch them before they change state
+  // again.
   const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
   let untilRevision: number | undefined;
   for (const state of passes)

@@ -88,9 +88,10 @@ function withStandardSteps(
 }
 
 /**
- * Returns whether the day-of-month or day-of-week field matches every day, which makes the other
- * field irrelevant. When neither field is "*", cron runs on any day that matches either field, so
- * "1-31" or "1-7" means every day. That is rarely intended, and BullMQ 5 interprets it differently.
+ * Returns whether the expression restricts both day fields but still matches every day. If neither
+ * the day of the month nor the day of the week is "*", cron runs on days that match either field. A
+ * full range in one field, such as "1-31" or "1-7", therefore makes the other field irrelevant.
+ * Users rarely intend this, and BullMQ 5 interprets such expressions differently.
  */
 function matchesEveryDayByEitherField(cron: string): boolean {
   const { day, dayOfWeek, starDOM, starDOW, useAndLogic } = new CronPattern(cron);

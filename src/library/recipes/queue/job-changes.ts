@@ -41,8 +41,8 @@ type LocatedJob = Omit<StoredJob, "entry"> & {
 
 /**
  * @internal Returns the transaction steps that cancel a job, or null if the job has already
- * finished. Deleting the job's key is enough to block its worker, because every commit by the
- * worker requires that key to exist.
+ * finished. The steps delete the job's key. That also prevents a worker from completing the job,
+ * because the worker's commit requires the key to exist.
  */
 export const cancelSteps = (
   keys: QueueKeys,
@@ -63,9 +63,9 @@ export async function cancelJob(
   checkOptions(options, callOptions, "cancel");
   return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
     const steps = cancelSteps(keys, job);
-    // Write the `signal` key even if the job is not running, so that the queue is never left
-    // without keys. An import only fills queues that have no keys, and would bring the canceled job
-    // back.
+    // Write the `signal` key even if the job is not running, so that the queue still has at least
+    // one key. An import treats a queue without keys as empty and fills it, which would bring the
+    // canceled job back.
     return (
       steps && [...steps, signalStep(keys, { cancelled: job.place === "running" ? [id] : [] })]
     );
@@ -73,8 +73,8 @@ export async function cancelJob(
 }
 
 /**
- * The number of times `reschedule` sleeps and checks again while a job appears to be running, in
- * case the job is only prefetched. A prefetched job either starts or is requeued within one sleep.
+ * The number of times that `reschedule` sleeps and rechecks a job that appears to be running. The
+ * job may only be prefetched, in which case its worker will start or requeue it within one sleep.
  * The additional sleeps allow for request latency.
  */
 const pausesForPrefetched = 3;
@@ -114,8 +114,8 @@ export async function rescheduleJob(
 }
 
 /**
- * Makes sure that the job gets an `id/ID` key when it is requeued. Producers at feature level 2 do
- * not create one for a generated ID.
+ * Returns a record that makes the requeued job get an `id/ID` key. A job may not have that key yet,
+ * because producers at feature level 2 omit it for generated IDs.
  */
 const withIdKey = (record: JobRecord): JobRecord =>
   record.keepIdMs === undefined ? { ...record, keepIdMs: 0, isRecent: true } : record;

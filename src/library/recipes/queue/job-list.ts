@@ -57,9 +57,9 @@ export type JobList<Data = unknown, Result = unknown> = JobInfo<Data, Result>[] 
 };
 
 /**
- * A key range that contributes jobs to the result of `Queue.list`. Each key has a sort position,
- * which is `section` followed by the part of the key after `prefix`. The jobs from all sources are
- * merged by sorting on that position.
+ * A key range that contributes jobs to the result of `Queue.list`. The jobs from all such ranges
+ * are merged into one sorted list. A job's sort position is `section` followed by the job's key
+ * without `prefix`.
  */
 type Source = Range & {
   readonly prefix: string;
@@ -115,9 +115,8 @@ export async function listJobs(
   checkCount(limit, { call, name: "limit" }, limitMax);
   if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed"))) {
     const listing = listFromIndex(calls, keys, { state, group, limit, after }, limits);
-    // If the cluster is too old to have the index, fall through to the code below, which reads the
-    // job keys directly. That also finds all waiting jobs, but ignores the priorities of grouped
-    // jobs when ordering them.
+    // If the cluster is too old to have the job index, fall through and read the job keys directly.
+    // The fallback still finds all waiting jobs, but it does not sort grouped jobs by priority.
     const jobs = await (group === undefined ? ifSupported(listing) : listing);
     if (jobs !== null) return jobs;
   }
@@ -217,8 +216,8 @@ async function sourcesOf(
   if (state === "running")
     return [keys.running, keys.groupedRunning].map((prefix) => jobsIn({ prefix }, "running"));
   if (state === "delayed") return delayed.map((range) => jobsIn(range, "queued"));
-  // A job with a priority that has only just become due is listed last. It moves to its proper
-  // position when a worker next requests jobs.
+  // If a job with a priority has only just become due, it is listed last. The store moves such a
+  // job to its proper position the next time a worker requests jobs.
   if (state === "waiting")
     return [
       ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),

@@ -1,10 +1,10 @@
 /**
  * Finds a job by its ID in a few reads.
  *
- * The key `id/ID` holds the job's stamp, which is the due time and arrival order that the job was
- * enqueued with. The stamp identifies the job's key while the job waits, and the arrival order
- * stays in the key while the job runs. A scan is only needed for jobs that were added or moved by a
- * client at feature level 2.
+ * The key `id/ID` holds the job's "stamp", which consists of its due time and its arrival number.
+ * While the job is waiting, its key can be derived from the stamp. While the job is running, its
+ * key still contains the arrival number. A scan is only needed if a client at feature level 2 added
+ * or moved the job.
  */
 import {
   arrivalOfStamp,
@@ -70,9 +70,9 @@ export function findJob(
     const listed = await boat.list({ from: idKey, to: `${idKey}\0` }, options);
     const { revision } = listed;
     const job = await new Search(boat, keys, id, { ...options, at: revision }).find(listed[0]);
-    // Before serving a read, the store deletes expired keys only in the range being read. If the
-    // job has no `id/ID` key, the first read did not cover the job, so we may have found it after
-    // its TTL expired. Check that it still exists.
+    // Before serving a read, the store deletes expired keys, but only in the range being read. Our
+    // first read covered just `id/ID`. If the job has no such key, the search may have found a job
+    // whose TTL has already expired, so check that the job still exists.
     const mayBeExpired = listed.length === 0 && job?.entry.expiresAt !== undefined;
     if (mayBeExpired && (await boat.get(job.entry.key, { ...options, at: 0 })) === null)
       return { job: null, revision };
@@ -151,17 +151,17 @@ class Search {
     );
     if (failed) return failedJob(this.#keys, failed);
     const found = this.#among(queued, "queued");
-    // Producers at feature level 2 do not create an `id/ID` key for generated IDs, so keep
-    // searching if the ID looks generated.
+    // A missing `id/ID` key normally means that the job does not exist. However, producers at
+    // feature level 2 omit that key for generated IDs, so keep searching if the ID looks generated.
     if (found !== null || (idEntry === undefined && !randomIdPattern.test(this.#id))) return found;
     const other = (await this.#running(arrival)) ?? (await this.#searchEarlierScale());
     return other ?? (idEntry === undefined ? null : bareCompletedJob(this.#id, idEntry));
   }
 
   /**
-   * Returns the keys under which the job could be waiting. This includes variants with a due time
-   * of 0. A requeued job gets that due time if its running key had no label (start time and worker
-   * name).
+   * Returns the keys under which the job could be waiting, including variants with a due time of 0.
+   * A job is requeued with due time 0 if it was claimed without a label. (The label is the part of
+   * a running job's key that records the start time and the worker's name.)
    */
   #queuedKeys(position: JobPosition): string[] {
     const atFront = { ...position, stamp: withTime(position.stamp, 0) };
@@ -179,9 +179,12 @@ class Search {
   }
 
   /**
-   * Searches the running jobs. There are never more of them than the workers can hold, so this is
-   * cheap. The job's key normally contains the given `arrival`, but may not if the job was
-   * scheduled by the queue's clock key instead of the real-time clock.
+   * Searches for the job among the running jobs. The search is cheap, because workers can only hold
+   * a limited number of jobs.
+   *
+   * Keys that contain the arrival number `arrival` are checked first. If the job was scheduled with
+   * the queue's clock key instead of the store's real-time clock, its key may not contain that
+   * number. Such jobs are checked next.
    */
   async #running(arrival: string | undefined): Promise<StoredJob | null> {
     const listed = await this.#boat.list(

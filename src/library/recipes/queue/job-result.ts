@@ -25,9 +25,9 @@ import { checkJobId, type QueueKeys } from "./jobs.ts";
 
 const call = "result";
 /**
- * The delay before a job is looked up again after its key was deleted. Every lease renewal moves a
- * running job to a new key, so the delay doubles each time to avoid frequent lookups of a
- * long-running job.
+ * The delay between the deletion of a job's key and the next lookup of that job. The delay doubles
+ * after each lookup. Otherwise a long-running job would be looked up very often, because every
+ * lease renewal deletes the job's key and creates a new one.
  */
 const lookupPause = { firstMs: 500, maxMs: 16_000 };
 

@@ -91,8 +91,8 @@ export function withTrace(
 
 /**
  * @internal Builds the tracing message for a job run. Only the first run continues the producer's
- * trace, and later runs link to it. A later run is recognized by the job's failure and expiry
- * counts, so this works even if earlier runs were on 0.3.0 workers.
+ * trace, and later runs link to that trace. A run counts as a later run if the job has failed or
+ * lost its lease before. This test also works if the earlier runs were on workers of release 0.3.0.
  */
 export const runMessage = (keys: QueueKeys, record: JobRecord): JobMessage => ({
   attributes: {

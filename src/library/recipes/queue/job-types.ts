@@ -110,8 +110,8 @@ export function describeJob(
 ): JobInfo {
   const { id, data, priority = 0, failures, addedAt, progress, result, schedule, error } = record;
   const due = place === "queued" ? dueOfQueued(keys, entry.key) : 0;
-  // A due time of 0 means unknown. It occurs if the job was requeued from a running key that had no
-  // label (start time and worker name).
+  // A due time of 0 means that the real due time is unknown. A job is requeued with due time 0 if
+  // it was claimed without a label (the start time and worker name in a running job's key).
   const waitMs = now === null || due === 0 ? null : msUntil(due, now);
   const run =
     place === "running"

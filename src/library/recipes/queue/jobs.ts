@@ -69,9 +69,9 @@ export type JobRules = {
    */
   readonly attempts?: number;
   /**
-   * Milliseconds to keep the job and its ID after it completes. Default: 300000 (five minutes). If
-   * neither this option nor `id` is set, the job is deleted sooner once thousands of newer jobs
-   * have completed.
+   * Milliseconds to keep the job and its ID after the job completes. Default: 300000 (five
+   * minutes). If you set neither this option nor `id`, a busy queue may delete the job earlier,
+   * once thousands of newer jobs have completed.
    */
   readonly keepIdMs?: number;
   /**
@@ -123,8 +123,8 @@ export type JobRecord = {
   /** How long to keep the job after it completes. Present only if the job has an `id/ID` key. */
   readonly keepIdMs?: number | undefined;
   /**
-   * True if the job is tracked under `recent/` after it completes. Workers at feature level 2 do
-   * not know this field and use `keepIdMs` instead, which is set to 0 for such jobs.
+   * True if the job should be listed under `recent/` after it completes. Such jobs also have
+   * `keepIdMs` set to 0, for the sake of workers at feature level 2, which ignore this field.
    */
   readonly isRecent?: true | undefined;
   readonly addedAt?: number | undefined;
@@ -136,8 +136,9 @@ export type JobRecord = {
   readonly group?: string | undefined;
   readonly schedule?: string | undefined;
   /**
-   * The `overlap` option of the job's schedule, unless it is "allow". If set, the schedule's jobs
-   * form a group that has a single slot.
+   * The `overlap` option of the schedule that added the job. Absent if that option is "allow". If
+   * this field is set, all jobs of the schedule belong to one group, which runs only one job at a
+   * time.
    */
   readonly overlap?: "skip" | "wait" | undefined;
   readonly errors?: readonly JobError[] | undefined;
@@ -209,8 +210,8 @@ export function keysOfQueue(name: string): QueueKeys {
 }
 
 /**
- * @internal Throws if `text` is too long to fit in a key. `otherBytes` is the length of the rest of
- * the longest key that contains it.
+ * @internal Throws if `text` is too long to be used as part of a key. `otherBytes` is the number of
+ * bytes that the longest such key needs in addition to `text`.
  */
 export function checkKeyLength(argument: Argument, text: string, otherBytes: number): void {
   const bytesMax = keyBytesMax - otherBytes;
@@ -403,17 +404,18 @@ export function scheduleStep(
     clock: keys.clock,
     rank,
     group,
-    // A job without an `id/ID` key can only be found by a scan (see job-lookup.ts). That scan does
-    // not cover due times on the real-time clock, so such a job must not use that clock.
+    // Use the store's real-time clock only for jobs that have an `id/ID` key. Other jobs can only
+    // be found by a scan (see job-lookup.ts), and that scan skips jobs that are scheduled on the
+    // real-time clock.
     ...(record.keepIdMs === undefined ? {} : { unique: keys.id + record.id, ...inRealTime }),
     ...fields,
   };
 }
 
 /**
- * @internal Returns the current revision, so that several reads can use the same one. It gets the
- * revision by listing the failed jobs, because that makes the store delete expired failed jobs
- * first.
+ * @internal Returns the current revision, so that several reads can share it. The revision is
+ * obtained by listing the failed jobs. As a side effect of that request, the store first deletes
+ * any failed jobs whose TTL has expired.
  */
 export const presentRevision = async (
   root: KeyCalls,
@@ -435,7 +437,8 @@ export const linkedTrace = ({ trace }: JobRecord): JobTrace | undefined =>
  */
 export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] {
   // If the job's schedule forbids overlapping runs, delay the job by at least 1 ms. A delayed job
-  // keeps blocking the schedule's next run, whereas a waiting job could be overtaken by that run.
+  // continues to block the schedule's next run. If the job were due immediately, the next run could
+  // start ahead of it.
   const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
   const fields = {
     value: { ...record, runAt: runAtOf(time), trace: linkedTrace(record) },

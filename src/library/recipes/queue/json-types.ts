@@ -36,18 +36,18 @@ export type JobInput<Data> =
   | (Data extends unknown ? NonNullable<Data[keyof Data & typeof source]> : never);
 
 /**
- * The types that a handler may return besides `Result`. A type is accepted if any of its values
- * could be a `Result` after conversion to JSON. For example, `string` is accepted if `Result` is a
- * union of string literals. Only a type that can never match causes a compile error.
+ * The types that a handler may return besides `Result`. The check is lenient, and only reports a
+ * compile error if no value of the returned type could be a `Result` after conversion to JSON. For
+ * example, `string` is accepted if `Result` is a union of string literals.
  */
 export type OtherResult<Returned, Result> = Returned &
   Allowed<Result>[IsImpossible<Awaited<Returned>, Result> extends true ? Any : "possible"];
 
 /**
- * A lookup table that is used in place of a conditional type. In generic code, a conditional type
- * would stay unresolved, and every handler would be rejected. When the same condition is used as an
- * index into this table, generic code resolves it to "possible", because TypeScript ignores a
- * branch of type `any`.
+ * A lookup table that replaces a conditional type in `OtherResult`. In generic code, TypeScript
+ * would leave a conditional type unresolved and reject every handler. `OtherResult` therefore uses
+ * the condition as an index into this table. One branch of that index has the type `any`, which
+ * TypeScript ignores, so in generic code the index resolves to "possible".
  */
 type Allowed<Result> = { possible: Any; [impossible: string]: Result };
 type Any = ReturnType<typeof JSON.parse>;

@@ -2,10 +2,10 @@
  * Makes sure that delayed jobs still run at their `runAt` time after the system clocks are set back
  * or corrected (feature level 4).
  *
- * A job's key holds its due time on the store's real-time clock, which never goes backward.
- * Adjusting the system clocks therefore shifts wall-clock time relative to that clock
- * (store/time/clock.ts). The job record keeps the original `runAt`, so that a worker can reschedule
- * the job after such a shift.
+ * A job's key holds its due time as measured by the store's real-time clock (store/time/clock.ts).
+ * Unlike wall-clock time, the real-time clock never goes backward. After the system clocks are
+ * adjusted, the stored due time may therefore no longer correspond to `runAt`. The job record keeps
+ * the original `runAt`, so that a worker can reschedule the job.
  */
 import { parseWaiting, timeOfStamp } from "../../../store/operations/queue-keys.ts";
 import type { TimeReply } from "../../../store/operations/time.ts";
@@ -22,9 +22,10 @@ const pageJobsMax = 200;
 const isNear = (a: number, b: number): boolean => Math.abs(a - b) <= shiftMsMax;
 
 /**
- * @internal Reschedules the delayed jobs that have a `runAt` if the clocks have shifted since the
- * last call. A shift is detected by comparing the store's `shiftedMs` with `checkedAt`. Returns the
- * value to pass as `checkedAt` next time.
+ * @internal Reschedules delayed jobs that have a `runAt`, if the system clocks have been adjusted
+ * since the last call. The store reports the total adjustment as `shiftedMs`, and `checkedAt` is
+ * the value of `shiftedMs` that was last handled. Returns the value to pass as `checkedAt` next
+ * time.
  */
 export async function realignDelayedJobs(
   root: KeyCalls,
@@ -47,15 +48,16 @@ export async function realignDelayedJobs(
       from = `${page.at(-1)?.key}\0`;
     }
   }
-  // If the scan was long, record that it is done, so that workers that start later do not repeat
-  // it.
+  // If the scan took more than one page, record in the store that this clock shift has been
+  // handled. Workers that start later can then skip the scan.
   if (isLong) await unlessFull(root.txn({ do: [{ put: keys.moments, value: `${shiftedMs}` }] }));
   return shiftedMs;
 }
 
 /**
- * Reschedules one job if its key no longer matches its `runAt`. A job that was changed concurrently
- * is skipped, because that change already used the current clock.
+ * Reschedules one job if the due time in its key no longer matches its `runAt`. If another client
+ * changes the job concurrently, the job is skipped, because that client has already computed the
+ * due time from the adjusted clock.
  */
 async function moveJob(
   root: KeyCalls,

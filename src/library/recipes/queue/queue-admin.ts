@@ -175,9 +175,9 @@ export const readTotals = async (root: KeyCalls, keys: QueueKeys): Promise<Queue
   decodeTotals((await root.get(keys.totals))?.bytes);
 
 /**
- * The number of groups that are sampled to estimate `oldestWaitingMs` on nodes without support for
- * feature level 5. The limit applies separately to groups with a free slot and to groups at their
- * running limit.
+ * The number of groups that are sampled to estimate `oldestWaitingMs`. Sampling is only needed on
+ * nodes that do not support feature level 5. Two samples of this size are taken: one from the
+ * groups that can start a job, and one from the groups that are at their running limit.
  */
 const sampledGroupsMax = 8;
 

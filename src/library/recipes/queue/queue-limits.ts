@@ -99,8 +99,8 @@ type WaitingQueue = {
   readonly running: number;
   readonly now: QueueTime;
   /**
-   * The node's report on the queue's groups. Null if the node runs an earlier release, which stores
-   * the group index in keys.
+   * The node's report on the queue's groups. Null if the node runs an earlier release. Those
+   * releases do not provide this report, and keep their index of groups in store keys instead.
    */
   readonly groups: GroupsReply | null;
 };
@@ -134,9 +134,9 @@ export async function findBlocker(
   if (isRateReached) return "rate";
   // Every job start writes the clock key, so that key holds the time of the last start.
   const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
-  // Report "no-worker" only if a worker would have something to do. If no job is running and none
-  // is eligible to start, the cause is different: a scheduled job is waiting for its retry and
-  // still holds its group's slot.
+  // Report "no-worker" only if a worker would have something to do. A queue can have waiting jobs
+  // even though no job is running and none may start. This happens when a job from a schedule is
+  // waiting to be retried and blocks the schedule's later jobs.
   if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
   const isFull = running >= (limits.running ?? Number.POSITIVE_INFINITY);
   return isFull || !hasFreeJob ? "running" : undefined;

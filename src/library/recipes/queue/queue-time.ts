@@ -21,9 +21,10 @@ export const msUntil = (due: number, now: QueueTime): number =>
   due - (due >= realTimeMin ? now.realTime : now.cluster);
 
 /**
- * @internal Returns the key ranges of a queue's queued jobs. `delayed` covers the jobs that are not
- * due yet, and the other ranges cover due jobs. The "unsorted" ranges hold jobs with a priority
- * that have just become due. They stay there until a worker sorts them by priority.
+ * @internal Returns the key ranges that hold a queue's waiting and delayed jobs. `delayed` covers
+ * the jobs that are not due yet, and the other ranges cover due jobs. When a job with a priority
+ * becomes due, it first falls into one of the "unsorted" ranges. It stays there until a worker's
+ * next request sorts it by priority.
  */
 export function queuedRanges(keys: QueueKeys, now: QueueTime) {
   const { waiting: prefix, paused } = keys;

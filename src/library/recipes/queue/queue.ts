@@ -180,8 +180,8 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * The store calls for multi-step operations. They are tied to a single store, so that an
-   * operation fails instead of continuing if a restore replaces the store.
+   * The client calls to use for operations that take several requests. All of these calls go to the
+   * same store, so the operation fails if a restore replaces the store partway through.
    */
   get #oneStore(): Host["root"] {
     return this.#host.inOneStore({}).root;
@@ -319,9 +319,9 @@ export class Queue<Data = unknown, Result = unknown> {
  * Returns whether a call to `add` looks like BullMQ's `add(name, data)`, with a string followed by
  * an object.
  *
- * The call is treated as a correct `add(data, options)` if the object contains one of this
- * library's options. The `id` option only counts if it equals the string, because job data often
- * has an `id` field too.
+ * If the object contains one of this library's options, the call is assumed to be a correct
+ * `add(data, options)`. Job data often has an `id` field too, so `id` is only taken for an option
+ * if its value equals the first argument.
  */
 function mayBeNameAndData(
   data: unknown,

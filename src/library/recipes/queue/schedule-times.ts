@@ -102,8 +102,8 @@ function warnOfAbbreviation(timeZone: string): void {
   const abbreviation = timeZone.toUpperCase();
   if (!Object.hasOwn(meantZones, abbreviation)) return;
   const resolved = new Intl.DateTimeFormat("en", { timeZone }).resolvedOptions().timeZone;
-  // Some runtimes treat EST and MST as fixed-offset zones. The other abbreviations always resolve
-  // to a region name such as "America/Chicago".
+  // Some runtimes treat EST and MST as fixed-offset zones. All other abbreviations resolve to a
+  // region name that contains a slash, such as "America/Chicago".
   const taken = resolved.includes("/") ? resolved : `${resolved} without daylight saving time`;
   const names = meantZones[abbreviation]!.map(quote).join(" or ");
   const text = `repeat: \`timeZone\` ${quote(timeZone)} is ambiguous and is interpreted as ${taken}. Use the full zone name, such as ${names}`;
@@ -133,8 +133,9 @@ export function nextRun(
 }
 
 /**
- * @internal The tolerance for clocks being set back. After a smaller adjustment, a schedule keeps
- * its next run time instead of moving it earlier, so that no run is added twice.
+ * @internal The largest backward clock adjustment that schedules ignore. If the clocks are set back
+ * by less than this, a schedule keeps its next run time. Moving that time earlier could add the
+ * same run twice.
  */
 export const setBackMsMax = 60_000;
 

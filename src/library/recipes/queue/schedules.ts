@@ -402,8 +402,9 @@ export async function runTrigger(
     succeeded || results[0] === null;
   if (before?.nextAt !== at) return isSettled(await commit([]));
   const { rewoundFrom, ...record } = before;
-  // The schedule was rewound because the clocks were set back, but they have since jumped forward
-  // again. Jobs were already added for the runs in between, so undo the rewind.
+  // The clocks were set back, so the schedule's next run was moved earlier. The clocks have since
+  // jumped forward again. Restore the original time of the next run, because the jobs for all
+  // earlier runs have already been added.
   if (rewoundFrom !== undefined && now > at + setBackMsMax) {
     const after = { ...record, nextAt: rewoundFrom };
     if (rewoundRun(after, now) === null)
@@ -436,17 +437,17 @@ export async function runTrigger(
     return isSettled(added);
   }
   if (added.succeeded || !isSettled(added)) return added.succeeded;
-  // The previous transaction failed either because an earlier run is unfinished or because another
-  // worker advanced the schedule. Record a skipped run. If another worker advanced the schedule,
-  // this transaction fails too and records nothing.
+  // The job was not added, for one of two reasons. If an earlier run is still unfinished, the
+  // transaction below records this run as skipped. If another worker has already advanced the
+  // schedule, the transaction below fails and records nothing.
   const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
 }
 
 /**
- * Returns the conditions that enforce `overlap` when a scheduled job is added. The schedule's jobs
- * form a group with a single slot, and an earlier job occupies that slot while it is delayed or
- * running.
+ * Returns the conditions that enforce `overlap` when a scheduled job is added. All jobs of the
+ * schedule belong to one group, which runs only one job at a time. An earlier job blocks that group
+ * while the job is running or delayed.
  */
 function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
   if (job.overlap === undefined) return [];

@@ -111,14 +111,14 @@ export class TxJobs {
       earlier?.then((found): Cancellation => (found === "ended" ? found : "absent")) ??
       this.#cancelStored({ kind: "cancel", keys, id, steps: [] });
     this.#cancelled.set(idKey, stored);
-    // If this attempt added the job itself, report a successful cancellation only if the ID was not
-    // in use before. With an ID already in use, the `add` would have been skipped as a duplicate,
-    // so it has no job to cancel.
+    // `cancel` returns true if it canceled a stored job, or a job that this transaction added
+    // earlier. The second case requires that the ID was unused. If the ID was in use, the earlier
+    // `add` would have been skipped as a duplicate, leaving nothing to cancel.
     const result = stored.then(
       (found) => found === "cancelled" || (found === "absent" && added.length > 0),
     );
-    // Avoid an unhandled rejection if the caller does not await `result`. `after` still throws the
-    // error.
+    // Avoid an unhandled rejection if the caller does not await `result`. The error is not lost,
+    // because the `after` method throws it too.
     result.catch(() => undefined);
     return result;
   }

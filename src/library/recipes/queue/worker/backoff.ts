@@ -8,13 +8,15 @@ const backoffMsMax = 3_600_000;
 /** The backoff value that means "do not retry", as in BullMQ. */
 const noRetry = -1;
 /**
- * The delay before a `backoffMs` function that returned -1 is called again. It is long enough for a
- * result that is computed from the clock to change.
+ * The time to wait before calling a `backoffMs` function a second time, to confirm a result of -1.
+ * If the function computes its result from the current time, the result will have changed after
+ * this delay.
  */
 const recheckMs = 2;
 /**
- * Bounds the busy-wait for `recheckMs`, in case a test has frozen the system clock. This many clock
- * reads take longer than `recheckMs`.
+ * The maximum number of clock reads while busy-waiting for `recheckMs`. The limit prevents an
+ * endless loop if a test has frozen the system clock. With a running clock, `recheckMs` elapses
+ * before the limit is reached.
  */
 const clockReadsMax = 500_000;
 
@@ -48,9 +50,10 @@ export async function chooseBackoffMs(
 }
 
 /**
- * Calls the backoff function again after a short delay, to tell a deliberate -1 from an accidental
- * one. An expression such as `retryAt - Date.now()` equals -1 for one millisecond, and should then
- * mean "retry immediately" like any other negative delay.
+ * Returns whether the backoff function's result of -1 ("do not retry") was accidental. To find out,
+ * it calls the function again after a short delay. An expression such as `retryAt - Date.now()`
+ * equals -1 for only one millisecond. Such a result should mean "retry immediately", like any other
+ * negative delay.
  */
 async function changesWithTime(host: Host, ask: () => number): Promise<boolean> {
   const recheckAt = Date.now() + recheckMs;

@@ -110,9 +110,11 @@ export class Completions {
   }
 
   /**
-   * Removes and returns the next batch of completions. A batch never writes the same key twice. A
-   * revision holds only one version of each key, so watches and the history would miss one of the
-   * writes. Repeated increments are allowed, since they add up.
+   * Removes and returns the next batch of completions.
+   *
+   * A batch never writes the same key twice. A revision holds only one version of each key, so the
+   * first write would be invisible to watches and missing from the key's history. A batch may
+   * increment the same key several times, because the increments add up.
    */
   #nextBatch(): Waiting[] {
     const keys = new Set<unknown>();

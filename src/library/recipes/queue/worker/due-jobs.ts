@@ -11,9 +11,9 @@ import type { QueueKeys } from "../jobs.ts";
 import type { JobReply } from "./job-source.ts";
 
 /**
- * The number of watched changes after which the watch is closed, if the queue never ran empty in
- * that time. A busy worker does not need the watch, because every reply already tells it that more
- * jobs are waiting.
+ * The number of changes after which a busy worker closes its watch. The count restarts whenever the
+ * queue runs empty. A busy worker does not need the watch, because every reply from the store
+ * already reports that more jobs are waiting.
  */
 const watchedChangesMax = 200;
 
@@ -49,8 +49,9 @@ export class DueJobs {
    */
   #isRateReached = false;
   /**
-   * True if `wake` was called since the last reply. The next reply may reflect the state before
-   * that call, so the worker must ask again instead of going to sleep.
+   * True if `wake` was called since the last reply to a request for jobs. A request that was
+   * already in flight may return outdated information, so the worker must send another request
+   * instead of going to sleep.
    */
   #isWoken = false;
   #isWatching = false;
@@ -73,9 +74,11 @@ export class DueJobs {
   }
 
   /**
-   * Makes the worker ask for jobs even though no key has changed. This is needed when wall-clock
-   * time jumps, and when the worker can again accept a suspect job (one that may have crashed
-   * earlier workers).
+   * Makes the worker request jobs even though no key has changed. This is needed in two cases:
+   *
+   * - The wall-clock time has jumped.
+   * - The worker can accept another suspect job, meaning a job that may have crashed earlier
+   *   workers.
    */
   wake(): void {
     this.#isWoken = true;

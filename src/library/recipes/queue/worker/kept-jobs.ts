@@ -72,8 +72,9 @@ export const encodeBare = ({ id, failures }: JobRecord): Uint8Array =>
   encoder.encode(JSON.stringify({ id, failures, expiries: 0, lostResult: "the store was full" }));
 
 /**
- * @internal Returns the steps that retain a completed job. If `value` is null, the job's record is
- * not kept. Its ID is then still kept for `keepIdMs`, if the producer requested that.
+ * @internal Returns the steps that retain a completed job. `value` is the job's encoded record, or
+ * null if the record should not be kept. Even without a record, the job's ID stays reserved for
+ * `keepIdMs` if the producer asked for that.
  */
 export function keepSteps(
   keys: QueueKeys,

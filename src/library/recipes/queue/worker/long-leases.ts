@@ -19,8 +19,9 @@ export class LongLeases {
   }
 
   /**
-   * Records a longer lease duration for the job. `blockedMs` can underestimate how long the event
-   * loop was blocked by up to `ttlMs`, so the duration is based on their sum.
+   * Records that the job needs a longer lease next time. The event loop may have been blocked for
+   * up to `ttlMs` longer than the measured `blockedMs`, so the new lease duration is based on the
+   * sum of the two.
    */
   onBlocked(job: JobRecord, times: { readonly blockedMs: number; readonly ttlMs: number }): void {
     this.#ttlMs.set(nameOf(job), 2 * (times.blockedMs + times.ttlMs));

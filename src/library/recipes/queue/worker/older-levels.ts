@@ -36,8 +36,8 @@ export async function takeAtAnyLevel(
   { hasBacklog, onError }: Options,
 ): Promise<JobReply & { readonly admittedCount: number }> {
   const { host, count, rate } = request;
-  // When there is no backlog, also try the request types that were unsupported before, in case the
-  // cluster has been upgraded.
+  // If there is no backlog, try the request even if the cluster did not support it before. The
+  // cluster may have been upgraded since then.
   const using = (feature: Feature, take: () => Promise<JobReply>) =>
     host.supports(feature) || !hasBacklog ? ifSupported(take()) : null;
   const reply =
@@ -59,8 +59,8 @@ export async function takeAtAnyLevel(
         });
   if (admittedCount < jobs)
     return { ...taken, admittedCount, blockedBy: "rate", nextMs: Math.max(1, retryAfterMs) };
-  // Always ask again eventually. If the feature level is raised, producers can add new kinds of
-  // jobs that this older step does not report.
+  // Set a retry time even if the queue looks empty. After the feature level is raised, producers
+  // can add new kinds of jobs, which are invisible to this older form of the `take` step.
   return { ...taken, admittedCount, nextMs: taken.nextMs ?? waitMsMax };
 }
 
@@ -90,9 +90,10 @@ async function admitJobs(
 export const announcesResults = (host: Host): boolean => host.supports("time-of-day");
 
 /**
- * @internal Calls the `take` callback with an empty label, which tells the store to preserve the
- * keys' existing labels (start time and worker name). Feature level 2 has no labels, so there the
- * callback is called without a label.
+ * @internal Calls the `take` callback so that running jobs keep their labels. A label is the part
+ * of a job's key that records the start time and the worker's name. Passing an empty label tells
+ * the store to keep the existing one. Feature level 2 does not support labels, so at that level the
+ * callback receives no argument.
  */
 export async function keepingLabels<Result>(
   host: Host,

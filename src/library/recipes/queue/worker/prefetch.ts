@@ -1,9 +1,11 @@
 /**
- * Decides how many jobs a worker prefetches. The goal is the number of jobs that the worker can run
- * during one round trip to the cluster, so that short jobs do not each wait for a request.
+ * Decides how many jobs a worker prefetches. The aim is to prefetch as many jobs as the worker can
+ * run during one round trip to the cluster, so that the worker does not have to wait for a request
+ * after every short job.
  *
- * If a job takes longer than a round trip, the worker prefetches only one job. If jobs take so long
- * that a prefetched job would not start in time, it prefetches none.
+ * If jobs take longer than a round trip, the worker prefetches only one job. If jobs take so long
+ * that a prefetched job would not start within `prefetchedMsMax`, the worker does not prefetch at
+ * all.
  */
 
 /**

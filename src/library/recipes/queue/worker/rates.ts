@@ -1,7 +1,8 @@
 /**
- * Keeps rate limits in step with the actual number of handler calls. The store counts a job once,
- * when a worker claims it. The worker therefore refunds the job if it never calls the handler, and
- * counts the job again each time a conflict makes the handler rerun.
+ * Keeps rate limits consistent with the actual number of handler calls. The store counts each job
+ * against the limits once, when a worker claims the job. The worker corrects this count in two
+ * cases. It refunds a job whose handler was never called, and it counts a job again whenever a
+ * conflict makes the handler rerun.
  */
 import { limitKey, rateKey } from "../../../../store/operations/queue-keys.ts";
 import type { Admission } from "../../../transaction.ts";

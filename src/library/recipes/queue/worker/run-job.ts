@@ -75,8 +75,8 @@ const conflictBackoff = { firstMs: 4, maxMs: 1000 };
 /** The delay before a job runs again after its handler threw a "store-full" error. */
 const fullStoreDelayMs = 10_000;
 /**
- * How long a handler has to react to its signal after its job is canceled or lost. After that, its
- * slot goes to the next job.
+ * The time that a handler is given to return after its job is canceled or its lease is lost. After
+ * that, the worker stops waiting for the handler and starts the next job.
  */
 const abandonAfterMs = 1000;
 /**
@@ -98,8 +98,8 @@ export class JobRun {
   /** The tracing message for this run, or null if the run is not traced. */
   #message: JobMessage | null = null;
   /**
-   * True once the handler has accessed `signal`. A handler that never accessed the signal cannot
-   * have returned early because of an abort.
+   * True once the handler has accessed `signal`. While this is false, the handler cannot have
+   * noticed an abort, so we know that it did not return early because of one.
    */
   #hasSignal = false;
 
@@ -276,8 +276,8 @@ export class JobRun {
       const retried = fullStore.retry(() => complete(value));
       this.#onHandled(true);
       outcome = await retried;
-      // The job has given up its slot, so the handler cannot run again here. Requeue the job
-      // instead.
+      // This job no longer counts toward the worker's concurrency limit, so its handler must not be
+      // rerun here. Requeue the job instead.
       if (outcome === null || outcome === "conflict")
         return await taken.giveBack().then(() => true);
     }

@@ -26,9 +26,9 @@ export class Scheduler {
   /** The local clock time of the next check. */
   #dueAt = 0;
   /**
-   * The offset between the store's real-time clock and its wall clock, as of the last check that
-   * found no schedule to correct. The real-time clock never goes backward, so the offset grows when
-   * the wall clock is set back.
+   * The offset of the store's real-time clock from its wall clock, recorded the last time that all
+   * schedules were verified to be correct. The real-time clock never goes backward, so a larger
+   * offset means that the wall clock has been set back since then.
    */
   #checkedOffsetMs: number | null = null;
 

@@ -10,16 +10,16 @@ type SignalsOptions = {
   readonly after: number;
   readonly signal: AbortSignal;
   /**
-   * Called for each signal. After the watch was interrupted, it is also called once with an empty
-   * signal.
+   * Called for each notification written to the queue's `signal` key. Whenever the watch restarts
+   * after an interruption, this is also called once with an empty `Signal`.
    */
   readonly onSignal: (signal: Signal, revision: number) => void;
 };
 
 /**
- * @internal Delivers the queue's signals (such as cancellations) until the abort signal `signal`
- * fires. Missing a cancellation is safe: the store still rejects the canceled job's writes, and the
- * next lease renewal aborts the job.
+ * @internal Passes a queue's notifications, such as job cancellations, to `onSignal` until `signal`
+ * is aborted. Missing a cancellation is safe. The store still rejects the canceled job's writes,
+ * and the worker aborts the job at its next lease renewal.
  */
 export async function followSignals(
   host: Host,

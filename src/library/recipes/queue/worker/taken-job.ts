@@ -63,8 +63,8 @@ export class TakenJob {
   /** The job's record. Its `error` is set if the stored value is not a valid job. */
   record: JobRecord;
   /**
-   * The reason why this worker has lost the job or must give it up. Null as long as neither has
-   * happened.
+   * The reason why this worker has lost the job or must give it up, or null if the worker can keep
+   * the job.
    */
   loss: "lost" | "cancelled" | null = null;
   /** True if the job was aborted because the worker is stopping. */
@@ -125,8 +125,8 @@ export class TakenJob {
   toJob({ isLastAttempt }: { readonly isLastAttempt: boolean }): Job {
     const { id, failures, group } = this.record;
     const job = { id, data: this.#copyOfData(), attempt: failures + 1 };
-    // `isLastAttempt` is non-enumerable, so that the job is still deeply equal to
-    // `{ id, data, attempt }`, which applications compare it with.
+    // Applications check jobs for deep equality with `{ id, data, attempt }`, so `isLastAttempt` is
+    // non-enumerable to keep such checks passing.
     return Object.defineProperty(group === undefined ? job : { ...job, group }, "isLastAttempt", {
       value: isLastAttempt,
     });
@@ -181,8 +181,9 @@ export class TakenJob {
   }
 
   /**
-   * Returns whether the lease has run out on the local clock. The job may then be requeued, but
-   * until that happens this worker can still renew or complete it.
+   * Returns whether the lease has expired according to the local clock. A job with an expired lease
+   * can be requeued at any time. Until it is, this worker can still renew the lease or complete the
+   * job.
    */
   isLate(now: number): boolean {
     return now >= this.#leaseEndsAt;
@@ -275,8 +276,8 @@ export class TakenJob {
   }
 
   /**
-   * Atomically deletes the running job and commits `steps`. `isWhole` must be false if the handler
-   * may have returned early because its signal was aborted.
+   * Atomically deletes the running job and commits `steps`. `isWhole` means that the handler ran to
+   * completion. It must be false if the handler may have returned early because of an abort.
    */
   complete(
     conditions: TxnCondition[],
@@ -332,8 +333,8 @@ export class TakenJob {
     const retry = (next: JobRecord) =>
       this.#replace(() => enqueueAgain(this.#keys, next, { delayMs }));
     const errors = error && withError(record.errors, error);
-    // If the store is full and its reserved space cannot be used, the record cannot grow. Requeue
-    // the job without recording the error in that case.
+    // Recording the error makes the job's record larger. That can fail if the store is full and its
+    // reserved space is unavailable. In that case, requeue the job without the error.
     if (errors === undefined || (await unlessFull(retry({ ...record, errors }))) === null)
       await retry(record);
   }

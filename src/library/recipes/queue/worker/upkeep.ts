@@ -27,8 +27,8 @@ const idBatchMs = 1000;
 const momentsIntervalMs = 30_000;
 const waitMsMax = 3_600_000;
 /**
- * The approximate limit on the total size of the completed jobs under `recent/`. A worker checks
- * the limit each time it has added an eighth of this amount.
+ * The approximate limit on the total size of the completed jobs under `recent/`. Each worker
+ * enforces the limit whenever its own newly completed jobs add up to an eighth of this size.
  */
 const recentBytesMax = 4 << 20;
 const trimmedNotesMax = 100;
@@ -60,8 +60,8 @@ export class Upkeep {
    */
   #recent = { jobs: 0, bytes: 0 };
   /**
-   * The last result of `realignDelayedJobs`. `#momentsDueAt` is the local clock time at which to call it
-   * again.
+   * The last result of `realignDelayedJobs`. `#momentsDueAt` is the local clock time at which to
+   * call it again.
    */
   #shiftedMs = 0;
   #momentsDueAt = 0;
@@ -74,9 +74,9 @@ export class Upkeep {
   }
 
   /**
-   * Schedules a check for expired leases. This is called after every request for jobs, even if the
-   * reply was empty. A new job wakes all idle workers, so an empty reply can mean that another
-   * worker has just claimed the job and holds a lease on it.
+   * Schedules a check for expired leases. The worker calls this after every request for jobs, even
+   * if it received no jobs. A new job wakes all idle workers, so an empty reply can mean that
+   * another worker has just claimed that job. If the other worker dies, its job must be requeued.
    */
   onTake(): void {
     this.#scheduleCheck(this.#options.ttlMs);
@@ -127,8 +127,9 @@ export class Upkeep {
   }
 
   /**
-   * Reschedules delayed jobs if the clocks have shifted. This needs no timer of its own. While jobs
-   * are delayed, the worker requests jobs every minute, and each request triggers upkeep.
+   * Reschedules delayed jobs if the system clocks have been adjusted. This check does not need its
+   * own timer. As long as the queue has delayed jobs, the worker requests jobs every minute, and
+   * each request triggers the check.
    */
   async #followClock(): Promise<void> {
     const host = this.#host;

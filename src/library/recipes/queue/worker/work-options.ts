@@ -49,10 +49,12 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly backoffMs?: number | ((attempt: number, error: unknown) => number);
   /**
-   * The number of times that a job's worker may die or lose the lease before the job fails. If
-   * workers use different values, the value of the worker that finds the expired lease applies.
+   * The number of crashes after which a job fails. A job is charged with a crash whenever its
+   * worker dies or loses the job's lease. Default: 10.
+   *
+   * If workers use different values, the worker that finds the expired lease applies its own value.
    * With a value of 1, a crash fails every job that the worker was running, not just the job that
-   * caused it. Default: 10.
+   * caused the crash.
    */
   readonly maxCrashes?: number;
   /**
@@ -81,11 +83,12 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly prefetch?: number;
   /**
-   * Called for every handler error and every transaction conflict, with the affected job. Also
-   * called for errors in the worker itself, without a job. The worker keeps running.
+   * Called with the error and the affected job whenever a handler throws or its transaction has a
+   * conflict. Also called without a job for errors in the worker itself. The worker keeps running
+   * in either case.
    *
-   * By default, errors are emitted as process warnings, except for handler errors after which the
-   * job will be retried.
+   * By default, errors are emitted as process warnings. A handler error does not produce a warning
+   * if the job will be retried.
    */
   readonly onError?: (error: unknown, job?: Job<Data>) => void;
   /** Called for each job that this worker completes, after the completion is committed. */

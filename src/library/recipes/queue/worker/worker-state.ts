@@ -48,8 +48,9 @@ export type PendingTake = {
    */
   readonly signals: SeenSignal[];
   /**
-   * True if this worker requeued jobs while the request was pending. The jobs in the reply are
-   * behind the requeued jobs in queue order, so they must not start first.
+   * True if this worker requeued jobs while the request was pending. The requeued jobs are then
+   * ahead of the newly claimed jobs in the queue, so the worker requeues the new jobs too, to
+   * preserve the order.
    */
   isOutdated: boolean;
   /**

@@ -101,8 +101,9 @@ export function jobsToTake(state: WorkerState<JobFacts>): number {
 }
 
 /**
- * @internal Returns whether the worker's last running handler returned while the request for jobs
- * was pending. If so, the store answered that request before it knew about the completion.
+ * @internal Returns whether the worker became idle because a handler returned while the request for
+ * jobs was pending. If so, the store answered that request before it learned that the handler's job
+ * had completed.
  */
 export const hasOutrunTake = (state: WorkerState<JobFacts>): boolean =>
   state.take?.hasHandledJob === true && busyCount(state) === 0;
@@ -190,8 +191,9 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   for (const [at, job] of taken.jobs.entries()) {
     setJobState(state, job, { kind: "prefetched", arrivedAt: now });
     if (job.isSuspect && state.suspect !== null) {
-      // The worker holds only one suspect job (a job that may crash it) at a time, so postpone this
-      // one. This only happens below feature level 5, where the store does not enforce that limit.
+      // This job is suspected of crashing workers, and the worker already holds another such job,
+      // so postpone it. This only happens below feature level 5. From that level on, the store
+      // never hands a worker a second suspect job.
       setJobState(state, job, { kind: "returning" });
       current.effects.push({ kind: "postpone", job });
       continue;
@@ -209,12 +211,13 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   startJobs(current);
   // Requeue the prefetched jobs in two cases:
   //
-  // - They were counted against a rate limit, so they must not start any later than now.
+  // - The jobs were counted against a rate limit. Starting them later could exceed that limit.
   // - The worker holds a job whose lease has expired before. That job may crash this process, and
-  //   the crash must not count against jobs that never started.
+  //   jobs that never started must not be blamed for the crash.
   //
-  // The job that is suspected of crashing workers stays prefetched, though. Claiming it used up its
-  // group's turn in the round robin, so it might never start if it were requeued.
+  // In the second case, a job that is suspected of crashing workers stays prefetched. Groups are
+  // served round-robin, and claiming the job has already used up its group's turn. If the job were
+  // requeued, it might never start.
   const { suspect, line } = state;
   const isRisky = suspect !== null || line.some((job) => job.expiries > 0);
   if (taken.hasRate) returnPrefetched(current);

@@ -45,9 +45,9 @@ import {
 
 const stopMsDefault = 10_000;
 /**
- * The number of lease expiries after which a job is suspected of crashing its worker. With a value
- * of 1, a process that died for an unrelated reason would turn all of its jobs into suspects. A
- * lower threshold is still used if `maxCrashes` is so low that the next crash would fail the job.
+ * The number of lease expiries after which a job is suspected of crashing its worker. One expiry is
+ * not enough, because a process can die for unrelated reasons, and all of its jobs would then
+ * become suspects. However, the worker lowers the threshold to 1 if `maxCrashes` is 2 or less.
  */
 const suspectCrashes = 2;
 /**
@@ -56,9 +56,9 @@ const suspectCrashes = 2;
  */
 const postponedMs = 1000;
 /**
- * The minimum number of claimed jobs for which the worker sends its next request before running
- * their handlers. Sending the request early costs a separate disk sync, which outweighs the time
- * saved for smaller batches.
+ * If a worker claims at least this many jobs at once, it sends its next request for jobs before it
+ * runs their handlers. Sending the request early costs an extra disk sync. For smaller batches,
+ * that cost outweighs the time saved.
  */
 const overlappedJobsMin = 32;
 
@@ -389,9 +389,10 @@ export class Worker {
     );
     const { entries, admittedCount } = reply;
     const hasRate = reply.rateRoom !== undefined;
-    // The store reported that all slots are in use, but this worker's own completions are about to
-    // free some. Ask again immediately. Waiting for the store to announce the free slots would cost
-    // an extra round trip, and would need a watch that reports every claimed job.
+    // The store may have reported that the limit on running jobs is reached, although this worker
+    // has just finished some of those jobs. In that case, request jobs again immediately. Waiting
+    // for the store to announce the free slots would cost an extra round trip. It would also
+    // require a watch, which would receive an event for every claimed job.
     const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
     const nextMs = freesSlots ? 0 : reply.nextMs;
     this.#hasBacklog = nextMs === 0;
