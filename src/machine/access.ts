@@ -27,8 +27,9 @@ export type Caller =
   | {
       readonly role: "operator" | "client" | "reader";
       /**
-       * The name of a principal that an operator is acting for. The request then has that
-       * principal's permissions and is attributed to it.
+       * Set if an operator sends the request on behalf of a principal, and holds that principal's
+       * name. The request then runs with the principal's permissions and is attributed to the
+       * principal.
        */
       readonly onBehalfOf?: string;
     }
@@ -89,8 +90,8 @@ export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> =
   isUnrestricted(caller: Caller): boolean;
   /**
    * Authorizes a command on the leader and returns the bytes to append to the log. These bytes
-   * include the command's author, so that `apply` can check the permissions again. `decoded` is the
-   * value of `Proposal.decoded`.
+   * identify the caller who sent the command, so that `apply` can check the caller's permissions
+   * again. `decoded` is the value of `Proposal.decoded`.
    */
   admit(
     caller: Caller,

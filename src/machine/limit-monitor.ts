@@ -98,8 +98,8 @@ export class LimitMonitor {
     const { limit, used, max } = use;
     const last = this.#searches.get(limit);
     const hasChanged = last === undefined || Math.abs(used - last.used) > changeShare * max;
-    // The result for a per-user limit is never cached, because a different user may now be closest
-    // to their quota.
+    // For a per-user limit, always repeat the search instead of using the cached result, because a
+    // different user may now be closest to the limit.
     const mayKeep = !hasChanged && limitKind(limit).isPerUser !== true;
     if (mayKeep && now < addMs(last.at, timing.keepMs)) return last.top;
     const top = use.findTop();

@@ -7,8 +7,9 @@ export type StateCapacity = {
   /** The maximum state size that fits in memory. */
   readonly memoryBytes: number;
   /**
-   * The maximum state size that fits on disk. Capped at `memoryBytes`, so that changes in free
-   * space on a large disk do not generate log entries.
+   * The maximum state size that fits on disk. Every change to this value can result in a log entry.
+   * It is therefore capped at `memoryBytes`, which keeps it constant while the disk has plenty of
+   * free space.
    */
   readonly diskBytes: number;
 };
@@ -26,8 +27,8 @@ export const quotaBytesOf = ({ memoryBytes, diskBytes }: StateCapacity): number 
   Math.min(memoryBytes, diskBytes);
 
 /**
- * Returns the largest state size that fits on the disks of a majority of the voters. If `rooms` has
- * entries for fewer than a majority, returns the smallest disk size among those entries.
+ * Returns the largest state size that fits on the disks of a majority of the voters. If fewer than
+ * a majority of the voters are represented in `rooms`, returns the smallest `diskBytes` in `rooms`.
  */
 export function diskBytesOfMajority(rooms: readonly StateCapacity[], voterCount: number): number {
   const sizes = rooms.map(({ diskBytes }) => diskBytes).sort((a, b) => b - a);

@@ -36,8 +36,9 @@ type SessionCopy<Reply extends object> = Pick<
 };
 
 /**
- * Serializes the sessions into snapshot blocks. All sessions are copied up front, because they may
- * change before their block is written. Replies are immutable and need no copy.
+ * Serializes the sessions into snapshot blocks. All sessions are copied up front, because a session
+ * may change while the snapshot is still being written. Replies are immutable, so they do not have
+ * to be copied.
  */
 export function serializeSessions<Reply extends object>(
   sessions: Sessions<Reply>,

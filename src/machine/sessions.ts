@@ -29,7 +29,10 @@ export type SessionReply =
    */
   | { readonly kind: "window-exceeded" };
 
-/** The size charged for a reply with no payload. Replies of this size are always cached. */
+/**
+ * The size, in bytes, that a reply without a payload counts for in the reply cache. Such a reply is
+ * cached even if its session has reached its size limit.
+ */
 export const replyBytesMin = 64;
 
 export type Session<Reply extends object> = {
@@ -214,8 +217,9 @@ export function addReply<Reply extends object>(
  * used sessions. Eviction continues until the cache is down to half of its limit, so that this scan
  * rarely has to run.
  *
- * Eviction advances a session's `acknowledged` number. Any request with a lower sequence number
- * that is still in flight is then not applied, and its client reports an unknown outcome.
+ * Eviction advances a session's `acknowledged` number, possibly past a request that is still in
+ * flight. Such a request is not applied when it arrives, and its client reports that the outcome is
+ * unknown.
  */
 function deleteOldReplies<Reply extends object>(sessions: Sessions<Reply>): void {
   for (const session of sessions.byId.values()) {
@@ -271,9 +275,9 @@ const isExpired = <Reply extends object>(
 ): boolean => time - session.lastUsed >= sessions.limits.sessionIdleMs;
 
 /**
- * Removes all expired sessions. Expiry is lazy: this runs before each registration, and an expired
- * session is also removed when a request uses it. Clients cannot tell this apart from immediate
- * removal.
+ * Removes all expired sessions. Sessions are removed lazily: this function runs before each
+ * registration, and an expired session is also removed when a request tries to use it. To clients,
+ * a session appears to be removed as soon as it expires.
  */
 function removeExpired<Reply extends object>(sessions: Sessions<Reply>, time: Millis): void {
   for (const session of sessions.byId.values()) {

@@ -213,8 +213,8 @@ const userToSexp = (tag: string, { name, used, queue }: TopUser): Sexp =>
   );
 
 /**
- * Escapes opening parentheses in a name. Clients search the raw status text for certain
- * s-expressions without parsing it, so a name must not be mistaken for an s-expression.
+ * Escapes the opening parentheses in a name. Clients look for certain s-expressions in the status
+ * text with a plain text search, so an unescaped name could produce a false match.
  */
 const withoutLists = (name: string): string => name.replaceAll("(", "\\x28");
 

@@ -1,14 +1,14 @@
 /**
- * Defines the reasons why a leader throttles writes (replica/snapshots/backlog.ts) and the messages
- * that describe them. The leader uses these in its status and log output, and clients use them when
- * they read the status.
+ * Defines the reasons why a leader throttles writes (replica/snapshots/backlog.ts), and a message
+ * for each reason. The leader reports the reason in its status and log output, and clients read it
+ * from the status.
  */
 
 export const slowedWrites = {
   /**
-   * The allowed rate for each class of writes, in bytes per millisecond. The two values apply to
-   * throttling stages 1 and 2. In stage 3, only coordination writes such as locks are accepted, and
-   * they keep the stage 2 rate.
+   * Write rate limits, in bytes per millisecond, for throttling steps 1 and 2. Large, small and
+   * coordination writes are each limited to this rate separately. At step 3, the leader accepts
+   * only coordination writes such as lock operations, at the rate of step 2.
    */
   bytesPerMs: [2048, 128],
   smallBytesMax: 16 << 10,

@@ -18,9 +18,9 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
    */
   validate(command: Uint8Array): Proposal<Command> | null;
   /**
-   * Applies a committed command. `decoded` comes from `validate` if this server proposed the
-   * command. If the command is unknown, this returns null without changing anything, and the server
-   * stops.
+   * Applies a committed command and returns its reply. `decoded` comes from `validate` if this
+   * server proposed the command. An unknown command leaves the state unchanged and returns null,
+   * which makes the server stop.
    */
   apply(command: Uint8Array, at: EntryPosition, decoded: Command | null): Reply | null;
   /**
@@ -41,8 +41,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   /** Returns whether the query requires a higher feature level than the current one. */
   isQueryTooNew?(query: Query): boolean;
   /**
-   * Returns whether the query should be held until the command has been applied. This applies when
-   * a client sends the query right after the command.
+   * Called when a client sends a query right after a command. Returns true if the query should be
+   * answered only after that command has been applied.
    */
   followsCommand?(query: Query, command: Command): boolean;
   /** Generates commands that are triggered by the passage of time. */
@@ -88,18 +88,19 @@ export type Proposal<Command> = WriteId & {
    * rate limit while writes are throttled.
    */
   readonly isCoordination?: boolean;
-  /** The number of changes that the command can make. Default: 1. */
+  /** The maximum number of changes that the command can make to the state. Default: 1. */
   readonly steps?: number;
   /**
-   * The feature level at which this command needs a timer command to be applied first. If the
-   * cluster is at this level or may be about to reach it, the command is not proposed, and the
-   * client is told that the server is busy.
+   * Set if, from this feature level on, the command depends on a timer command that has not been
+   * applied yet. For example, a session cannot be registered until the store has been assigned an
+   * ID. Once the cluster has reached this level, or may be about to, the leader responds with
+   * "busy" instead of proposing the command.
    */
   readonly waitsAtLevel?: FeatureLevel | undefined;
   /**
-   * True if the command restricts callers who previously had unchecked access, for example by
-   * enabling authentication. `apply` cannot check the permissions of such callers, so their later
-   * commands must wait until this command has been applied.
+   * True if the command takes away some callers' unrestricted access, for example by enabling
+   * authentication. Commands from unrestricted callers are not checked again in `apply`. Any
+   * further commands from those callers must therefore wait until this command has been applied.
    */
   readonly restrictsCallers?: boolean;
 };
@@ -111,14 +112,15 @@ export type MachineTimer = {
   /** Returns when the next command is due, or `noDeadline` if nothing is scheduled. */
   dueAt(): Millis;
   /**
-   * Returns whether the state contains leases, or anything else that expires unless a client renews
-   * it. Time during which the leader was paused must not count toward such an expiry.
+   * Returns whether the state contains leases, or anything else that a client must keep renewing.
+   * Clients cannot renew while the leader's process is paused, so such a pause must not count
+   * toward a lease's TTL.
    */
   hasLeases?(): boolean;
   command(now: Millis): Uint8Array;
   /**
-   * Returns the command that the leader proposes when it shuts down with a timer still pending. The
-   * command records the elapsed time in the log.
+   * Returns a command that records the current cluster time in the log. The leader proposes it at
+   * shutdown if a timer command is still scheduled.
    */
   commandAtStop(): Uint8Array;
 };
@@ -128,13 +130,15 @@ export type MachineTimer = {
  */
 export type MachineExpiry<Command = unknown, Query = unknown> = {
   /**
-   * Index of the last entry that set the wall-clock time. Each new leader appends such an entry.
-   * Until then, the state machine's time does not include any downtime.
+   * Index of the last entry that set the state machine's wall-clock time. Each new leader appends
+   * such an entry. Until that entry is applied, the state machine's clock is behind by however long
+   * the cluster was down.
    */
   readonly timeSetAt: LogIndex | null;
   /**
-   * Returns whether the query must wait because it would see expired state. If the wall-clock time
-   * `unixMs` is given, the query also waits for state that has expired by that time.
+   * Returns whether the query must wait because it would see state that has expired but has not
+   * been removed yet. Expiry is checked against `time` and, if given, also against the wall-clock
+   * time `unixMs`.
    */
   delaysQuery(query: Query, time: Millis, unixMs?: number): boolean;
   /**
@@ -146,8 +150,9 @@ export type MachineExpiry<Command = unknown, Query = unknown> = {
 };
 
 /**
- * Lets a state machine spread its work over several replica turns. Unlike the rest of
- * `StateMachine`, these members may return different results on servers that have the same state.
+ * Lets a state machine spread long-running tasks over several replica turns, so that the server
+ * stays responsive. Unlike the rest of `StateMachine`, these members are not deterministic: two
+ * servers with the same state may get different results.
  */
 export type MachinePacing = {
   /**
@@ -158,8 +163,8 @@ export type MachinePacing = {
   /** Continues applying the incomplete command for a few milliseconds. */
   advance(): void;
   /**
-   * Hints that these entries will be applied next, so the state machine can prefetch its data into
-   * the CPU cache.
+   * Hints that these entries will be applied next, so that the state machine can load the data they
+   * access into the CPU cache.
    */
   prefetch(entries: readonly Entry[]): void;
   /** Returns the approximate size of a snapshot of the current state. */
@@ -179,8 +184,8 @@ export type MachinePacing = {
 /** Time estimates, in microseconds, that a server uses to decide when to take a snapshot. */
 export type MachineCosts = {
   /**
-   * Estimated time to replay all commands that this instance has applied. The count starts at 0,
-   * even if the instance was loaded from a snapshot.
+   * Estimated time, in microseconds, to replay all commands that this instance has applied. It
+   * starts at 0 in every instance, including an instance loaded from a snapshot.
    */
   readonly appliedUs: number;
   /** Returns the time it would take to write a snapshot of the current state. Always positive. */
