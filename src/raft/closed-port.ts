@@ -9,8 +9,9 @@
  * election starts.
  *
  * All followers receive the hint at about the same time, so their pre-votes could collide even with
- * a randomized timeout. Instead, they start in order of node ID. If two pre-candidates still
- * compete, the weaker candidate backs off.
+ * a randomized timeout. The followers therefore start their pre-votes one after another, in order
+ * of node ID. If two pre-candidates still compete, a pre-candidate backs off in favor of a rival
+ * with a more up-to-date log or a lower ID.
  */
 import { addMs, distantPast, minTime } from "../base/ids.ts";
 import { isLessUpToDate } from "./log.ts";
@@ -43,9 +44,9 @@ export const isLeaderPortClosed = ({ closedPort, term, now }: RaftState): boolea
   closedPort !== null && closedPort.term === term && now < closedPort.until;
 
 /**
- * Schedules a retry of a pre-vote that was triggered by the leader's closed port. The other
- * followers may not have noticed the closed port yet, and would reject the first attempt. Called
- * when a pre-vote starts.
+ * Schedules a retry of a pre-vote that was triggered by the leader's closed port. A retry is needed
+ * because the other followers reject the pre-vote until they have noticed the closed port
+ * themselves. Called when a pre-vote starts.
  */
 export function repeatEarlyPreVote(state: RaftState): void {
   preVoteAfter(state, 1);

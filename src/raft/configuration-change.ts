@@ -13,7 +13,10 @@ import type { Configuration, MemberInfo } from "./types.ts";
  * request a change that is already in effect.
  */
 export type ConfigurationChange =
-  /** Adds a server as a learner. It may reuse the address of the member that it will replace. */
+  /**
+   * Adds a server as a learner. If the server is going to replace an existing member (`replaces`),
+   * it may use that member's address.
+   */
   | { readonly kind: "add"; readonly member: MemberInfo; readonly replaces?: NodeId }
   /** Promotes a learner to a voter. */
   | { readonly kind: "promote"; readonly id: NodeId }
@@ -201,8 +204,8 @@ function withInfo(configuration: Configuration, known: readonly MemberInfo[]): C
 }
 
 /**
- * Fills in missing member info and incarnations from `memberInfoOf`. Without a stored incarnation,
- * a member could not be distinguished from another server with the same ID.
+ * Fills in missing member info and incarnations by calling `memberInfoOf`. The incarnation is
+ * needed to distinguish a member from another server that uses the same ID.
  */
 export function withMemberInfo(
   configuration: Configuration,
@@ -219,8 +222,8 @@ export function withMemberInfo(
 }
 
 /**
- * Replaces machine-local addresses with null (unknown). A server's own address, such as a loopback
- * address, may work only on its machine, so the other members must not use it.
+ * Replaces machine-local addresses, such as loopback addresses, with null (unknown). Such an
+ * address works only on the member's own machine, so the other members must not use it.
  */
 const withoutLocalAddresses = (members: readonly MemberInfo[]): MemberInfo[] =>
   members.map((member) =>
@@ -249,8 +252,8 @@ export function enterJoint(
 ): Configuration {
   const remaining = memberIds(target);
   const memberInfo = new Map(target.memberInfo?.map((member) => [member.id, member]));
-  // `target` has dropped the addresses of removed voters, but they are still needed until C-new
-  // takes effect.
+  // `target` omits the addresses of the voters being removed. Those voters still vote in the joint
+  // configuration, so their addresses are added back.
   for (const member of [...leaving, ...(current.memberInfo ?? [])]) {
     if (!remaining.includes(member.id)) memberInfo.set(member.id, member);
   }

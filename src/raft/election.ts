@@ -32,9 +32,11 @@ export function onElectionTimeout(state: RaftState): void {
 }
 
 /**
- * Returns whether this server may start an election. A voter always may. So may a former voter
- * whose removal is not committed yet, because it may be the only server with the latest entry, and
- * then no other server could win (dissertation 4.2.2). A former voter's own vote does not count.
+ * Returns whether this server may start an election. A voter may always start one.
+ *
+ * A removed voter may also start one until its removal is committed. It might be the only server
+ * that has the latest log entry, in which case no other server could win (dissertation 4.2.2). Its
+ * own vote does not count in that election.
  */
 function canCampaign(state: RaftState): boolean {
   const { membership, settings, commitIndex } = state;
@@ -161,9 +163,9 @@ export function onVoteRequest(state: RaftState, m: VoteRequest): void {
 
 /** Decides whether to grant a vote (paper Fig. 2, RequestVote RPC, receiver rules 1 and 2). */
 function voteAnswer(state: RaftState, m: VoteRequest): VoteAnswer {
-  // `onMessage` has already adopted any higher term, except when it ignores the request because the
-  // leader is alive (`shouldIgnoreVoteRequest`). So a higher term here means that the leader is
-  // alive.
+  // `onMessage` normally adopts a higher term before this function runs. The only exception is when
+  // this server has a live leader (`shouldIgnoreVoteRequest`), so a term that is still higher here
+  // means that the leader is alive.
   if (m.term > state.term) return "leader-alive";
   if (m.term < state.term) return "stale-term";
   if (state.votedFor !== null && state.votedFor !== m.from) return "already-voted";

@@ -1,11 +1,13 @@
 /**
  * Reduces the heartbeat rate while the cluster is idle.
  *
- * The leader does not announce this. Instead, the interval grows gradually, and each follower
- * expects the next interval to be slightly longer than the last. All timeouts are extended by the
- * same amount as the interval, so a stall or outage that a busy cluster would survive does not
- * cause an election in an idle one. A new entry, a read or a missed response restores the normal
- * interval.
+ * The leader does not tell its followers about the lower rate. Instead, it lengthens the heartbeat
+ * interval gradually, and each follower expects the next interval to be slightly longer than the
+ * previous one.
+ *
+ * All timeouts are extended by the same amount as the interval. An idle cluster therefore tolerates
+ * the same stalls and outages as a busy cluster without starting an election. A new entry, a read
+ * or a missed response restores the normal interval.
  */
 import { addMs, minTime } from "../base/ids.ts";
 import type { Leader, RaftState, RaftTiming } from "./state.ts";
@@ -37,7 +39,10 @@ export function noteWork(state: RaftState, role: Leader, mayIdle: boolean): void
   role.nextHeartbeatAt = minTime(role.nextHeartbeatAt, addMs(state.now, heartbeatMs));
 }
 
-/** Returns the interval until the following heartbeat round. Called just before a round starts. */
+/**
+ * Returns how long the leader should wait between the heartbeat round that is about to start and
+ * the next round.
+ */
 export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
   const { timing } = state.settings;
   const { heartbeatMs } = timing;

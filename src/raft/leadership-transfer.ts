@@ -53,9 +53,11 @@ function isSilent({ now, settings }: RaftState, role: Leader, progress: Progress
 
 /**
  * Returns the reason why a leadership transfer to `target` would probably fail, or null if it is
- * likely to succeed. A failed transfer pauses writes for nothing. If the target has been missing an
- * entry for a whole election timeout, it is not expected to catch up before the transfer's
- * deadline.
+ * likely to succeed. Writes are paused during a transfer, so a transfer that is bound to fail
+ * should not be started.
+ *
+ * The target counts as "behind" if it still lacks an entry that was appended at least an election
+ * timeout ago. Such a target is unlikely to catch up before the transfer's deadline.
  */
 export function transferObstacle(state: RaftState, target: NodeId): "silent" | "behind" | null {
   const { role, log, settings } = state;

@@ -34,8 +34,8 @@ export type TermRange = { readonly from: LogIndex; readonly to: LogIndex; readon
 
 /**
  * Maximum number of `TermRange`s in a repair request. A server with a damaged journal uses these
- * ranges to tell its peers which entries it still has. It may add one extra range for its last
- * entry.
+ * ranges to tell its peers which entries it still has. A request may exceed this limit by one
+ * range, which describes the server's last entry.
  */
 export const termRangesMax = 8;
 
@@ -278,9 +278,9 @@ export class Log {
   }
 
   /**
-   * Returns the last entry at or before `index` whose term is at most `term`, or null if that entry
-   * has been compacted. Leaders and followers use this to skip whole terms when their logs conflict
-   * (end of §5.3).
+   * Searches backward from `index` and returns the first entry found whose term is at most `term`.
+   * Returns null if the search reaches the compacted part of the log. Leaders and followers use
+   * this search to skip whole terms when their logs conflict (end of §5.3).
    */
   findConflictByTerm(index: LogIndex, term: Term): EntryId | null {
     const { base } = this;

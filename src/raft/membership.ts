@@ -11,9 +11,10 @@ export const membershipLimits = {
   /** Maximum total number of voters, outgoing voters and learners. */
   membersMax: 62,
   /**
-   * Maximum number of former members whose incarnations are kept to prevent reuse of their IDs. It
-   * is limited because the configuration must fit in a journal segment's header. Beyond the limit,
-   * the lowest IDs are dropped.
+   * Maximum number of former members that the configuration remembers. Their incarnations are kept
+   * so that their IDs cannot be reused. The number is limited because the configuration must fit in
+   * a journal segment's header. Beyond the limit, the former members with the lowest IDs are
+   * forgotten.
    */
   formerMembersMax: 1000,
 } as const;

@@ -74,8 +74,8 @@ export type AppendAnswer =
   | { readonly kind: "accepted"; readonly index: LogIndex }
   /**
    * The follower's log does not contain the request's `previous` entry. `hint` is the last entry at
-   * which the two logs could still match. Neither its index nor its term is higher than that of
-   * `previous` (end of §5.3).
+   * which the two logs could still match: the follower's last entry whose index and term do not
+   * exceed those of `previous` (end of §5.3).
    */
   | { readonly kind: "rejected"; readonly previous: LogIndex; readonly hint: EntryId };
 
@@ -114,13 +114,13 @@ export type HeartbeatResponse = Envelope & {
   /** The heartbeat's round, or 0 if the heartbeat was from an older term. */
   readonly round: number;
   /**
-   * The highest index at which the follower knows that its log matches the leader's. It is the
-   * follower's commit index or, if higher, the last index that an append from this leader has
-   * confirmed since the follower started.
+   * The highest index up to which the follower knows that its log matches the leader's. This is
+   * `max(commitIndex, confirmedIndex)` on the follower, where `confirmedIndex` covers the appends
+   * accepted from this leader since the follower's process started.
    *
-   * The leader compares it with the index that the follower had acknowledged when the heartbeat
-   * round began (`matchIndexAtRound`). A lower value means that the follower has restarted and may
-   * have lost entries.
+   * The leader compares this value with `matchIndexAtRound`, the index that the follower had
+   * acknowledged when the heartbeat round began. A lower value means that the follower has
+   * restarted and may have lost entries.
    */
   readonly matchIndex: LogIndex;
 };

@@ -136,8 +136,9 @@ export class PackedEntries {
 }
 
 /**
- * Returns whether an entry can be packed. It must be a small command with the same term as the
- * block's first entry, and be at most 49 days (2^32 ms) newer.
+ * Returns whether an entry can be packed. The entry must be a small command from the same term as
+ * the block's first entry. The timestamps of the two entries must also be less than 2^32 ms (about
+ * 49 days) apart.
  */
 function isPackable(
   entry: Entry,

@@ -57,7 +57,7 @@ export type RaftInput =
   | { readonly kind: "tick" }
   /**
    * The leader has been idle since its last input, and no leases exist. Cluster time therefore
-   * advances by the full elapsed time, without the usual cap.
+   * advances by the full elapsed time, instead of by at most two heartbeat intervals.
    */
   | { readonly kind: "idled" }
   /**
@@ -216,9 +216,9 @@ function flush(state: RaftState, { routeTo, mayIdle = false }: Flush): void {
   if (!isStillLeader) return;
   if (routeTo !== undefined)
     for (const [id, progress] of role.followers) progress.route = routeTo(id);
-  // Check for overdue appends on every flush rather than at `nextHeartbeatAt`. Each heartbeat round
-  // started for a read postpones `nextHeartbeatAt`, so under a constant read load that time would
-  // never be reached.
+  // Check for overdue appends on every flush rather than at `nextHeartbeatAt`. Reads start extra
+  // heartbeat rounds, and each round postpones `nextHeartbeatAt`. Under a constant read load,
+  // `nextHeartbeatAt` would therefore never be reached.
   resendOverdue(state, role);
   noteWork(state, role, mayIdle);
   if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);
@@ -265,9 +265,11 @@ function onMessage(state: RaftState, m: Message): void {
 }
 
 /**
- * Returns whether to adopt a message's higher term. It is adopted except in two cases: pre-vote
- * requests and granted pre-vote responses carry a term that has not started yet, and a server with
- * a live leader ignores vote requests.
+ * Returns whether this server should adopt a message's higher term. There are two cases in which it
+ * should not:
+ *
+ * - The message is a pre-vote request or a granted pre-vote, whose term has not started yet.
+ * - The message is a vote request that this server ignores because it has a live leader.
  */
 function shouldAdoptTerm(state: RaftState, m: Message): boolean {
   switch (m.kind) {

@@ -106,9 +106,9 @@ function truncateConflict(state: RaftState, from: LogIndex, m: AppendRequest): v
 }
 
 /**
- * Builds the rejection of an append. `hint` tells the leader where to probe next (see
- * `AppendAnswer`). If this server has compacted that entry, the hint is `log.base`, which is
- * committed and therefore in the leader's log or snapshot.
+ * Builds the rejection of an append. `hint` is the entry at which the leader should probe next (see
+ * `AppendAnswer`). If this server has already compacted that entry, it uses `log.base` as the hint
+ * instead. `log.base` is committed, so the leader has it in its log or snapshot.
  */
 const rejectAppend = ({ log }: RaftState, m: AppendRequest): AppendAnswer => ({
   kind: "rejected",
@@ -117,9 +117,9 @@ const rejectAppend = ({ log }: RaftState, m: AppendRequest): AppendAnswer => ({
 });
 
 /**
- * Handles a heartbeat by resetting the election timer and advancing the commit index, but no
- * further than `confirmedIndex`. A leader from an older term learns the newer term from the
- * response.
+ * Handles a heartbeat by resetting the election timer and advancing the commit index, up to at most
+ * `confirmedIndex`. If the heartbeat is from an older term, this server only responds with the
+ * current term, so that the outdated leader steps down.
  */
 export function onHeartbeat(state: RaftState, m: Heartbeat): void {
   const { term } = state;
@@ -238,10 +238,10 @@ export function onHeartbeatResponse(state: RaftState, m: HeartbeatResponse): voi
 }
 
 /**
- * Resets a follower's progress when its heartbeat response reports a lower index than it
- * acknowledged earlier. The follower must have restarted, and its disk may have lost entries. The
- * leader therefore probes again, starting after the last acknowledged entry. The commit index does
- * not decrease.
+ * Resets a follower's progress. Called when a heartbeat response reports a lower index than the
+ * follower acknowledged earlier. The follower must have restarted, and its disk may have lost
+ * entries. The leader therefore probes the follower's log again, starting after the last
+ * acknowledged entry. The commit index does not decrease.
  */
 function resetProgress(state: RaftState, m: HeartbeatResponse, progress: Progress): void {
   reportEvent(
@@ -362,8 +362,8 @@ function sendAppend(state: RaftState, to: NodeId, progress: Progress): LogIndex 
   let bytes = 0;
   for (const entry of entries) bytes += estimatedEntryBytes(entry);
   // The transport has to split this append into datagrams, and it transmits only one such append at
-  // a time. A long queue of them would time out, so each is counted as at least half of the
-  // in-flight byte limit.
+  // a time. Appends waiting in a long queue would time out. To keep the queue short, each split
+  // append counts as at least half of the in-flight byte limit.
   if (isSplit) bytes = Math.max(bytes, inflightBytesMax / 2);
   progress.inflight.push({ lastIndex: last, bytes, sentAt: state.now });
   progress.inflightBytes += bytes;
@@ -398,10 +398,10 @@ export function sendHeartbeats(state: RaftState, role: Leader): void {
  * Treats appends that were not acknowledged in time as lost. The leader goes back to probing and
  * resumes after `matchIndex`. A lost probe is retried at the same index.
  *
- * On a route that preserves order, the timeout starts only once the appends have been delivered.
- * When the timeout expires, the follower most likely has the entries, and either its disk is slow
- * or its response was lost. The probe therefore starts after those entries. If they are missing
- * after all, the follower rejects the probe.
+ * A route that preserves order is handled differently. There, the timeout starts only once the
+ * appends have been delivered. A timeout then most likely means that the follower has the entries,
+ * but its disk is slow or its response was lost. The probe therefore starts after the entries
+ * already sent. If the follower does not have them after all, it rejects the probe.
  */
 export function resendOverdue(state: RaftState, role: Leader): void {
   for (const progress of role.followers.values()) {

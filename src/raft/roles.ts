@@ -94,12 +94,13 @@ export function becomeLeader(state: RaftState): void {
 }
 
 /**
- * Returns the cluster time that a new leader starts from. It uses the time from the last heartbeat
- * if that heartbeat is from the same term as the last log entry. Otherwise it uses the last entry's
- * timestamp.
+ * Returns the cluster time that a new leader starts from. This is the time in the last heartbeat,
+ * provided that the heartbeat is from the same term as the last log entry. Otherwise it is the last
+ * entry's timestamp.
  *
- * A heartbeat from another term may come from an older leader whose cluster time was further ahead.
- * Resuming from that time would expire the newer leader's leases too early.
+ * A heartbeat from another term cannot be used, because an older leader's cluster time may have
+ * been ahead of its successor's. Resuming from the older leader's time would make the leases
+ * granted by the successor expire too early.
  */
 export function initialClusterTime({ log, lastClusterTime: { term, time } }: RaftState): Millis {
   return term === log.lastTerm && time > log.lastTime ? time : log.lastTime;

@@ -2,9 +2,9 @@
  * The Raft state of one server (paper Fig. 2, "State"), its settings, and the effects that its
  * steps produce.
  *
- * For speed, handlers modify the state in place. On each turn, the replica persists any change to
- * the term or vote, along with the entries that the log marks as unrecorded. This way, a handler
- * cannot forget to persist something.
+ * For speed, handlers modify the state in place. They never write to disk themselves, so they
+ * cannot forget to persist a change. Instead, on each of its turns, the replica persists any change
+ * to the term or vote, along with all new log entries.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex, Millis, NodeId, Term } from "../base/ids.ts";
@@ -53,9 +53,9 @@ export const replicationLimits = {
 export type FollowerRoute = {
   readonly appendBytesMax: number;
   /**
-   * Size limit for an append whose first entry alone exceeds `appendBytesMax`. The transport has to
-   * split such an append anyway, so it can carry more entries. This limit is ignored unless it is
-   * larger than `appendBytesMax`.
+   * A higher size limit for appends whose first entry alone exceeds `appendBytesMax`. The transport
+   * has to split such an append anyway, so the leader may as well add more entries to it. A value
+   * at or below `appendBytesMax` has no effect.
    */
   readonly splitBytesMax: number;
   /** Maximum total size of unacknowledged appends. */
@@ -65,7 +65,10 @@ export type FollowerRoute = {
    * reordered.
    */
   readonly keepsOrder: boolean;
-  /** The time at which the oldest message known to be undelivered was sent. */
+  /**
+   * Send time of the oldest message that the transport is still trying to deliver, or `noDeadline`
+   * if it knows of no such message.
+   */
   readonly pendingSince: Millis;
 };
 
@@ -274,7 +277,8 @@ export type InflightRequests = {
   readonly leader: NodeId;
   readonly term: Term;
   /**
-   * Start of the current wait: when the first request was sent, or when the leader last responded.
+   * The time since which the follower has been waiting for the leader. This is when the first
+   * request was sent, or when the leader last responded.
    */
   waitingSince: Millis;
   /**
@@ -313,11 +317,11 @@ export type RaftState = {
   readonly membership: Membership;
   commitIndex: LogIndex;
   /**
-   * Highest index at which an append from the current leader has matched our log since this process
-   * started. Later entries may conflict with the leader's log, so a heartbeat must not commit them.
+   * Highest index up to which an append from the current leader has confirmed that the two logs
+   * match. Later entries may conflict with the leader's log, so a heartbeat must not commit them.
    *
-   * It is not persisted, because a crash can undo a truncation that was not yet on disk, which
-   * brings the conflicting entries back.
+   * This index is not persisted, because it may not be valid after a crash. If a truncation had not
+   * reached the disk yet, the conflicting entries reappear after the restart.
    */
   confirmedIndex: LogIndex;
   /**

@@ -21,8 +21,8 @@ export type Configuration = {
   readonly learners: readonly NodeId[];
   /**
    * Member addresses and incarnations, sorted by ID. Omitted if none are known. Raft replicates
-   * this data but does not use it. It also includes the incarnations of former members, so that
-   * other servers cannot reuse their IDs.
+   * this data but does not use it. The list also keeps the incarnations of former members, so that
+   * other servers cannot reuse those members' IDs.
    */
   readonly memberInfo?: readonly MemberInfo[];
 };
