@@ -6,10 +6,10 @@
  * The permissions of named keys are stored in the state machine, which may lag behind the log. This
  * has two consequences:
  *
- * - A key is rejected as unknown only after the state machine has applied everything that was
- *   committed before this server first saw the key.
+ * - A key that seems unknown may have just been created. Before rejecting the key, the server
+ *   therefore applies everything that was committed before it first saw the key.
  * - A server that has not heard from its leader for `staleMsMax` may have missed a revocation, so
- *   it stops serving data to named keys.
+ *   it stops serving data to clients that use named keys.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -45,8 +45,8 @@ type AccessGateOptions = {
   readonly transport: Pick<ReplicaTransport, "respond" | "sendAdminResponse">;
   readonly counters: Counters;
   /**
-   * Returns the time as of which the state machine is known to be up to date, or null if no such
-   * time is known. Everything committed before that time has been applied.
+   * Returns a time such that the state machine has applied everything committed before it, or null
+   * if no such time is known.
    */
   readonly upToDateAt: () => Millis | null;
   /** Requests a read index from the leader, which will advance `upToDateAt`. */
@@ -168,8 +168,9 @@ export class AccessGate {
   }
 
   /**
-   * Returns true if a request made on behalf of the given name has no extra restrictions. Such a
-   * request keeps the permissions of its sender.
+   * Returns true if acting on behalf of this name does not restrict a request, so that the request
+   * keeps its sender's permissions. For example, this is the case for an etcd client while
+   * authentication is disabled.
    */
   isAnyone(onBehalfOf: string): boolean {
     const { access } = this.#options.applier.machine;
@@ -231,8 +232,8 @@ export class AccessGate {
     const denial =
       access === undefined ? denyNamedCaller(caller) : access.check(caller, this.#unixMs);
     if (denial !== null) return this.#confirm(caller, denial);
-    // This call is made for its side effect. It refreshes the read index early, so that the
-    // client's first watch or stale read does not have to wait for it.
+    // This call is made only for its side effect, which is to refresh the read index early. The
+    // client's first watch or stale read then does not have to wait for a read index.
     this.#isCurrent();
     return "permitted";
   }
@@ -258,9 +259,9 @@ export class AccessGate {
 }
 
 /**
- * Returns an "unknown" denial if the caller uses a named key or acts on behalf of a name, and null
- * otherwise. Used when the state machine has no access control, in which case every name is
- * unknown.
+ * Checks a caller against a state machine that has no access control, and therefore knows no names.
+ * Returns an "unknown" denial if the caller uses a named key or sets `onBehalfOf`, and null
+ * otherwise.
  */
 function denyNamedCaller(caller: Caller) {
   const name = caller.role === "named" ? caller.keyInfo.name : caller.onBehalfOf;

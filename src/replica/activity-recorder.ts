@@ -224,9 +224,12 @@ export class ActivityRecorder {
 }
 
 /**
- * Classifies the log progress since `known`, the last recorded progress event. "sampled" means that
- * a new event must be recorded, typically because an index crossed a multiple of `sampledIndexes`.
- * "unsampled" means that an event is recorded only if the rate limit allows it.
+ * Compares the current log positions with `known`, the last recorded progress event. Returns:
+ *
+ * - "none" if nothing has changed.
+ * - "sampled" if a new event must be recorded, typically because an index has crossed a multiple of
+ *   `sampledIndexes`.
+ * - "unsampled" if a new event should be recorded only when the rate limit allows it.
  */
 function compareProgress(
   known: ProgressEvent | null,

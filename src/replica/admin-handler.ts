@@ -101,7 +101,8 @@ export class AdminHandler {
 
   /**
    * Returns true if the command changes a member's address and the member has not yet responded at
-   * the new address. Two unverified address changes could cost the cluster its quorum.
+   * the new address. New addresses are verified because two wrong addresses could be enough for the
+   * cluster to lose its quorum.
    *
    * `canCheck` selects the members to verify. This server can verify only the members that it
    * exchanges heartbeats with.

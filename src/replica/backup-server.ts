@@ -4,12 +4,13 @@
  *
  * A backup client can download a snapshot file. That file is the only consistent copy of the store
  * that compaction cannot remove, and serving it takes no memory. Every role may download a
- * snapshot, even though it reveals more than ordinary reads do: cached replies, and values that
- * were deleted or compacted after the snapshot was taken.
+ * snapshot, even though a snapshot reveals more than ordinary reads do. It contains cached replies,
+ * and values that have since been deleted or compacted.
  *
  * A node cannot distinguish a backup from other reads, and does not know whether the backup's files
- * were written. The backup client therefore reports what it has stored. A client with the reader
- * role cannot write to the log, so the latest report is kept only in memory.
+ * were written. The backup client therefore reports what it has stored. The node keeps the latest
+ * report only in memory, because the client may have the reader role, which cannot write to the
+ * log.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";

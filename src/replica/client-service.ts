@@ -86,10 +86,12 @@ export class ClientService implements ApplyListener {
    * The store is known to contain everything that was committed before this time. Null if no such
    * time has been established since the server started.
    *
-   * When the store catches up to a read index, this is set to the time when that index was
-   * requested. Heartbeats cannot provide such a bound, because the network can delay them
-   * indefinitely. If the host is suspended, the monotonic clock stops, so the reported staleness
-   * will be too low.
+   * Whenever the store catches up to a read index, this field is set to the time when that index
+   * was requested. Heartbeats cannot be used for this purpose, because the network can delay them
+   * indefinitely.
+   *
+   * The time comes from the monotonic clock, which stops while the host is suspended. After a
+   * suspension, the store is therefore staler than reported.
    */
   #upToDateAt: Millis | null = null;
   /**
@@ -110,8 +112,8 @@ export class ClientService implements ApplyListener {
   #commands: Uint8Array[] = [];
   /**
    * The most recent write in `#commands`. The next read can be attached to this write and answered
-   * as soon as the write is applied. Null if the state machine did not decode the write, or if a
-   * read has already followed it.
+   * as soon as the write is applied. Null if the state machine did not decode the write, or if
+   * another read has arrived since the write.
    */
   #lastWrite: { readonly write: PendingWrite; readonly decoded: unknown } | null = null;
   #readBytes = 0;
@@ -242,9 +244,9 @@ export class ClientService implements ApplyListener {
   }
 
   /**
-   * Returns true if a read can be served without contacting the leader. A local read would have to
-   * rely on this server's clock to decide what has expired, and that clock may be wrong. A read
-   * that would see apparently expired state must therefore go through the leader.
+   * Returns true if a read can be served without contacting the leader. A read must go through the
+   * leader if it would see state that appears to have expired. This server cannot decide on its own
+   * whether the state really has expired, because its clock may be wrong.
    */
   #mayReadLocally(caller: Caller, operation: unknown): boolean {
     if (!this.#gate.mayReadLocally(caller)) return false;
@@ -390,8 +392,9 @@ export class ClientService implements ApplyListener {
   }
 
   /**
-   * If the store's staleness is unknown or exceeds `ageMsMax`, makes the next `startReads` request
-   * a read index, which will refresh that bound.
+   * Schedules a read index request if the store's staleness is unknown or exceeds `ageMsMax`. The
+   * next call to `startReads` sends the request, and the result provides a new bound on the
+   * staleness.
    */
   requestReadIndexIfOlder(now: Millis, ageMsMax: number): void {
     const ageMs = this.ageMs(now);
@@ -468,9 +471,9 @@ export class ClientService implements ApplyListener {
     const { machine, isSettled } = this.#applier;
     const { operation, heldAt = this.#clusterTime } = read;
     const isLate = this.#clusterTime > heldAt + heldReadMsMax;
-    // A new leader appends an entry that sets the store's time, but it may give a follower a read
-    // index before doing so. Until that entry is applied, the follower also checks for expired
-    // state using its own wall clock.
+    // A new leader appends an entry that updates the store's clock. However, it may give a follower
+    // a read index before it has appended that entry. Until the entry is applied, the follower
+    // therefore also uses its own wall clock to check for expired state.
     const { role, term } = this.#state;
     const isTimeKnown = role.kind === "leader" || this.#timeSetInTerm === term || isLate;
     const unixMs = isTimeKnown ? undefined : this.#unixMs;

@@ -15,8 +15,8 @@ import type { Applier } from "./applier.ts";
 import type { TimerProposer } from "./timer-proposer.ts";
 
 /**
- * Intervals between announcements. No separate timer is needed, because the replica already runs on
- * every heartbeat. Unless it is asleep, it also runs about once a second.
+ * Intervals between announcements. Announcements need no timer of their own, because the replica
+ * already runs on every heartbeat, and at least about once a second unless it is asleep.
  */
 const timing = { announceMs: 900, urgentAnnounceMs: 20, urgentForMs: 2000 } as const;
 
@@ -29,8 +29,9 @@ export type Heard<Message> = ReadonlyMap<
 export type Fact<Message extends Announcement = Announcement> = {
   readonly kind: Message["kind"];
   /**
-   * The minimum feature levels for this fact. Members announce the fact from level `announced`, and
-   * the leader proposes the fact's command from level `proposed`.
+   * The feature levels that this fact (a kind of per-member information) requires. Members announce
+   * the fact once the cluster has reached level `announced`. The leader records it in the log once
+   * the cluster has reached level `proposed`.
    */
   readonly levels: { readonly announced: FeatureLevel; readonly proposed: FeatureLevel };
   /**
@@ -39,8 +40,8 @@ export type Fact<Message extends Announcement = Announcement> = {
    */
   readonly isUrgent: boolean;
   /**
-   * Returns this server's announcement, or null if it does not announce this fact. `wantsAnswer` is
-   * true if this server has not heard from the recipient yet.
+   * Returns the message in which this server announces its own value, or null if it has nothing to
+   * announce. `wantsAnswer` is true if this server has not heard from the recipient yet.
    */
   announcement(wantsAnswer: boolean): Message | null;
   /**
@@ -70,8 +71,9 @@ export type Fact<Message extends Announcement = Announcement> = {
  */
 export type Precondition = {
   /**
-   * Called before a replica turn processes its inputs. In the turn in which this server becomes the
-   * leader, it is called just before client requests are handled instead.
+   * Called on the leader at the start of each replica turn, before any inputs are processed. If
+   * this server becomes the leader during a turn, the call is made later in that turn, just before
+   * client requests are handled.
    */
   beginTurn(now: Millis): void;
   /**
@@ -114,7 +116,10 @@ export class FactKeeper {
     this.#options = options;
   }
 
-  /** Handles an announcement from another member. Announcements of other facts are ignored. */
+  /**
+   * Handles an announcement from another member. Ignores announcements whose kind does not match
+   * the fact that this keeper manages.
+   */
   onMessage(now: Millis, from: NodeId, message: Announcement): void {
     if (message.kind !== this.#fact.kind) return;
     const wantsAnswer = "wantsAnswer" in message && message.wantsAnswer;
@@ -131,9 +136,9 @@ export class FactKeeper {
   }
 
   /**
-   * Tries to get the fact into the log if client requests depend on it (see `Precondition`).
-   * Returns false if the requests must wait. Called once per turn, before client requests are
-   * handled.
+   * If client requests depend on this keeper's fact (see `Precondition`), proposes the command that
+   * records the fact in the log. Returns false if the requests must wait. Called once per replica
+   * turn, before client requests are handled.
    */
   prepareRequests(now: Millis): boolean {
     const { applier, proposer, state } = this.#options;
@@ -166,8 +171,8 @@ export class FactKeeper {
   }
 
   /**
-   * Sends any announcements that are due and, on the leader, proposes the fact's command if needed.
-   * Called once per replica turn.
+   * Sends any announcements that are due. On the leader, also proposes a command if the announced
+   * values differ from those in the state machine. Called once per replica turn.
    */
   advance(now: Millis): void {
     const { applier, proposer, state } = this.#options;

@@ -2,18 +2,22 @@
  * Prevents an initial member from voting or acknowledging entries until every other initial member
  * has stored its incarnation (the random ID of its journal).
  *
- * A server whose disk was wiped has forgotten its votes and acknowledgements. Together with a
- * member that never saw its old incarnation, it could form a majority that lacks a committed entry
- * (P16). A member that has stored the old incarnation rejects the new one. This is why a cluster
- * needs all of its members for the first start, although any majority is enough afterward. It also
- * means that wiped servers cannot form a second cluster as long as one initial member still has its
- * data.
+ * A server whose disk was wiped has a new incarnation, and has forgotten its votes and
+ * acknowledgements. Any member that has stored the old incarnation rejects the wiped server. A
+ * member that never saw the old incarnation would accept it, and the two could form a majority that
+ * lacks a committed entry (P16).
+ *
+ * To rule this out, a cluster needs all of its members for the first start, although any majority
+ * is enough afterward. As a result, wiped servers also cannot form a second cluster as long as one
+ * initial member still has its data.
  *
  * After a membership change, the configuration includes every member's incarnation, so all servers
  * learn the incarnations from the log. A permanently lost server therefore blocks the others only
- * until the first membership change. A server that joins later needs no confirmation. Its votes and
- * acknowledgements only count under a configuration that lists it with its incarnation, even if
- * that configuration has not reached its own log yet.
+ * until the first membership change.
+ *
+ * A server that joins later needs no confirmation. Its votes and acknowledgements count only under
+ * a configuration that already contains its incarnation. This holds even if that configuration has
+ * not reached the new server's own log yet.
  *
  * In the handshake, a server asks each unconfirmed peer which incarnation that peer has on record
  * for it. The peer responds only after its record is durable, so that a crash cannot invalidate the

@@ -89,8 +89,9 @@ export class LevelKeeper {
       peer.level ??= level;
       return transport.sendLevelMessage(from, { kind: "response", level: supportedLevel, askedAt });
     }
-    // Ignore outdated responses. Also ignore a response to a request that is newer than the last
-    // one we sent, because that request came from before this server restarted.
+    // Ignore outdated responses. A response echoes the send time of its request. If that time is
+    // later than our last request, the request must have been sent before this server restarted, so
+    // ignore that response too.
     if (askedAt < peer.confirmedAt || askedAt > peer.askedAt) return;
     peer.level = level;
     peer.confirmedAt = askedAt as Millis;
@@ -140,7 +141,8 @@ export class LevelKeeper {
 
   /**
    * Returns whether the leader may propose a command that requires `level`. "undecided" means that
-   * the level is not known yet or is about to rise, so the client should retry shortly.
+   * the cluster's feature level is not known yet or is about to be raised, so the client should
+   * retry shortly.
    */
   admitsCommand(level: FeatureLevel): "yes" | "no" | "undecided" {
     if (level <= this.#options.applier.level) return "yes";
@@ -168,8 +170,9 @@ export class LevelKeeper {
         "It cannot be reached at its address, or it runs an older release";
       reportEvent(state, "peer-rejected", text);
     }
-    // Report "address-not-confirmed" even though the feature level is what is unconfirmed, because
-    // releases that predate feature levels can decode this reason.
+    // It is actually the node's feature level that is unconfirmed, not its address. The reason
+    // "address-not-confirmed" is used anyway, so that releases from before feature levels can
+    // decode the response.
     return { kind: "pending", reason: "address-not-confirmed" };
   }
 

@@ -17,7 +17,10 @@ import { type RaftState, reportEvent } from "../raft/state.ts";
 
 export const throttleLimits = {
   ...slowedWrites,
-  /** Estimated memory overhead of each step in a command, on top of its encoded size. */
+  /**
+   * Estimated memory overhead of each change that a command can make (`Proposal.steps`), on top of
+   * the command's encoded size.
+   */
   stepBytes: 160,
   /**
    * Burst allowance for small writes. They may run up to this many milliseconds ahead of the rate
@@ -52,8 +55,10 @@ export class LogThrottle {
   readonly #slowdown: () => (Slowdown & { readonly step: number }) | null;
   /**
    * State of the current throttling period, or null if writes are not being throttled. `step` is
-   * the throttling step, which determines the rate limit. For each kind of write, `paidAt` is the
-   * time at which the rate limit catches up with the writes admitted so far.
+   * the throttling step, which determines the rate limit.
+   *
+   * `paidAt` implements a leaky bucket for each kind of write. It is the time at which the writes
+   * admitted so far will have drained at the allowed rate.
    */
   #period: { readonly since: Millis; step: number; paidAt: Record<Lane, Millis> } | null = null;
   #reportAt: Millis = distantPast;

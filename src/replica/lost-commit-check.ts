@@ -2,14 +2,16 @@
  * Detects when the leader is missing entries that another server has committed.
  *
  * Raft rules this out (§5.4, Leader Completeness), but it can happen if a disk loses writes that
- * were already synced. Raft never compares committed entries, so without this check a follower
- * would append the leader's entries on top of conflicting ones, or replace its log with the
+ * were already synced. Raft never compares committed entries. Without this check, a follower would
+ * therefore append the leader's entries on top of conflicting entries, or replace its log with the
  * leader's snapshot.
  *
  * A follower that detects such a conflict may hold the only copy of some acknowledged writes. To
  * keep those writes from being overwritten, it stops participating in Raft and reports the problem
- * until it is shut down. The follower may be running a release without this check, so the leader
- * also reports the problem if a heartbeat response reveals it.
+ * until it is shut down.
+ *
+ * Followers that run an earlier release may not have this check. The leader therefore also looks
+ * for signs of lost commits in heartbeat responses, and reports them.
  */
 import { bytesEqual } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -73,11 +75,14 @@ export class LostCommitCheck {
   }
 
   /**
-   * Called before each outgoing message. A snapshot does not contain the terms of the entries it
-   * replaces, so a follower could install it without noticing a conflict with its own committed
-   * entries. The leader therefore first sends the index and term of the entry that started its
-   * term, which lets the follower check for a conflict. This is skipped if the follower is known to
-   * have that entry.
+   * Lets a follower check for lost commits before it receives a snapshot. Called before each
+   * outgoing message.
+   *
+   * A snapshot does not contain the terms of the entries that it replaces, so a follower could
+   * install it without noticing a conflict with its own committed entries. Before the first chunk,
+   * the leader therefore sends the index and term of the first entry of its term, for the follower
+   * to compare with its log. The leader skips this message if the follower is known to have that
+   * entry.
    */
   beforeSend(message: Message): void {
     const { role, term } = this.#state;
@@ -94,9 +99,9 @@ export class LostCommitCheck {
   }
 
   /**
-   * Returns true if the append conflicts with this server's committed entries. By the Log Matching
-   * property (§5.3), it is enough to compare the last entry in the append whose index is committed
-   * locally.
+   * Returns true if the append conflicts with this server's committed entries. Only the part of the
+   * append up to this server's commit index matters. By the Log Matching property (§5.3), it is
+   * enough to compare the last entry of that part.
    */
   #conflictsWithAppend({ previous, entries }: AppendRequest): boolean {
     const { log, commitIndex } = this.#state;
@@ -104,8 +109,8 @@ export class LostCommitCheck {
     if (count <= 0) return this.#conflictsWith(previous);
     const theirs = entries[count - 1]!;
     if (this.#conflictsWith(theirs)) return true;
-    // If a disk also lost a vote, two leaders may have been elected in the same term. Their entries
-    // then differ only in content.
+    // If a disk has also lost a vote, two leaders may have been elected in the same term. Their
+    // entries can then have the same index and term, so compare the contents as well.
     return theirs.index > log.base.index && !hasSameContent(log.entryAt(theirs.index), theirs);
   }
 

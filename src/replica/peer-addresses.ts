@@ -93,9 +93,9 @@ export class PeerAddresses {
   }
 
   /**
-   * Returns the single address to use for a stream to the peer. It picks the first address at which
-   * the peer is currently responding. If the peer is silent, it picks the address from which the
-   * peer was last heard.
+   * Returns the address to use for a stream to the peer. This is the first address at which the
+   * peer is currently responding or, if the peer is silent, the address from which it was last
+   * heard.
    */
   streamTargetOf(peer: NodeId): Address | null {
     let latest: Source | null = null;
@@ -203,9 +203,9 @@ export class PeerAddresses {
   }
 
   /**
-   * Returns true if the peer is responding at the address that it has announced. While the peer is
-   * not responding there, datagrams for it are also sent to the announced address. The caller must
-   * keep calling this method for that to continue.
+   * Returns true if the peer is responding at the address that it has announced. Until the peer
+   * responds there, its datagrams are sent to the announced address in addition to the usual one.
+   * These extra datagrams stop unless the caller keeps calling this method.
    */
   confirm(peer: NodeId, announced: Address): boolean {
     return this.#resolved([announced]).some((address) => {

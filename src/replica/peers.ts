@@ -82,8 +82,9 @@ export class Peers {
   }
 
   /**
-   * Returns the initial members that have not confirmed this server's incarnation, or whose own
-   * incarnation is not known yet.
+   * Returns the initial members with which the identity handshake is incomplete. Either the member
+   * has not confirmed this server's incarnation, or this server does not know the member's
+   * incarnation yet.
    */
   unconfirmedPeers(): readonly NodeId[] {
     const knownOwnIncarnation =

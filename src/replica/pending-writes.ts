@@ -97,9 +97,9 @@ export class PendingWrites {
   }
 
   /**
-   * Deduplicates a retried write. If the same request is already pending in the current term, its
-   * response will be sent to `origin` instead. The method then returns true, and the caller must
-   * not propose the retry.
+   * Deduplicates a retried write. Returns true if the same request is already pending in the
+   * current term. In that case, the pending write's response is redirected to `origin`, and the
+   * caller must not propose the retry.
    */
   attachRetry(origin: RequestOrigin, { session, sequence }: WriteId, term: Term): boolean {
     if (session === null) return false;
@@ -115,9 +115,9 @@ export class PendingWrites {
   }
 
   /**
-   * Adds a pending write. An older write may still be waiting at the same index because its entry
-   * was truncated. That older write is dropped without a response, since another server may still
-   * commit it. The client then retries after a timeout.
+   * Adds a pending write. An older write whose entry was truncated may still be waiting at the same
+   * index. The outcome of the older write is unknown, because another server may still commit it.
+   * It is therefore dropped without a response, and its client retries after a timeout.
    */
   addWrite(write: PendingWrite): void {
     const { index } = write;

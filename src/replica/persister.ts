@@ -97,7 +97,7 @@ export class Persister {
 
   /**
    * Prepares for shutdown. From now on, as soon as everything is durable, the persister writes the
-   * trailer and truncates the journal's preallocated zeros.
+   * journal's trailer and truncates the unused, preallocated space at the end of the journal.
    */
   prepareStop(now: Millis): void {
     this.#isStopping = true;
@@ -123,9 +123,12 @@ export class Persister {
   }
 
   /**
-   * Adds a journal record that tells the node to restart from this snapshot. If the log is kept,
-   * this record must come after the entries that the snapshot covers. If the log is discarded, the
-   * record must come before any new entries, or a restart would discard the new entries too.
+   * Adds a journal record that tells the node to restart from this snapshot. The position of the
+   * record matters:
+   *
+   * - If the log is kept, the record must come after the entries that the snapshot covers.
+   * - If the log is discarded, the record must come before any new entries. Otherwise a restart
+   *   would discard the new entries too.
    */
   #recordSnapshot(activation: PendingActivation): void {
     const { snapshot, log } = activation;

@@ -3,9 +3,9 @@
  * caused by a bit flip. Terms never decrease, so a corrupt term would be permanent, and no election
  * is possible once the maximum term is reached.
  *
- * Each limit is measured from a fixed baseline: the first term, index or cluster time that this
- * server saw. A faulty server therefore cannot get around the limits by increasing its values
- * gradually.
+ * The term, the log index and the cluster time may each exceed a fixed baseline only by a limited
+ * amount. The baseline is the first value that this server saw. Because it never moves, a faulty
+ * server cannot get around the limits by increasing its values gradually.
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Message } from "../raft/message.ts";

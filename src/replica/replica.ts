@@ -967,8 +967,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#plannedStop.advance(now);
     let isPrepared = true;
     for (const fact of this.#facts) isPrepared = fact.prepareRequests(now) && isPrepared;
-    // The free disk space may have changed while the server was asleep, so update the member facts,
-    // such as capacity, before handling requests.
+    // The free disk space may have changed while the server was asleep, so update the information
+    // that it announces about itself, such as its capacity, before handling requests.
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
@@ -981,9 +981,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     this.#catchUp.advance(now);
-    // Propose member facts (fact-keeper.ts) before timer commands such as lease expirations. A fact
-    // can only be proposed while no timer command is in flight, so a steady stream of expirations
-    // would otherwise starve the facts.
+    // Propose per-member information (fact-keeper.ts) before timer commands such as lease
+    // expirations. That information can only be proposed while no timer command is in flight, so a
+    // steady stream of expirations would otherwise delay it indefinitely.
     for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
@@ -1069,8 +1069,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const isLeader = this.state.role.kind === "leader";
     if (isLeader && this.#facts.some((fact) => fact.needsTurn)) return this.#now;
     if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);
-    // Raft receives no ticks while the disk is stalled, so its deadline may be in the past. In that
-    // case, wake once per heartbeat interval, and when the fsync completes.
+    // Raft receives no ticks while the disk is stalled, so Raft's next deadline may be in the past.
+    // The replica then ignores that deadline, and wakes up once per heartbeat interval and when the
+    // fsync completes.
     const raft =
       this.#isWithdrawn || this.persister.isStalled(this.#now)
         ? addMs(this.#now, this.#settings.timing.heartbeatMs)

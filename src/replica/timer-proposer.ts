@@ -3,11 +3,12 @@
  * when they are due, but only the leader proposes them.
  *
  * A new leader first applies all entries from earlier terms, because one of them may have renewed a
- * lease. The leader also checks its quorum and its disk earlier in the same turn. A leader that was
- * suspended or has a stalled disk therefore steps down before it can propose anything (P30).
+ * lease. In each replica turn, the leader also checks its quorum and its disk before it proposes
+ * these commands. A leader that was suspended or has a stalled disk therefore steps down before it
+ * can propose anything (P30).
  *
  * If the disk blocked the entire process, old heartbeat responses may convince a deposed leader
- * that it is still the leader. Its proposals will not be committed, though.
+ * that it is still the leader. This is harmless, because its proposals will not be committed.
  */
 
 import type { Millis } from "../base/ids.ts";

@@ -496,9 +496,10 @@ export class ReplicaTransport {
       );
       for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
     }
-    // Allocate a new Map instead of calling `clear()`. After `clear()`, the runtime links the Map's
-    // old hash table to the new one. Once any of those tables reaches the garbage collector's old
-    // generation, all later tables and their responses survive until the next full collection.
+    // Allocate a new Map instead of calling `clear()`, which would keep old responses in memory.
+    // After `clear()`, the runtime links the Map's old hash table to its new table, forming a
+    // chain. Once a table reaches the garbage collector's old generation, all later tables in the
+    // chain, and the responses in them, survive until the next full collection.
     this.#responses = new Map();
   }
 

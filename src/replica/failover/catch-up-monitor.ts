@@ -1,10 +1,10 @@
 /**
- * Supports safe rolling restarts. If a node is stopped before the previously restarted node has
- * caught up, writes stall until that node does catch up.
+ * Supports safe rolling restarts. If an operator stops the next node while the previously restarted
+ * node is still catching up, writes stall until the restarted node has caught up.
  *
  * To help operators avoid this, a follower reports through `/readyz` whether it has caught up since
- * it started, and a leader logs a warning if writes are waiting for a follower to receive a
- * snapshot.
+ * it started. In addition, a leader logs a warning if writes are waiting for a follower to receive
+ * a snapshot.
  */
 import { addMs, type Millis, type NodeId, type Term } from "../../base/ids.ts";
 import { tallyVotes } from "../../raft/quorum.ts";
@@ -18,10 +18,10 @@ type CatchUpMonitorOptions = {
 };
 
 /**
- * Time limit, in election timeouts, for a follower to request a read index and apply the log up to
- * that index. A follower that meets the limit counts as caught up. A slower follower may still be
- * far behind on newer writes. On a slow link, the request alone can take up to one election
- * timeout.
+ * A follower counts as caught up once it can request a read index and apply the log up to that
+ * index within this many election timeouts. If the follower takes longer, many more writes may have
+ * been committed in the meantime. The limit allows for a slow link, on which the request alone can
+ * take up to one election timeout.
  */
 const electionTimeoutsMax = 2;
 

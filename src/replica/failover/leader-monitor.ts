@@ -6,14 +6,15 @@
  * (raft/closed-port.ts). A leader that is slow, frozen or partitioned causes no refusal, so it
  * still gets the full election timeout.
  *
- * A refusal can also come from a firewall, or be forged. To detect this, each new leader is probed
- * immediately. If the leader sends a message after a refusal, refusals are ignored for the rest of
- * its term.
+ * A refusal can also come from a firewall, or be forged. To detect such false refusals, the
+ * follower probes each new leader immediately. If the leader sends a message after a refusal,
+ * refusals are ignored for the rest of its term.
  *
  * Linux rate-limits the refusals that it sends to another host, allowing a burst of six and then
- * one per second. Clients on the follower's host could use up that burst with their own requests
- * long before a heartbeat is overdue. However, a leader that is serving requests also sends the
- * follower frequent messages, so the follower probes as soon as those messages stop.
+ * one per second. Requests from clients on the follower's host could use up that burst long before
+ * a heartbeat is overdue, and the probe would then get no refusal. The follower therefore probes a
+ * busy leader earlier. A leader that is serving requests sends the follower frequent messages, and
+ * the follower probes as soon as those messages stop.
  */
 import { type Address, addressesEqual, isLoopback } from "../../base/address.ts";
 import {

@@ -120,8 +120,8 @@ export class PlannedStop {
    * Clients can then reach the new leader while it is committing its first entry, which saves a
    * round trip and an fsync.
    *
-   * This method is called only when no messages are waiting for an fsync, so the vote has already
-   * been sent.
+   * The vote itself is always sent before this notice, because this method is called only when no
+   * messages are waiting for an fsync.
    */
   announceNextLeader(): void {
     const { state } = this.#options;

@@ -19,8 +19,8 @@ type RemovalMonitorOptions = {
 export class RemovalMonitor {
   readonly #options: RemovalMonitorOptions;
   /**
-   * The latest "not-a-member" notice: a committed index at which this server is not a member, and
-   * the member that reported it.
+   * The latest "not-a-member" notice. `from` is the member that sent it, and `index` is a committed
+   * log index at which this server is not in the configuration.
    */
   #notice: { readonly index: LogIndex; readonly from: NodeId } | null = null;
   #isRemoved = false;

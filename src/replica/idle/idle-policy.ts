@@ -17,8 +17,8 @@ import type { RaftState } from "../../raft/state.ts";
 import type { Applier } from "../applier.ts";
 
 /**
- * How long a single-node cluster stays awake after its last activity. This gives the tasks that run
- * once a second a chance to see the resulting state.
+ * How long a single-node cluster stays awake after its last activity. Some tasks run only once a
+ * second, and this delay lets them process the latest changes before the node goes to sleep.
  */
 const awakeMs = 2500;
 
@@ -30,8 +30,8 @@ type IdlePolicyOptions = {
 
 export class IdlePolicy {
   /**
-   * True if the replica needs no periodic turns. It then wakes only for an input, or for a state
-   * machine or disk deadline.
+   * True if the replica does not need to run periodically. It then wakes up only when an input
+   * arrives, or when a deadline set by the state machine or for a disk operation is reached.
    */
   isAsleep = false;
   /** True if the replica was asleep before the current turn. */

@@ -313,8 +313,9 @@ export class RepairingReplica {
         this.#sources.set(from, (this.#sources.get(from) ?? 0) + answer.entries.length);
         return true;
       case "conflict":
-        // Ignore a reported conflict at an index that this server has already committed. Either our
-        // log or the peer's must be wrong, and there is no way to tell which.
+        // Ignore a reported conflict at an index that this server has already committed. Committed
+        // entries never conflict, so one of the two logs must be wrong, but there is no way to tell
+        // which.
         if (
           answer.committedEntry.index <= log.commitIndex ||
           answer.committedEntry.index < gap.from

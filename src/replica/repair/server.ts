@@ -172,9 +172,10 @@ export class RepairServer {
 /**
  * Builds the answer to a peer's request for missing entries.
  *
- * If two logs contain the same entry, all earlier entries are identical too (§5.3). So this log can
- * fill the peer's gap if it contains one of the request's `knownEntries`. If this log has committed
- * a different entry at the index of a known entry, the peer's entry can never be committed.
+ * The request's `knownEntries` describe entries that the peer still has after the gap. If this log
+ * contains one of them, all earlier entries are identical too (§5.3), so this log can fill the gap.
+ * If this server has instead committed a different entry at the same index, the answer reports a
+ * conflict, because the peer's entry can never be committed.
  */
 export function repairAnswer(
   source: RepairSource,

@@ -7,9 +7,11 @@
  * (log-throttle.ts). A follower also asks the leader to throttle writes if the follower's own
  * snapshot is filling its backlog.
  *
- * If the backlog fills up anyway, the leader stops retaining entries for a lagging follower. If the
- * server's own snapshot is the cause, the server restricts writes until that snapshot is complete.
- * A leader then accepts only lock-related writes, and a follower accepts no entries.
+ * If the backlog fills up anyway, the remedy depends on the cause:
+ *
+ * - If a follower is lagging, the leader stops retaining entries for that follower.
+ * - If the server is busy with its own snapshot, it restricts writes until the snapshot is
+ *   complete. A leader accepts only lock-related writes, and a follower accepts no entries.
  */
 import {
   addMs,
@@ -31,9 +33,9 @@ export const backlogLimits = {
    */
   stepShares: [1 / 2, 3 / 4, 1],
   /**
-   * The fraction of the state's unused memory that the backlog may use on top of `backlogBytesMax`.
-   * The backlog cannot use all of that memory, because the writes that fill the backlog can also
-   * grow the state.
+   * While the state is below its maximum size, the backlog may borrow this fraction of the unused
+   * memory, on top of `backlogBytesMax`. It cannot borrow all of that memory, because the writes
+   * that fill the backlog can also grow the state.
    */
   freeShare: 1 / 4,
   /**
@@ -105,8 +107,9 @@ export class Backlog {
   #step = 0;
   #roomBytes = Number.POSITIVE_INFINITY;
   /**
-   * The size of the old key versions that count toward the backlog. These versions are retained for
-   * a snapshot, and count only to the extent that they exceed the state's unused memory.
+   * Bytes of old key versions that count toward the backlog. These versions are retained for a
+   * snapshot in progress. They first use up the memory that is reserved for the state but still
+   * free, and only the excess is counted here.
    */
   #heldBytes = 0;
   #measured = { bytes: 0, base: 0, at: distantPast };
@@ -133,9 +136,9 @@ export class Backlog {
   }
 
   /**
-   * True if the server must reject new entries because its backlog is full. This applies only while
-   * the server is writing or loading a snapshot, because either task can finish without new
-   * entries.
+   * True if the server must reject new entries because its backlog is full. The server does so only
+   * while it is writing or loading a snapshot. Both tasks can finish without new entries, so
+   * rejecting entries cannot cause a deadlock.
    */
   get refusesEntries(): boolean {
     return this.#step === fullStep && this.#work !== null;
@@ -196,9 +199,9 @@ export class Backlog {
   }
 
   /**
-   * Returns true if the leader should retain the entries after `index` for a follower that has the
-   * log up to that index. Under memory pressure, they are retained only if the follower is making
-   * progress and the entries up to `last` fit in the backlog.
+   * Returns true if the leader should retain the entries that a follower still needs. The follower
+   * has the log up to `index`. Under memory pressure, two conditions must hold: the follower is
+   * making progress, and the entries from `index` to `last` fit in the backlog.
    */
   holdsLog(id: NodeId, { index, last }: { index: LogIndex; last: LogIndex }): boolean {
     if (!this.isLarge) return true;
@@ -259,9 +262,9 @@ export class Backlog {
   /**
    * Returns the throttling request to send to the leader, or null if no request is due.
    *
-   * A follower that is loading a snapshot requests step 0 (no throttling), because the pending
-   * entries use the leader's memory rather than the follower's. The request only tells the leader
-   * that the follower is still making progress.
+   * A follower that is loading a snapshot requests step 0 (no throttling), because the entries that
+   * it has yet to receive take up memory on the leader, not on the follower. Such a request only
+   * tells the leader that the follower is still making progress.
    */
   drainRequest(): { readonly to: NodeId; readonly step: number } | null {
     const { state, applier } = this.#options;

@@ -13,8 +13,8 @@ export type CostRule = {
   /** The ratio of log replay cost to snapshot cost at which a running server takes a snapshot. */
   readonly replayFactor: number;
   /**
-   * Minimum replay cost that can trigger a snapshot. This keeps a new store's log complete for a
-   * while, so that `inspect` can show it.
+   * Minimum replay cost that can trigger a snapshot. This delays the first snapshot of a new store,
+   * so that `inspect` can show the complete log for a while.
    */
   readonly replayUsMin: number;
   /**
@@ -72,8 +72,8 @@ export class CostPolicy {
   }
 
   /**
-   * Resets the baseline after a received snapshot has replaced the state machine, because the new
-   * machine counts its costs from 0.
+   * Restarts the measurement of replay cost after a received snapshot has replaced the state
+   * machine. The new state machine counts its costs from 0.
    */
   onSnapshotInstalled(): void {
     this.#appliedUsAtSnapshot = 0;
@@ -98,9 +98,9 @@ export class CostPolicy {
   /**
    * Returns the fraction of the snapshot in progress that should have been written by now.
    *
-   * Until the snapshot is complete, a restart would have to replay the entries from both before and
-   * after the snapshot began. The goal is to finish before replaying the newer entries would cost
-   * more than writing the snapshot.
+   * Until the snapshot is complete, a restart has to replay the log from the previous snapshot, and
+   * each new entry adds to that cost. The snapshot is therefore paced to finish by the time the
+   * entries added since it began cost as much to replay as the snapshot costs to write.
    */
   dueShare(costs: MachineCosts): number {
     return (costs.appliedUs - this.#appliedUsAtSnapshot) / this.#snapshotUs;

@@ -226,8 +226,8 @@ export class SnapshotManager {
   }
 
   /**
-   * True if a shutdown should wait for a snapshot. This is the case when a snapshot is due or in
-   * progress, and is cheap enough to finish.
+   * True if a shutdown should wait for a snapshot. The snapshot must be due or already in progress,
+   * and its estimated cost must be low enough not to delay the shutdown for long.
    */
   get hasWorkBeforeStop(): boolean {
     const { applier, hasDiskRoom } = this.#options;
@@ -317,9 +317,10 @@ export class SnapshotManager {
 
   #onChunk(m: SnapshotRequest): readonly Message[] {
     const { snapshot } = m;
-    // Drop the chunk while a snapshot is being activated. The leader will resend the chunk later.
-    // If it is part of the snapshot being activated, `onSnapshotRequest` (raft/snapshot.ts) will
-    // then reply that the entries are already committed.
+    // Drop the chunk while a snapshot is being activated, and let the leader resend it later. The
+    // chunk may belong to the very snapshot that is being activated. In that case,
+    // `onSnapshotRequest` (raft/snapshot.ts) answers the resent chunk by reporting that the entries
+    // are already committed.
     if (this.#activation !== null) return none;
     if (this.#incoming === null || !snapshotIdsEqual(this.#incoming.receiver.id, snapshot)) {
       if (m.offset > 0) return [this.#responseTo(m, 0)];
@@ -450,8 +451,9 @@ export class SnapshotManager {
   }
 
   /**
-   * Starts transfers to the followers that are waiting for a snapshot. Requests a new snapshot if
-   * the active one is too old for them, but not on behalf of followers that are down.
+   * Starts transfers to the followers that are waiting for a snapshot. If the active snapshot is
+   * too old to send, requests a new snapshot, provided that at least one of the waiting followers
+   * is responding.
    */
   #serveWaitingFollowers(): void {
     const { state } = this.#options;
@@ -554,9 +556,10 @@ export class SnapshotManager {
   }
 
   /**
-   * Drops the oldest applied entries from memory. They remain in the journal. Two kinds of entries
-   * stay in memory: those after a snapshot in progress, and those that a responsive follower still
-   * needs. Entries are kept for a follower only while they fit in the backlog.
+   * Drops the oldest applied entries from memory. They remain in the journal.
+   *
+   * Entries that follow a snapshot in progress are never dropped. Entries that a responsive
+   * follower still needs are kept as long as they fit in the backlog.
    */
   #limitLog(now: Millis): void {
     const { state, applier, journal, counters } = this.#options;
@@ -749,8 +752,9 @@ export class SnapshotManager {
   get #keptBeforeSnapshot(): { readonly entries: number; readonly bytes: number } {
     const { keptEntriesMax, keptBytesMax, costRule } = this.#options.settings;
     if (costRule === null) return { entries: keptEntriesMax, bytes: keptBytesMax };
-    // Snapshots triggered by replay cost are frequent. Compacting the log after such a snapshot
-    // must therefore keep every entry that `#limitLog` would keep for a follower or a repair.
+    // With a cost rule, snapshots are frequent, and compacting after each of them must not drop
+    // entries that a follower or a repair may need. So keep as much of the log as `#limitLog` does.
+    // A single-node cluster has no peers and keeps much less.
     const bytes = this.#isSoleMember ? costRule.soleKeptBytes : this.#keptLogBytes;
     return { entries: Number.POSITIVE_INFINITY, bytes };
   }

@@ -35,8 +35,8 @@ export class ShrinkDetector {
   }
 
   /**
-   * Resets the baseline to `bytes`, the size of the state in the snapshot that is about to replace
-   * the current files.
+   * Resets the peak size to `bytes`, the size of the state in a new snapshot. Further shrinkage is
+   * measured from that size.
    */
   reset(bytes: number): void {
     this.#peakBytes = bytes;

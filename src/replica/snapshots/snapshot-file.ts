@@ -103,14 +103,14 @@ export const snapshotLimits = {
   /** Interval between slices while a snapshot is being written. */
   sliceMs: 2,
   /**
-   * Target ratio of snapshot bytes written to journal bytes written. While a snapshot is in
-   * progress, the server must retain new log entries and the versions that they replace. Under
-   * heavy load, slices therefore grow up to `sliceBytesMax` to maintain this ratio.
+   * Target ratio of snapshot bytes written to journal bytes written. A snapshot must finish quickly
+   * under heavy load, because until then the server has to retain all new log entries and the key
+   * versions that they replace. Slices grow up to `sliceBytesMax` to maintain this ratio.
    */
   bytesPerJournalByte: 16,
   /**
-   * Factor by which the snapshot is written faster, in larger slices, while writes are throttled
-   * because of it or a shutdown is waiting for it.
+   * Factor by which slices are enlarged when a snapshot must finish quickly. That is the case while
+   * the snapshot causes writes to be throttled, and while a shutdown is waiting for it.
    */
   hurryFactor: 8,
   /**

@@ -100,8 +100,8 @@ export class SnapshotWriter {
     while (this.#bytes < end) {
       const block = this.#sections.next();
       this.#bytes += (block === null ? encoder.end() : encoder.section(block)).length;
-      // The state machine returns an empty block when it has run for about as long as one slice
-      // takes without producing any output. Count such a block as a full slice.
+      // An empty block means that the state machine has used up the time for one slice without
+      // producing any output. Count such a block as a full slice.
       if (block?.bytes.length === 0) end -= this.#sliceBytes;
       if (block !== null) continue;
       file.append(encoder.drain());
