@@ -204,8 +204,8 @@ export class PeerAddresses {
 
   /**
    * Returns true if the peer is responding at the address that it has announced. Until the peer
-   * responds there, its datagrams are sent to the announced address in addition to the usual one.
-   * These extra datagrams stop unless the caller keeps calling this method.
+   * responds there, this server sends each datagram for the peer to both the announced address and
+   * the usual address. The extra copies stop unless the caller keeps calling this method.
    */
   confirm(peer: NodeId, announced: Address): boolean {
     return this.#resolved([announced]).some((address) => {
