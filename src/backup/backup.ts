@@ -57,8 +57,8 @@ type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWri
 const listingShare = 1 / 100;
 const failedCopyShare = 1 / 4;
 /**
- * The maximum fraction of time to spend on reading users and named keys. As long as these reads
- * stay within the limit, they run as often as the polls for changed keys.
+ * The maximum fraction of time to spend on reading users and named keys. They are normally read on
+ * every poll for changes, and less often if reading them is slow.
  */
 const accessShare = 1 / 10;
 
@@ -130,8 +130,8 @@ export class Backup {
   }
 
   /**
-   * Removes obsolete files to free space. Target errors are ignored, because a target that forbids
-   * deletes can still accept a new copy.
+   * Removes obsolete files to free space. A `TargetError` is ignored, because the target may forbid
+   * deletes and still accept a new full copy.
    */
   async #freeSpace(backup: StoreBackup): Promise<void> {
     await backup.removeObsolete(this.#target).catch((error) => {
@@ -179,15 +179,16 @@ export class Backup {
   /**
    * Opens the backup, waiting until the cluster and the target are available.
    *
-   * `hasFollowed` is true if the cluster's store was replaced while the backup was running. That
-   * usually means the old store was lost, so this method also waits until the backup has been
-   * restored into the new store.
+   * `hasFollowed` is true if the cluster's store was replaced while the backup was running. A
+   * replacement usually means that the old data was lost. In that case, this method also waits for
+   * the backup to be restored into the cluster.
    */
   async #start(hasFollowed: boolean): Promise<StoreBackup> {
     const { source, limits } = this.#context;
     const open = async (target: BackupTarget): Promise<void> => {
-      // Wait for a restore only if the new store has an ID. A store without an ID cannot become the
-      // successor of the old store.
+      // Wait for a restore only if the cluster's new store has an ID. Without an ID, a restore
+      // cannot record the new store as the successor of the old store, so there is nothing to wait
+      // for.
       const awaitsRestore = hasFollowed && (await source.identity()).id !== noStore;
       const { id } = await this.#open(target).catch((error) => {
         const isNew = error instanceof OtherStoreError && !(error instanceof OlderStoreError);

@@ -88,8 +88,8 @@ export class BatchWriter {
   #inFlight: InFlight[] = [];
   #failure: { readonly error: unknown } | null = null;
   /**
-   * The highest input revision that the store's revision has already been raised above. `jumpOver`
-   * has nothing to do for revisions up to this value.
+   * The store's revision has already been raised above this value, so `jumpOver` can skip any input
+   * revision up to it. It is -1 initially.
    */
   #jumpedOver = -1;
   #isLevelTooLow = false;
@@ -121,8 +121,8 @@ export class BatchWriter {
 
   /**
    * Maximum number of keys in a batch. The maximum is lower at feature level 1 if `onlyAdds` is
-   * set. The transaction then needs one comparison per key, plus the operators that combine the
-   * comparisons, and level 1 limits their total number.
+   * set. The transaction must then check that each key is absent, and level 1 limits the number of
+   * terms in a transaction's condition.
    */
   get batchKeysMax(): number {
     const { txnOperationsMax, compareNodesMax } = firstLevelLimits;
@@ -155,8 +155,8 @@ export class BatchWriter {
   }
 
   /**
-   * Raises the store's revision and lease IDs above any that the saved cluster could have issued.
-   * Call this before each write.
+   * Raises the store's revision and its next lease ID, so that it does not reuse a revision or
+   * lease ID that the saved cluster may have issued. Call this before each write.
    */
   async jumpOver(knownRevision: number): Promise<void> {
     this.#knownRevision = Math.max(this.#knownRevision, knownRevision);
@@ -167,9 +167,9 @@ export class BatchWriter {
     try {
       this.#isLevelTooLow = !(await tryJump(destination, operation));
     } catch (error) {
-      // Raising the revision affects the whole store, so a caller with a named key may lack the
-      // permission. Continue anyway. If the caller is not allowed to write at all, the first batch
-      // will fail with that error.
+      // Raising the revision affects the whole store, so a caller with a named key may not be
+      // permitted to do it. Continue without raising it. If the caller has no write permission at
+      // all, the first batch will fail with a permission error.
       if (!(error instanceof OperatorError && error.details.code === "not-permitted")) throw error;
       this.#deniedAt = await destination.source.currentRevision();
     }
@@ -272,7 +272,8 @@ export class BatchWriter {
       const operations = joined.map(({ change, lease }) => toOperation(change, lease));
       const { operation, reply } = await this.#execute(operations, batch);
       if (reply.kind === "transacted" && reply.branch === "else") {
-        // Some of the keys already exist. Split the batch in half recursively to isolate them.
+        // The transaction failed because some of the keys already exist. Split the batch in half
+        // recursively, so that the other keys are still written.
         const half = rest.length >> 1;
         await this.#send(rest.slice(0, half), batch);
         return this.#send(rest.slice(half), batch);

@@ -109,8 +109,8 @@ export class Catalog {
   }
 
   /**
-   * Returns the files that are not needed to restore to `cutoffMs` or any later time, in an order
-   * that is safe for removing them.
+   * Returns the files that are no longer needed to restore the state at `cutoffMs` or later. It is
+   * safe to remove the files in the returned order.
    */
   obsoleteFiles(cutoffMs: number): readonly BackupFile[] {
     const baseAt = this.fulls.findLastIndex(({ timeMs }) => timeMs <= cutoffMs);

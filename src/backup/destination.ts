@@ -38,8 +38,8 @@ export class Destination {
   readonly unixMs: () => number;
   readonly throwIfAborted: () => void;
   /**
-   * If true, requests are sent as part of a restore, so they can access a store that is marked as
-   * being restored.
+   * If true, requests are flagged as part of a restore. Only such requests can access the store
+   * while a restore is in progress.
    */
   isRestoring = false;
   readonly #options: DestinationOptions;

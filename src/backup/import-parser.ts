@@ -36,9 +36,9 @@ type ForeignFormat = Exclude<ImportFormat, "rusty-boat">;
 export type ImportRecord = ExportLine | { readonly kind: "response" };
 
 /**
- * Counters for the messages that an import prints. They count the records in each foreign format
- * (etcd or Consul), and the records with a property that the import drops or cannot interpret
- * reliably.
+ * Record counts for the notes and warnings that an import prints. There is one count for each
+ * foreign format (etcd or Consul), and one for each kind of data that the import drops or cannot
+ * interpret reliably.
  */
 export type ImportRemarks = Record<
   | ForeignFormat
@@ -106,9 +106,9 @@ export class ImportParser {
   /**
    * Determines a record's format.
    *
-   * A line may have etcd or Consul fields but plain text instead of base64, for example because
-   * `jq` has decoded it. Such a line is parsed in our own format, which ignores unknown fields. If
-   * the first etcd or Consul line is plain text, all later lines are parsed in our own format too.
+   * etcd and Consul use base64, but a tool such as `jq` may already have decoded their records. If
+   * the first etcd or Consul line contains plain text, that line and all later lines are parsed in
+   * our own format. Our format expects plain text and ignores unknown fields.
    */
   #recognise(fields: JsonFields, list: JsonRecord["list"]): ImportFormat {
     if (list !== null) return list.kind === "kvs" ? "etcd" : detectFormat(fields);
@@ -197,8 +197,8 @@ const notBase64 = (reason: string): ExportLine => ({
 });
 
 /**
- * Returns whether the record's base64 fields appear to be decoded already: at least one is plain
- * text, and none looks like base64.
+ * Returns whether the fields that should hold base64 appear to have been decoded already. This is
+ * the case if at least one of them is plain text and none looks like base64.
  */
 function isDecoded(format: ForeignFormat, { key, value }: JsonFields): boolean {
   if (typeof key !== "string" || typeof value !== "string") return false;

@@ -30,7 +30,10 @@ import { formatDue } from "../store/operations/timed-command.ts";
 import type { Destination } from "./destination.ts";
 import { canRunLimits, canWakeWorkers } from "./older-levels.ts";
 
-/** Kinds of queue keys that idle workers do not notice, because workers only watch waiting jobs. */
+/**
+ * The kinds of queue keys that can be written without waking idle workers. Workers only watch the
+ * keys of waiting jobs.
+ */
 const unwatchedKinds: readonly QueueKeyKind[] = [
   "running",
   "groupedRunning",
@@ -58,8 +61,8 @@ export class JobKeys {
   readonly #withClock = new Set<string>();
   readonly #unwatched = new Set<string>();
   /**
-   * The name of any one restored or imported queue that uses limits or groups. Undefined if no such
-   * queue was written.
+   * The name of a restored or imported queue that uses limits or groups, or undefined if there is
+   * no such queue. One name is enough to check the cluster's feature level.
    */
   #withLimits: string | undefined;
   #isLevelTooLow = false;

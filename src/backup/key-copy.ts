@@ -41,8 +41,8 @@ export class KeyExamples {
 }
 
 /**
- * Counts the keys that are given the fallback TTL. These keys have no absolute expiry time, and the
- * TTL of their lease is unknown.
+ * Counts the keys that get the fallback TTL, `unknownTtlMs`. A key gets it if the TTL of its lease
+ * is unknown and the key has no absolute expiry time.
  */
 export class UnknownTtls {
   readonly #keys = new KeyExamples();

@@ -1,18 +1,20 @@
 /**
- * Prevents an import, or a restore into a store that is in use, from touching keys that running
- * applications own.
+ * Protects the keys that running applications own from an import, or from a restore into a store
+ * that is in use.
  *
  * - Lock entries are never written or deleted, because only the process that created an entry can
  *   renew it.
  * - A queue is written only if the store has none of its keys. Restoring an earlier state would run
  *   completed jobs again.
- * - A rate limit is written only to a different store that does not have it yet. In the original
- *   store, the saved window has already passed.
+ * - A rate limit is never written back to its original store, where the saved time window has
+ *   already passed. It is written to another store only if it does not exist there yet.
  *
- * The store checks these conditions in the same transaction that writes the keys. A queue can take
- * several transactions, and its workers start as soon as the first one commits. So until the import
- * finishes, the marker key `queue/NAME/:import` records the input's revision and the last key
- * written, and a rerun resumes after that key.
+ * The store checks these conditions in the same transaction that writes the keys.
+ *
+ * Writing a queue can take several transactions, and workers start using the queue as soon as the
+ * first transaction commits. An interrupted import must therefore resume instead of starting over.
+ * Until the import finishes, the marker key `queue/NAME/:import` records the input's revision and
+ * the last key written. A rerun continues after the recorded key.
  */
 
 import { decodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
@@ -80,9 +82,9 @@ type Kind = "lock" | "queue" | "rate-limit";
 type Group<Item> = { readonly kind: Kind; readonly name: string; readonly changes: Item[] };
 
 /**
- * The progress of a queue that this import is writing. All keys up to `last` arrived in sorted
- * order and have been written. `seen` is the most recent input key, or null once any key has
- * arrived out of order.
+ * Tracks how much of a queue this import has written. `last` is the last key of the sorted input
+ * that has been written. `seen` is the most recent input key, and becomes null as soon as a key
+ * arrives out of order.
  */
 type OwnQueue = { readonly revision: number; last: string; seen: string | null };
 
@@ -139,8 +141,9 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
   }
 
   /**
-   * Classifies the changes: skips live keys, writes the keys of queues and rate limits that are not
-   * in use, and returns ordinary keys to the caller. Calls must not overlap.
+   * Handles each change according to its key. Keys that running applications own are skipped. Keys
+   * of unused queues and rate limits are written. Ordinary keys are returned for the caller to
+   * write. Calls must not overlap.
    */
   async sort(changes: readonly Item[], origin: Origin): Promise<Sorted<Item>> {
     const sorted: Sorted<Item> = { rest: [], written: [], revisions: [] };
@@ -204,7 +207,8 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
 
   /**
    * Writes the groups in one transaction, each under its own condition. Returns the groups that
-   * must be retried. These belong to queues that an earlier, interrupted import had partly written.
+   * must be retried. A group needs a retry if an earlier, interrupted import has already written
+   * part of its queue.
    */
   async #write(
     candidates: readonly Group<Item>[],

@@ -40,13 +40,14 @@ export type Loaded = {
 };
 
 /**
- * The precision required for a restore to a point in time. The restore warns if the first change
- * that it leaves out may have happened more than this many milliseconds before the requested time.
+ * The tolerance for a restore to a point in time. Timestamps in a backup are approximate, so a
+ * restore may omit changes made shortly before the requested time. The restore warns if an omitted
+ * change could precede the requested time by more than this tolerance.
  */
 const precisionMs = 2000;
 /**
- * Maximum number of attempts to read a backup. A running backup deletes files that it has merged or
- * no longer needs, which forces a restore to list the files again.
+ * Maximum number of attempts to read a backup. A running backup deletes merged and obsolete files,
+ * so a file can vanish during a restore. The restore then lists the files again and retries.
  */
 const attemptsMax = 5;
 /**
@@ -67,9 +68,9 @@ export async function loadBackup(
   for (let attempt = 1; ; attempt++) {
     const catalog = await listBackup(target);
     try {
-      // A retry keeps the revision that the first attempt chose. If it moved on to a newer
-      // revision, the running backup would merge and delete that revision's files too, and the read
-      // would fail again.
+      // Choose the revision only once, and reuse it on retries. The newest files are the ones that
+      // a running backup merges and deletes, so switching to a newer revision could make the read
+      // fail again.
       found ??= await findRevision(target, catalog, options.moment);
       const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
       return {
@@ -156,8 +157,8 @@ async function lastRevisionBy(
 }
 
 /**
- * Throws if the changes file that precedes `file` is missing. It is not an error if the header of
- * `file` shows that the revisions in between were never backed up.
+ * Throws if the changes file that precedes `file` is missing. The header of `file` identifies its
+ * predecessor, so a gap of revisions that were never backed up is not mistaken for a missing file.
  */
 async function checkPrevious(
   target: BackupTarget,
@@ -199,7 +200,7 @@ async function loadRevision(
   const found = { cluster: 0, timeMs: 0, leadMs: 0 };
   let bytes = 0;
   /**
-   * The revisions closest to the requested revision that are known to have existed:
+   * The nearest revisions on either side of the requested revision that are known to have existed:
    * `before <= revision <= after`.
    */
   const near = { before: 0, after: Number.POSITIVE_INFINITY };
@@ -219,8 +220,8 @@ async function loadRevision(
           found.leadMs = block.leadMs ?? 0;
         }
         if (block.kind !== "page") continue;
-        // Clients can reuse a lease ID with a different TTL. Pages after the requested revision may
-        // therefore add missing TTLs, but must not overwrite known TTLs.
+        // Clients can reuse a lease ID with a different TTL. A page after the requested revision is
+        // therefore only used to fill in missing TTLs, and never overwrites a known TTL.
         for (const { lease, ttlMs } of block.leases)
           if (reached < revision || !copy.ttls.has(lease)) copy.ttls.set(lease, ttlMs);
         noteRevision(block.to);
@@ -368,8 +369,9 @@ function notInBackupError(
 }
 
 /**
- * Creates the error for a requested time that is after the end of the backup. The files cannot show
- * whether the store was simply idle after that point or the backup stopped running.
+ * Creates the error for a requested time that is after the end of the backup. The backup's files do
+ * not reveal why they end there: the store may have been idle, or the backup may have stopped
+ * running.
  */
 const afterEndError = (timeMs: number, endMs: number, { newest }: Catalog): OperatorError =>
   new OperatorError({

@@ -52,8 +52,8 @@ export class NewLeases {
 
   /**
    * Returns a function that tests whether a lease in the destination corresponds to a saved lease.
-   * A lease that was created by an earlier, interrupted attempt can match too. It is then reused
-   * for the saved lease's remaining keys.
+   * The function also matches a lease that an earlier, interrupted attempt created, and records
+   * that lease for use with the saved lease's remaining keys.
    *
    * `cluster` is the ID of the saved cluster, or null if unknown.
    */
@@ -73,10 +73,11 @@ export class NewLeases {
   }
 
   /**
-   * Returns the lease to attach a key to, or null if that lease has expired.
+   * Returns the destination lease that corresponds to the `saved` lease, or null if the destination
+   * lease has expired.
    *
-   * If there is no such lease yet, calls `create` and returns "created". `create` must write the
-   * key and return its new lease, or `noLease` if it wrote nothing.
+   * If there is no corresponding lease yet, calls `create` and returns "created". `create` must
+   * write the key and return the key's new lease, or `noLease` if it wrote nothing.
    */
   async find(
     saved: SavedLease,

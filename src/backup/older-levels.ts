@@ -21,11 +21,11 @@ type Cluster = {
   expect<Kind extends Reply["kind"]>(operation: Operation, kind: Kind): Promise<ReplyOf<Kind>>;
 };
 
-// Reads, which depend on the release of the responding node
+// Reads. Support depends on the release that the responding node runs.
 
 /**
- * Returns whether a node answers backup requests. Every node that supports level 2 does, regardless
- * of the cluster's current level.
+ * Returns whether a node can answer backup requests. Any node that supports feature level 2 can
+ * answer them, even if the cluster is still at level 1.
  */
 export const servesBackups = ({ supportedLevel }: NodeStatus): boolean => supportedLevel >= 2;
 
@@ -52,7 +52,7 @@ export const orNoTime = (read: Promise<TimeReply | null>): Promise<TimeReply | n
 export const orNoHash = (read: Promise<UserAnswer>): Promise<UserAnswer | null> =>
   ifSupported(read);
 
-// Writes, which depend on the cluster's feature level
+// Writes. Support depends on the cluster's feature level.
 
 /**
  * Returns whether the cluster enforces its quota. At level 1, nodes report a quota but do not
@@ -89,7 +89,8 @@ export const tryGuardedWrite = (
   cluster.connection.using("timed-steps", () => cluster.expect(transaction, "transacted"));
 
 /**
- * Sets the restore mark by calling `begin`. Returns false below level 3, which has no restore mark.
+ * Calls `begin` to set the restore mark, which flags the store as being restored. Returns false
+ * below feature level 3, where the mark is not supported.
  */
 export const tryMark = async (
   { connection }: Cluster,
@@ -97,8 +98,9 @@ export const tryMark = async (
 ): Promise<boolean> => (await connection.using("restore-mark", begin)) !== null;
 
 /**
- * Finishes a restore by calling `end`, which makes the store a successor of the saved store.
- * Returns false below level 4, where a store that already had keys cannot become a successor.
+ * Finishes a restore by calling `end`, which records the destination store as a successor of the
+ * saved store. Returns false below feature level 4, because only an empty store can become a
+ * successor at those levels.
  */
 export const tryBecomeSuccessor = async (
   { connection }: Cluster,

@@ -149,8 +149,8 @@ export class AccessReader {
     }
     return mapInGroups(names, async (name) => {
       const answer = await this.#ask({ kind: "role", role: name });
-      // The permissions of the "root" role are not saved. The role has all rights implicitly, and a
-      // restore could not grant the permission that the node reports for it.
+      // Do not save the permissions of the "root" role, which implicitly has all rights. The node
+      // does report a permission for this role, but a restore would not be able to grant it.
       return {
         name,
         permissions: answer.kind === "role" && name !== "root" ? answer.permissions : [],

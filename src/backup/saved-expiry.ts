@@ -25,8 +25,8 @@ type SavedKey = { readonly key: string; readonly lease?: SavedLease | undefined 
  * Describes the destination store's clock. `offsetMs` is the store's wall-clock time minus the
  * client's monotonic time.
  *
- * Below feature level 3, the store does not support absolute expiry times. `supportsExpiresAt` is then
- * false, and `offsetMs` is based on the local wall clock.
+ * Below feature level 3, the store does not support absolute expiry times. `supportsExpiresAt` is
+ * then false, and `offsetMs` is based on the local wall clock.
  */
 type StoreTime = { readonly offsetMs: number; readonly supportsExpiresAt: boolean };
 
@@ -49,9 +49,11 @@ export class SavedExpiry {
   }
 
   /**
-   * Returns whether a saved key has expired. If the key's lease is still alive in the original
-   * store, the lease must have been renewed, so the key does not count as expired. For `cluster`,
-   * see `BatchWriter.write`.
+   * Returns whether a saved key has expired. A key can outlive its saved expiry time if its lease
+   * was renewed. It therefore does not count as expired while the lease is still alive in the
+   * original store.
+   *
+   * `cluster` is the ID of the saved cluster, or null if unknown.
    */
   async hasPassed({ lease }: SavedKey, cluster: number | null): Promise<boolean> {
     if (lease?.expiresAt === undefined || lease.expiresAt > (await this.#now())) return false;

@@ -68,8 +68,8 @@ type Node = { readonly address: Address; readonly status: NodeStatus; readonly c
 const sourceLimits = {
   defaultTimeoutMs: 5000,
   /**
-   * Timeout of the first attempt to get the nodes' statuses. A dead node delays the result by this
-   * long.
+   * Timeout of the first attempt to get the nodes' statuses. If a node is down, the attempt takes
+   * this long.
    */
   statusMs: 1000,
   /**
@@ -107,8 +107,8 @@ export class BackupSource {
   /** The nodes to request changes from, starting with the one that answered most recently. */
   #serving: Node[] = [];
   /**
-   * The timeout for small queries. It adapts to slow networks by taking on the timeout of the most
-   * recent successful status request.
+   * The timeout for small queries. To adapt to slow networks, it is set to the timeout with which
+   * the last status request succeeded.
    */
   #statusMs: number = sourceLimits.statusMs;
 
@@ -156,8 +156,8 @@ export class BackupSource {
   }
 
   /**
-   * Returns whether clients of the etcd API must authenticate. Returns false if the caller uses a
-   * named key, which is not permitted to check.
+   * Returns whether clients of the etcd API must authenticate. Always returns false for a caller
+   * with a named key, because named keys are not permitted to read this setting.
    */
   async hasEtcdAuth(): Promise<boolean> {
     const query = {
@@ -203,8 +203,9 @@ export class BackupSource {
   }
 
   /**
-   * Asks the nodes for the TTLs of leases that have already ended, and adds them to `ttls`. This
-   * has no effect with a named key, which is not permitted to ask.
+   * Asks the nodes for the TTLs of leases that have already ended, and adds those TTLs to `ttls`.
+   * Does nothing if the caller uses a named key, because named keys are not permitted to make this
+   * request.
    */
   async #addEndedTtls(leases: readonly LeaseId[], ttls: Map<LeaseId, number>): Promise<void> {
     const unknown = () => leases.filter((lease) => !ttls.has(lease)).slice(0, ttlQueryLeasesMax);
@@ -274,8 +275,8 @@ export class BackupSource {
     if (copy === null) return this.#copySnapshot(first, listed);
     if (!lacksTtl || !isAnyRevision) return copy;
     try {
-      // Nodes of release 0.2.0 forget a lease as soon as it ends, but a snapshot always includes
-      // the leases of all its keys.
+      // Some TTLs are missing, because nodes of release 0.2.0 forget a lease as soon as it ends.
+      // Try copying a snapshot instead, which always includes the leases of all its keys.
       const exact = await this.#copySnapshot(first, listed);
       copy[Symbol.dispose]();
       return exact;
@@ -434,8 +435,8 @@ export class BackupSource {
   }
 
   /**
-   * Tells the nodes that all writes before `timeMs` are backed up, so that they can show this in
-   * their status. Unresponsive nodes are skipped.
+   * Tells the nodes that all writes before `timeMs` are backed up, so that the nodes can report the
+   * backup's progress in their status. Unresponsive nodes are skipped.
    */
   async reportStored(revision: Revision, timeMs: number): Promise<void> {
     const reports = this.#askAll(this.#statusMs).map(async (asked) => {

@@ -52,8 +52,8 @@ export class Spool implements Disposable {
 
   /**
    * Returns a function that reads a byte range, fetching at least `aheadBytes` from the file at a
-   * time. The range must lie within a single `append`, and the returned bytes are valid only until
-   * the next call.
+   * time. All bytes in the range must have been added by the same `append` call. The returned bytes
+   * are valid only until the next read.
    */
   reader(aheadBytes: number): (offset: number, length: number) => Uint8Array {
     let memory = emptyBytes;

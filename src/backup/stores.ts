@@ -26,9 +26,9 @@ export function catalogsOf(stored: readonly StoredFile[]): Catalog[] {
   const byStore = new Map<StoreId, BackupFile[]>();
   for (const file of files) {
     const { id } = file.owner ?? unnamedOwner;
-    // Files without a store ID belong to the upgraded store only if they predate the upgrade. A
-    // later file without an ID could come from any store, because older releases ignore files with
-    // an ID and would treat the target as their own.
+    // When a store gains an ID in an upgrade, it keeps the files that it wrote earlier without an
+    // ID. A file without an ID that was written after the upgrade could come from any store. Older
+    // releases ignore files with an ID, so they would not notice that the target is in use.
     const isAdopted = id === noStore && adopter !== undefined && file.timeMs <= adopter.timeMs;
     const store = isAdopted ? adopter.owner!.id : id;
     if (!byStore.has(store)) byStore.set(store, []);
@@ -93,11 +93,11 @@ export const hasReplaced = (child: Catalog, parent: Catalog): boolean =>
   isParentOf(child.owner, parent) && endMs(parent) <= startMs(child);
 
 /**
- * Returns the obsolete files of the stores that came before `own`. A file is obsolete if no restore
- * to `cutoffMs` or a later time needs it.
+ * Returns the obsolete files of the stores that preceded the store `own`. A file is obsolete if it
+ * is not needed to restore the state at `cutoffMs` or later.
  *
- * The files are in a safe order for removal: until a store's last file is removed, the remaining
- * files still show how that store is related to `own`.
+ * It is safe to remove the files in the returned order. If the removal is interrupted, the
+ * remaining files still show how each store is related to `own`.
  */
 export function obsoleteEarlierFiles(
   own: Catalog,
@@ -115,7 +115,8 @@ export function obsoleteEarlierFiles(
   if (base === undefined) return [];
   const ancestors = lineage.slice(lineage.indexOf(base) + 1);
   const hasEnded = (other: Catalog): boolean => endMs(other) <= startMs(base);
-  // An ancestor that was restored more than once also has successors outside the lineage.
+  // An ancestor may have been restored more than once, which gives it successors outside `lineage`.
+  // Include those successors too if they ended before `base` started.
   const earlier = [...ancestors];
   for (const parent of earlier) {
     const isAbandoned = (other: Catalog): boolean =>
@@ -135,7 +136,8 @@ export function obsoleteEarlierFiles(
  * restoring the latest state.
  */
 export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog[] {
-  // A store that was lost before its first full copy cannot be restored, but its parent can.
+  // Skip a successor that was lost before its first full copy was written. It cannot be restored,
+  // so its parent remains the candidate.
   const candidates = withKeys.filter(
     ({ fulls, owner }) => fulls.length > 0 || !withKeys.some((other) => isParentOf(owner, other)),
   );

@@ -93,8 +93,8 @@ export class BackupTarget {
     const catalogs = await this.stores();
     if (store === undefined) return chooseCatalog(catalogs, { location: this.location });
     const own = catalogs.find(({ owner }) => owner.id === store);
-    // If the store was upgraded in the meantime, the files without a store ID are now listed under
-    // its new ID.
+    // The selected store may have had no ID and received one in an upgrade since then. Its files
+    // are then listed under the new ID.
     const adopted = catalogs.find(({ owner }) => store === noStore && owner.isUpgraded);
     return own ?? adopted ?? new Catalog([]);
   }

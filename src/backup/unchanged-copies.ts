@@ -35,8 +35,8 @@ const bookkeepingKinds: readonly QueueKeyKind[] = [
 const verdicts = new WeakMap<Catalog, boolean>();
 
 /**
- * Filters out the catalogs of stores that are unchanged copies of their parent. An unchanged copy
- * is kept if a store that was restored from it has been modified.
+ * Filters out the catalogs of stores that are unchanged copies of their parent. A copy is kept if
+ * it has a descendant that was modified.
  */
 export async function withoutUnchangedCopies(
   target: BackupTarget,

@@ -39,9 +39,9 @@ const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
 /**
  * Plans the changes to users, roles and named keys, without writing anything.
  *
- * Throws if the backup has authentication enabled but that setting cannot be restored, because the
- * data would be left unprotected. The cause is either the cluster's feature level or the caller's
- * permissions.
+ * Throws if authentication is enabled in the backup but cannot be enabled in the destination,
+ * because the restored data would be unprotected. This happens when the cluster's feature level is
+ * too low or the caller lacks permission.
  */
 export async function planAccess(
   destination: Destination,
@@ -120,11 +120,12 @@ function without(permissions: readonly Permission[], others: readonly Permission
 
 /**
  * Computes the changes that turn the current access rules into the saved rules. Saved users and
- * roles replace existing ones with the same name.
+ * roles replace existing users and roles with the same name.
  *
- * Users, roles and named keys that are not in the backup are normally kept. They are removed if the
- * store had no access rules when the restore began (`relation` is "blank"). In that case they come
- * from an earlier restore attempt, and have since been revoked in the backup.
+ * Existing users, roles and named keys are normally kept even if the backup does not contain them.
+ * The exception is a store that had no access rules when the restore began (`relation` is "blank").
+ * There, any extra entries were written by an earlier restore attempt and have since been revoked
+ * in the backup, so they are removed.
  */
 function planChanges(
   saved: SavedAccess,

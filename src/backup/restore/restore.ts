@@ -2,10 +2,12 @@
  * Restores all keys of a cluster, or the keys under a prefix, to their state at one point in a
  * backup.
  *
- * Everything that can be checked in advance is checked before the first write. A restore of all
- * keys then sets the restore mark, which locks out other clients and backups. It writes the users
- * and named keys, then the data, and finally removes the mark. The mark records what is being
- * restored, so running an interrupted restore again finishes the same revision.
+ * All possible checks run before the first write. A restore of all keys then sets the restore mark,
+ * a flag in the store that locks out other clients and backups. Next, the restore writes the users
+ * and named keys, followed by the data. Finally, it removes the mark.
+ *
+ * The mark records which backup and revision are being restored. If a restore is interrupted,
+ * running it again therefore restores the same revision.
  */
 
 import { formatBytes } from "../../base/byte-size.ts";
@@ -139,7 +141,8 @@ class Restore {
     } catch (error) {
       const isNotEmpty = error instanceof OperatorError && error.details.code === notEmptyCode;
       if (!isNotEmpty || this.#options.overwrites !== true) throw error;
-      // The store was empty, but a running application has written a key since the check.
+      // The store was empty when it was checked, but an application has written a key since then.
+      // Retry, this time treating the store as non-empty.
       return await this.#restore(loaded, { ...(await this.#readStore()), hasKeys: true });
     }
   }
@@ -236,8 +239,9 @@ class Restore {
   }
 
   /**
-   * Returns the store's restore mark (the flag for an unfinished restore) if it refers to this
-   * backup, and null otherwise. A backup without a store ID is identified by its location.
+   * Returns the store's restore mark (the record of an unfinished restore), or null if there is no
+   * mark for this backup. If the backup has no store ID, the mark is matched by the backup's
+   * location.
    */
   #markOf({ restoreMark }: StoreIdentity, saved: StoreId): RestoreMark | null {
     const mark = restoreMark === null ? null : parseRestoreMark(restoreMark);
@@ -296,8 +300,9 @@ class Restore {
     const { id, unnamedUntil } = identity;
     if (isSuccessorOf(identity, loaded.store) || (id !== noStore && id === loaded.store))
       return "own";
-    // Files without a store ID can only be matched by cluster ID. A fresh installation has the same
-    // cluster ID, so also require the store to have reached the backup's last revision.
+    // Backup files without a store ID can only be matched to a store by their cluster ID. That is
+    // not enough, because a fresh installation has the same cluster ID. The store must therefore
+    // also have reached the backup's last revision.
     const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
     if (wasUnnamed && revision > 1 && revision >= loaded.lastRevision)
       if ((await this.#destination.source.clusterId()) === loaded.cluster) return "own";
@@ -378,7 +383,8 @@ class Restore {
         if (pass !== "growing") this.#counts[kind] += 1;
         if (kind !== "deleted") bytes += version.key.length + version.value!.length;
       }
-      // `LiveKeys` must see a queue's keys in order, so they are all written in the same pass.
+      // `LiveKeys` must receive a queue's keys in sorted order, so write all queue keys in the same
+      // pass.
       const isLate = ({ grows, version }: Difference): boolean =>
         grows || (this.#prefix !== "" && isQueueKey(version.key));
       yield group.filter(
@@ -433,9 +439,8 @@ class Restore {
   }
 
   /**
-   * Marks the store as being restored. If the store is empty, this also makes it the successor of
-   * the saved store. Returns false if the cluster's feature level does not support the restore
-   * mark.
+   * Marks the store as being restored. An empty store also becomes the successor of the store in
+   * the backup. Returns false if the cluster's feature level does not support the restore mark.
    */
   async #begin({ store, loaded }: Work, mark: string, relation: Relation): Promise<boolean> {
     const { identity, hasKeys } = store;
@@ -458,8 +463,8 @@ class Restore {
   }
 
   /**
-   * Removes the restore mark. If `parent` is given, the store is recorded as the successor of
-   * `parent`, so that backups can continue on the same target.
+   * Removes the restore mark. If `parent` is given, also records the store as the successor of
+   * `parent`. This allows the store to be backed up to the same target as its parent.
    */
   async #end(mark: string, parent: StoreId | null): Promise<void> {
     const identity = await this.#destination.source.identity();
@@ -488,10 +493,11 @@ class Restore {
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
     const isWanted = ({ kind }: Difference): boolean => !onlyAdds || kind === "added";
     for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
-    // At feature level 4, job groups are served round-robin, in the order of their turn numbers.
-    // Writing the jobs made the store assign new turn numbers. A group whose number is above the
-    // queue's restored counter would be stuck until the counter caught up. To prevent that, write
-    // the saved turn numbers last.
+    // At feature level 4, job groups are served round-robin, and each group has a turn number that
+    // gives its position in the rotation. The store assigned new turn numbers while the jobs were
+    // being written, and these can be higher than the queue's restored turn counter. A group with
+    // such a number would be stuck until the counter caught up. To prevent that, write the saved
+    // turn numbers last.
     if (this.#prefix === "" && !onlyAdds && writer.jobKeys.hasChangedGroups) {
       const compared = compareKeys(loaded.copy.pages(), this.#list(queuesPrefix));
       await this.#writePass(work, compared, ({ version }) => isTurnKey(version.key));
@@ -588,8 +594,8 @@ class Size {
   readonly #becomeTtls: boolean;
 
   /**
-   * Set `becomeTtls` if the keys will be written at feature level 3 or higher. At those levels, a
-   * key with a saved lease gets its own TTL instead of a lease.
+   * Set `becomeTtls` if the destination is at feature level 3 or higher. At those levels, a key
+   * that was saved with a lease is restored with its own TTL instead.
    */
   constructor(becomeTtls: boolean) {
     this.#becomeTtls = becomeTtls;

@@ -12,9 +12,9 @@ export type Bucket = {
   readonly hostedUrl: string | null;
   readonly region: string;
   /**
-   * The region to try if the server rejects `region`. It comes from the `AWS_` environment
-   * variables, which are ignored at first if they seem to be for a different account than the `S3_`
-   * variables.
+   * A fallback region to try if the server rejects `region`. It is set when the `AWS_` environment
+   * variables name a different region but were ignored because they seem to belong to another
+   * provider.
    */
   readonly otherRegion?: string;
   /** The prefix of the object keys. It is either empty or ends with a slash. */
@@ -64,8 +64,8 @@ function addressingStyleOf(variables: Variables): AddressingStyle {
 
 /**
  * Builds the bucket's URLs for a custom endpoint. The "auto" style always tries path-style
- * addressing first. It does so even if the endpoint's host name starts with the bucket name,
- * because that host may still serve all buckets.
+ * addressing first. Even an endpoint whose host name starts with the bucket name may turn out to
+ * serve all buckets.
  */
 function urlsAt(
   { protocol, host, hostname, pathname }: URL,

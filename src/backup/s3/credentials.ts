@@ -16,8 +16,8 @@ type Issued = { readonly keys: Keys; readonly expiresAtMs: number };
 
 const credentialLimits = {
   /**
-   * How long before their expiry temporary credentials are renewed. Short-lived credentials are
-   * used for at least half of their lifetime first.
+   * Temporary credentials are renewed this long before they expire, but never before half of their
+   * lifetime has passed.
    */
   renewBeforeMs: 5 * 60_000,
   /** Delay before retrying a failed renewal, as long as the current keys are still valid. */

@@ -23,8 +23,8 @@ export const s3Limits = {
   /** An attempt times out if no data arrives for this long. */
   silenceMs: 10_000,
   /**
-   * The assumed upload rate. The time to upload the request body at this rate is added to
-   * `silenceMs`. The rate is halved after each timeout.
+   * The assumed upload rate, used to extend the `silenceMs` timeout by the time needed to send the
+   * request body. The assumed rate is halved after each timeout.
    */
   uploadBytesPerSecond: 512 << 10,
   silencesMax: 4,

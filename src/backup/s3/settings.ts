@@ -1,7 +1,7 @@
 /**
- * Reads S3 settings from environment variables, which can start with either `S3_` or `AWS_`.
- * Hosting platforms often set the `AWS_` variables for their own services, so those may belong to a
- * different provider than the one that stores the backup.
+ * Reads S3 settings from environment variables, whose names can start with either `S3_` or `AWS_`.
+ * Hosting platforms often set the `AWS_` variables for their own services, so the `AWS_` variables
+ * may have nothing to do with the provider that stores the backup.
  */
 import { RefusedError } from "../storage.ts";
 
@@ -38,9 +38,10 @@ function hasTwoAccounts(variables: Variables): boolean {
 }
 
 /**
- * Returns one field of the credentials. The `S3_` environment variable takes precedence. The `AWS_`
- * variable is the fallback, but only if the two sets of variables are not for different accounts.
- * Otherwise an unrelated account's session token could be sent to the backup server.
+ * Returns one field of the credentials. It is read from the `S3_` environment variable, with the
+ * `AWS_` variable as a fallback. The fallback is skipped when the two sets of variables belong to
+ * different accounts, so that an unrelated account's session token is never sent to the backup
+ * server.
  */
 export function credentialOf(variables: Variables, name: CredentialName): string | undefined {
   const own = variables[`S3_${name}`] || undefined;
@@ -55,9 +56,9 @@ export const credentialSource = (variables: Variables): Source =>
   hasAccount(variables, "S3_") || !hasAccount(variables, "AWS_") ? "S3_" : "AWS_";
 
 /**
- * Returns the custom endpoint, or null to use AWS. The endpoint can come from an `AWS_` variable
- * even if the credentials come from the `S3_` variables, because different access keys can belong
- * to the same account.
+ * Returns the custom endpoint, or null to use AWS. An endpoint in an `AWS_` variable is used even
+ * when the credentials come from the `S3_` variables. The two sets of variables may hold different
+ * access keys and still belong to the same account.
  */
 export function findEndpoint(variables: Variables): URL | null {
   const setting = firstSetting(variables, "S3_ENDPOINT", ...awsEndpointNames);
@@ -71,9 +72,9 @@ function parseEndpoint({ name, value }: Setting): URL {
 }
 
 /**
- * Returns the environment variables that apply to the backup server. If `S3_ENDPOINT` is set and
- * the `S3_` and `AWS_` variables hold different credentials, the `AWS_` variables are removed,
- * because they may be meant for another provider.
+ * Returns the environment variables that apply to the backup server. The `AWS_` variables are
+ * removed if `S3_ENDPOINT` is set and their credentials differ from the `S3_` credentials. In that
+ * case, they may be meant for another provider.
  */
 export function withoutOtherProvider(variables: Variables): Variables {
   if (!variables["S3_ENDPOINT"] || !hasTwoAccounts(variables)) return variables;

@@ -27,7 +27,7 @@ export class KnownFiles {
 
   /**
    * Builds the catalog of the files that a restore can use. A restore cannot skip a corrupt file,
-   * so the files that follow one are unusable, up to the next full copy.
+   * so all files between a corrupt file and the next full copy are unusable too.
    */
   #usableFiles(): Catalog {
     const files = [...this.#files.values()];

@@ -133,13 +133,15 @@ export class OlderStoreError extends OtherStoreError {
 const samplesMax = 32;
 
 /**
- * Checks that backup files without a store ID belong to this store, and throws `OtherStoreError` if
- * they do not.
+ * Checks that the backup files without a store ID were written for this store, and throws
+ * `OtherStoreError` otherwise.
  *
- * Such files carry only the cluster ID, which is not enough, because a fresh installation has the
- * same cluster ID. The check therefore compares a sample of the saved keys with the store's keys at
- * the backup's last revision. If that revision has been compacted, it is enough that one key has
- * the same creation revision in the backup and in the store.
+ * The cluster ID in these files is not sufficient proof, because a fresh installation has the same
+ * cluster ID. This function therefore compares a sample of the saved keys with the store's keys at
+ * the backup's last revision.
+ *
+ * If that revision has been compacted, a weaker test is used. At least one key must have the same
+ * creation revision in the backup and in the store.
  */
 async function compareKeys(
   candidate: Candidate,
@@ -149,8 +151,7 @@ async function compareKeys(
   const { source, target, identity, subject = defaultSubject } = candidate;
   const operation = { ...listAllKeys, limit: 1, revision: newest.to };
   const page = await source.read(operation, "listed");
-  // If a store has had an ID since it was created, files without an ID are very unlikely to be its
-  // own.
+  // Files without a store ID are very unlikely to belong to a store that has always had an ID.
   const wasUnnamed = identity.id === noStore || identity.unnamedUntil > 1;
   const revision = page === null ? noRevision : newest.to;
   const saved = { hasKeys: false, isComplete: catalog.spans().at(-1)?.to === newest.to };

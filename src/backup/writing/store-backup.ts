@@ -162,8 +162,8 @@ export class StoreBackup {
   #others: readonly Catalog[] = [];
   #queue: QueuedPage[] = [];
   /**
-   * The small files written since the last merge: their pages, their count, and the `previous`
-   * revision in the first file's header.
+   * The small changes files that were written since the last merge. `pages` holds their contents,
+   * `files` is their number, and `previous` is copied from the first file's header.
    */
   #parts = { pages: [] as readonly QueuedPage[], files: 0, previous: noRevision };
 
@@ -277,9 +277,9 @@ export class StoreBackup {
   }
 
   /**
-   * Checks that the cluster's store was not replaced while the backup was paused or missed some
-   * revisions. This is only needed for a store without an ID (below feature level 3), which can
-   * only be recognized by comparing its keys with the backup.
+   * Checks that the cluster's store was not replaced during a pause in the backup or a gap in its
+   * revisions. The check is only needed below feature level 3, where a store has no ID. Such a
+   * store can only be recognized by comparing its keys with the backup.
    */
   async #confirmUnnamed(target: BackupTarget, { hasGap = false } = {}): Promise<void> {
     const { source, clock, limits } = this.#context;
@@ -392,7 +392,8 @@ export class StoreBackup {
     if (isFirst && !access.isComplete) report({ kind: "access-unreadable" });
     const files = this.#accessFiles;
     const newest = files.at(-1);
-    // After an upgrade, the file must be rewritten so that its name contains the store ID.
+    // If the store has received an ID in an upgrade, the access file must be rewritten so that its
+    // name contains that ID.
     const isOwn =
       newest !== undefined && newest.name === backupFileName({ ...newest, owner: this.#owner });
     const saved = isOwn ? await this.#readAccess(target, newest) : undefined;
@@ -458,8 +459,8 @@ export class StoreBackup {
   }
 
   /**
-   * Verifies those files in `names` that are needed to restore the latest state. Files may have
-   * been corrupted while no backup was running.
+   * Verifies the files listed in `names`, because they may have been corrupted while no backup was
+   * running. Files that are not needed to restore the latest state are skipped.
    */
   async verify(target: BackupTarget, names: ReadonlySet<string>): Promise<void> {
     const { source, report } = this.#context;
@@ -492,8 +493,9 @@ export class StoreBackup {
   // Full copies
 
   /**
-   * Whether it is time for a new full copy. A new copy makes restores faster and lets `keepMs`
-   * remove older files. After an upgrade, it also records the store ID.
+   * Whether it is time for a new full copy. A new copy makes restores faster and allows files older
+   * than `keepMs` to be removed. A copy is also due after an upgrade has given the store an ID, so
+   * that the backup records the ID.
    */
   get isFullDue(): boolean {
     const { limits, keepMs, unixMs } = this.#context;
