@@ -2,8 +2,8 @@
  * Authentication and authorization for the HTTP server.
  *
  * Every request that reads data or changes anything must carry a key in its `Authorization` header.
- * Browsers send cookies and URLs automatically, but never this header, so a page on another site
- * cannot use the gateway even if it can reach it.
+ * Unlike a cookie, this header is never sent automatically by a browser. A page on another site
+ * therefore cannot use the gateway, even if the page can connect to it.
  */
 import { createHmac } from "node:crypto";
 import { isLoopback } from "../base/address.ts";
@@ -73,9 +73,9 @@ const hostNameOf = (host: string | null): string =>
  * Returns whether the `Host` header names this server. This guards against DNS rebinding, in which
  * another site's name is made to resolve to this server's address.
  *
- * The check only applies on loopback. On other addresses, the TLS certificate provides the same
- * guarantee. `names` are additional host names that the operator allows, such as the name of a
- * reverse proxy.
+ * The check only applies if the server listens on loopback. On other addresses, the TLS certificate
+ * prevents DNS rebinding. `names` lists additional host names that the operator allows, such as the
+ * name of a reverse proxy.
  */
 export function isOwnHost(
   host: string | null,
@@ -100,9 +100,9 @@ export type EtcdSite = {
  * Returns whether to accept a request to the etcd JSON API. That API requires no key, so cross-site
  * requests must be rejected.
  *
- * If the server listens on a network without TLS, non-browser clients may use any host name for it,
- * but browsers must use a name from `--etcd-host`. Browsers are recognized by the `Origin` header,
- * which they send with every POST.
+ * If the server listens on a network without TLS, a browser must address it by a name listed in
+ * `--etcd-host`. Other clients may use any host name. Browsers are recognized by the `Origin`
+ * header, which they send with every POST.
  */
 export function isEtcdRequestPermitted(
   { host, origin }: { readonly host: string | null; readonly origin: string | null },

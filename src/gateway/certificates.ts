@@ -212,8 +212,8 @@ export class CertificateFollower {
       const text = `${message}: ${reason}`;
       const count = text === this.#lastRefusal.text ? this.#lastRefusal.count + 1 : 1;
       this.#lastRefusal = { text, count };
-      // Warn only on the second failure, because the key and the certificate are replaced one after
-      // the other and may briefly not match.
+      // Warn only on the second failure in a row. The key file and the certificate file are
+      // replaced one after the other, so they may briefly not match.
       if (count === 2)
         this.#events.log(`warning: --${this.#files.flag} keeps its previous certificate: ${text}`);
     }

@@ -133,8 +133,8 @@ export class GatewayProcess {
 }
 
 /**
- * The status that a gateway sends to its parent process: twice a second while it accepts
- * connections, or once with a null port if it cannot start.
+ * The status message that a gateway sends to its parent process. A running gateway sends it twice a
+ * second. A gateway that cannot start sends it once, with a null port.
  */
 export type GatewayMessage = { readonly port: number | null; readonly problem: string | null };
 

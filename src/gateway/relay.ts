@@ -39,7 +39,8 @@ export type RelayedClient = {
   readonly udp: Network;
   /**
    * Maps a node's numeric address to the address string that the client last used for that node.
-   * Responses must carry the same string as their sender, because the client expects it.
+   * Responses are labeled with that string, because the client expects them to come from the
+   * address that it sent to.
    */
   readonly names: Map<string, string>;
   webSocket: ServerWebSocket<RelayedClient> | null;
@@ -122,9 +123,9 @@ export class Relay {
     const udp = await openSocket(localAddressFor(this.#options), {
       onDatagram: (from, bytes) => {
         const source = formatAddress(from);
-        // Only the port has to match, because a node on a machine with several IP addresses may
-        // respond from a different one. The client identifies the node by its encrypted channel
-        // rather than by its address.
+        // Only the port has to match, because a node with several IP addresses may respond from an
+        // address other than the one that was contacted. The client identifies the node by its
+        // encrypted channel rather than by its address.
         const mayBeNode =
           names.has(source) || this.#addresses.values().some(({ port }) => port === from.port);
         if (mayBeNode) client.webSocket?.send(encodeFrame(names.get(source) ?? source, bytes));

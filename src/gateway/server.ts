@@ -129,8 +129,8 @@ export class Gateway {
   readonly #page = readPage();
   readonly #hostNames: readonly string[];
   /**
-   * The first server is the one that is listening. The others have older certificates and are only
-   * finishing their requests.
+   * The Bun servers. The first server accepts new connections. The others were replaced when the
+   * certificate changed, and are only finishing their open requests.
    */
   #servers: readonly Server<RelayedClient>[];
   #tls: Certificates | null;
@@ -294,9 +294,9 @@ export class Gateway {
     const pathname = `${whole}/`.startsWith(`${path}/`) ? whole.slice(path.length) || "/" : whole;
     const isHead = request.method === "HEAD";
     const route = `${isHead ? "GET" : request.method} ${pathname}`;
-    // Browsers send the Authorization header only for requests from this server's own web UI. A
-    // request with that header and an origin listed in `origins` is therefore accepted, even if a
-    // proxy has rewritten the Host header.
+    // Accept a request from an origin listed in `origins` if it has an Authorization header, even
+    // when a proxy has rewritten the Host header. This is safe because browsers send an
+    // Authorization header only for requests from this server's own web UI.
     const isPermittedSite =
       route === "GET /client"
         ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })

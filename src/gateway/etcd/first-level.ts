@@ -101,8 +101,9 @@ export async function checkLeaseRight(store: EtcdStore, lease: LeaseId): Promise
 const always: Compare = { kind: "and", operands: [] };
 
 /**
- * Returns an operation that always fails with `reason`. No other gateway operation can fail with
- * that reason, so the caller can recognize it in the reply.
+ * Returns an operation that always fails with `reason`. The gateway sends no other operation that
+ * can fail with either of these reasons, so the caller can tell from the reply that this operation
+ * ran.
  */
 function failWith(
   reason: "not-an-integer" | "out-of-range",

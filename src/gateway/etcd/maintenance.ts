@@ -30,8 +30,9 @@ export const etcdClusterVersion = "3.7.0";
 type Alarm = { readonly memberID: number; readonly alarm: "NOSPACE" };
 
 /**
- * Returns NOSPACE alarms if the store is nearly full and has no space for a value of the maximum
- * size. There is one alarm for each member whose capacity determines the quota.
+ * Returns NOSPACE alarms if the store is nearly full and a value of the maximum size no longer
+ * fits. The store's quota is derived from the members' capacities, and an alarm is raised for each
+ * member that limits the quota.
  */
 function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
   const space = clusterSpace(statuses);
@@ -42,9 +43,8 @@ function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
 }
 
 /**
- * Returns the active alarms. If the status in `own` shows that there is enough space, no other node
- * is contacted. Otherwise all nodes are queried to find the members whose capacity determines the
- * quota.
+ * Returns the active alarms. If the status `own` shows that there is enough space, no other node is
+ * contacted. Otherwise all nodes are queried to find out which members limit the store's quota.
  */
 export async function readAlarms(
   own: NodeStatus,
@@ -91,9 +91,9 @@ export function describeStatus(
 const blobBytesMax = 32 << 10;
 
 /**
- * An etcd snapshot file consists of whole sectors followed by a SHA-256 hash. We send an export
- * instead, and pad it with empty lines to a size that fits this layout. That is enough, because
- * etcdctl only checks the file size.
+ * The sizes in an etcd snapshot file, which consists of whole sectors followed by a SHA-256 hash.
+ * The gateway sends an export instead of such a file. etcdctl only checks the file size, so it is
+ * enough to pad the export with empty lines until its size matches that layout.
  */
 const sectorBytes = 512;
 const checksumBytes = 32;

@@ -114,8 +114,9 @@ export class MemberView {
     const isSufficient =
       own !== null && (node === null || (!isLinearizable && memberIds(own).length > 0));
     const status = isSufficient ? own : await this.leading();
-    // Merge the client URLs that several nodes report. A single node is not enough: older releases
-    // report no URLs, and a new URL may so far be known only to this gateway's own node.
+    // Merge the client URLs reported by several nodes, because a single node's list can be
+    // incomplete. Older releases report no URLs, and a newly announced URL may be known only to
+    // this gateway's own node.
     const isInformed = own !== null && namesClientUrls(own);
     const sources = isInformed ? [status, own] : await Promise.all(this.#askAll());
     const clientUrls = new Map(sources.flatMap((source) => [...(source?.clientUrls ?? [])]));
@@ -185,7 +186,7 @@ export function listMembers(
   });
   const own = members.find(({ ID }) => ID === server.id);
   const voters = members.filter(({ isLearner }) => !isLearner);
-  // Clients ignore the URLs of learners. If that would leave them without any usable URL, list this
+  // Clients ignore the URLs of learners. If a client would end up without any usable URL, list this
   // gateway's URL under a voter instead.
   const isOwnUsable =
     own?.isLearner === false || (server.isNode && voters.some((one) => one.clientURLs.length > 0));
@@ -195,7 +196,8 @@ export function listMembers(
   if (server.urls.length > 0)
     holder.clientURLs.push(...server.urls.filter((url) => !listed.includes(url)));
   else if (asked !== null && !listed.includes(formatUrl(asked))) {
-    // On loopback, a URL with the same port is this gateway under a different host name.
+    // If the client connected over loopback, a listed URL with the same port refers to this same
+    // gateway, just under a different host name.
     const isSameServer = (url: string): boolean =>
       server.isNode && isLoopback(asked.host) && parseUrl(url)?.port === asked.port;
     const others = holder.clientURLs.filter((url) => holder !== own || !isSameServer(url));

@@ -69,8 +69,8 @@ type ListOptions = {
   readonly limit?: number | undefined;
   readonly includeValues?: boolean;
   /**
-   * Allow reading from a lagging node. As with an etcd member, the result is never older than a
-   * response that this gateway has already sent.
+   * Whether the read may be served by a lagging node. As with an etcd member, the result is still
+   * at least as recent as every response that this gateway has already sent.
    */
   readonly isStale?: boolean;
 };
@@ -86,9 +86,10 @@ type PageReader = <Paged extends ListOperation | CountOperation>(
 ) => Promise<Extract<Reply, { kind: Paged extends ListOperation ? "listed" : "counted" }>>;
 
 /**
- * Caches how many keys are left in a range after a recently read page. A client that pages through
- * a range gets this count in every Range response. Computing the count is slow if many keys have
- * changed since the requested revision, or if the node runs the first release.
+ * Caches the number of keys that remain in a range after each recently read page. Every Range
+ * response includes this count, so a client that pages through a range needs it repeatedly.
+ * Computing the count is slow if many keys have changed since the requested revision, and on nodes
+ * that run the first release.
  */
 class RemainingKeys {
   static readonly #limits = { countsMax: 256, keyBytesMax: 4096 } as const;
@@ -115,8 +116,8 @@ export type StoreCaller = {
 };
 
 /**
- * State shared by the `EtcdStore` instances of all callers. Sharing it is safe, because it reveals
- * no values to a caller, and only key names that the caller has already read.
+ * State shared by the `EtcdStore` instances of all callers. Sharing it leaks nothing between
+ * callers: it exposes no values, and a caller only sees the names of keys that it has already read.
  */
 class Shared {
   readonly reads = new RequestBatches();
@@ -285,9 +286,9 @@ export class EtcdStore {
   }
 
   /**
-   * Delays compactions until this write has finished (see `waitForWrites`). Use it for a write that
-   * is followed by a read at a past revision, because a compaction in between would make that read
-   * fail.
+   * Delays compactions until `write` has finished (see `waitForWrites`). Use this method when a
+   * write is followed by a read at a past revision. A compaction between the two would make the
+   * read fail.
    */
   delayCompaction<Response>(write: Promise<Response>): Promise<Response> {
     this.#shared.writesBeforeCompaction.add(write);
@@ -351,9 +352,9 @@ export class EtcdStore {
     return async (operation) => {
       const reply = await this.request(operation, isStale, pin);
       if (reply.kind === "revision-unavailable") {
-        // The revision is unavailable. If the client did not ask for a specific revision, the
-        // revision of the first page has been compacted, and the list must restart. A stale read
-        // restarts too, this time at the leader.
+        // If the client did not ask for a specific revision, the first page's revision must have
+        // been compacted in the meantime, so the list has to restart. A stale read always restarts,
+        // and the new attempt goes to the leader.
         throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);
       }
       if (reply.kind !== "listed" && reply.kind !== "counted") throw unexpected(reply);

@@ -33,8 +33,9 @@ type Authenticator = {
 };
 
 /**
- * Checks a user's password and issues a token, without writing to the store. A concurrent password
- * change is safe, because the token contains a digest of the old password and will be rejected.
+ * Checks a user's password and issues a token, without writing to the store. It is safe for the
+ * password to change concurrently. The token would then contain a digest of the old password, so
+ * the nodes would reject it.
  */
 export async function authenticate(
   { store, tokens, passwords }: Authenticator,

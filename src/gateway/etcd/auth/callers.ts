@@ -15,8 +15,8 @@ import type { EtcdErrorName } from "../errors.ts";
 import type { EtcdServices } from "../services.ts";
 
 /**
- * Maximum number of cached callers. There is enough space for every user to connect with both a
- * token and a certificate.
+ * Maximum number of cached callers. It allows two entries per user: one for a token and one for a
+ * client certificate.
  */
 const knownMax = 2 * accessLimits.principalsMax;
 
@@ -37,8 +37,8 @@ export class Callers {
   }
 
   /**
-   * Returns the services for the caller with these credentials. A token takes precedence over the
-   * client certificate's common name, which is "" if there is no certificate.
+   * Returns the services for the caller with these credentials. `commonName` comes from the client
+   * certificate, and is "" if there is no certificate. A token takes precedence over a certificate.
    */
   servicesOf(token: string | null, commonName: string): EtcdServices {
     if (token === null)

@@ -1,6 +1,6 @@
 /**
- * Checks that the key with which the gateway connects to the cluster allows it to serve etcd
- * clients. While authentication is enabled, only an operator key may act on behalf of etcd users.
+ * Checks that the gateway's own key has enough permissions to serve etcd clients. While
+ * authentication is enabled, the gateway needs an operator key to act on behalf of etcd users.
  */
 import { addMs } from "../../../base/ids.ts";
 import { explainDenial } from "../../../client/denial.ts";

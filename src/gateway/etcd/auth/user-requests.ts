@@ -99,8 +99,9 @@ export async function readStatus(
 }
 
 /**
- * Throws if authentication is enabled and the caller does not qualify. `needed` is "user" to accept
- * any valid user, or "root" to require the root role.
+ * Checks that the caller has the `needed` rights, and throws otherwise. "user" accepts any valid
+ * user, and "root" requires the root role. The check always passes while authentication is
+ * disabled.
  *
  * If there is no leader, the check uses any node's local state, so that operators can still inspect
  * the members.

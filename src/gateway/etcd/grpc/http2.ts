@@ -63,9 +63,9 @@ const limits = {
   headerBlockBytesMax: 256 << 10,
   streamsMax: 10_000,
   /**
-   * Delay before acknowledging a ping. To estimate bandwidth, grpc-go sends a ping after each
-   * response, with at most one ping outstanding. Acknowledging immediately would double the number
-   * of writes that such a client makes.
+   * Delay before acknowledging a ping. To estimate bandwidth, a grpc-go client sends a ping after
+   * each response, unless its previous ping is still unacknowledged. Acknowledging immediately
+   * would therefore double the client's socket writes.
    */
   pingDelayMs: 50,
   /**
@@ -133,8 +133,8 @@ export class Http2Connection {
   #isFlushScheduled = false;
   #hasDelayedPing = false;
   /**
-   * Progress of a graceful shutdown. It is "announced" after the first GOAWAY, and "draining" after
-   * the second, which names the last stream that will be served.
+   * The phase of a graceful shutdown. It is "announced" after the first GOAWAY frame, and
+   * "draining" after the second. The second frame names the last stream that will be served.
    */
   #phase: "open" | "announced" | "draining" = "open";
   /** Streams with a higher ID than this are ignored. */
@@ -264,9 +264,9 @@ export class Http2Connection {
   }
 
   /**
-   * Writes the last frames and closes the socket. The socket is read for a short while longer.
-   * Closing it with unread data would make the kernel reset the connection, and the client could
-   * lose the last responses.
+   * Writes the last frames and closes the socket after a short delay, during which incoming data is
+   * still read. Closing a socket with unread data would make the kernel reset the connection, and
+   * the client could lose the last responses.
    */
   #end(output: readonly Frame[]): void {
     const socket = this.#socket;
@@ -661,8 +661,8 @@ function decodedBytes(headers: Headers): number {
 
 /**
  * Validates a request's headers (RFC 9113, sections 8.2 and 8.3). `earlier` holds the headers of a
- * previous valid request. Most requests start with the same headers from the HPACK table, and that
- * shared prefix does not need to be checked again.
+ * previous valid request. Most requests start with the same entries from the HPACK table, so any
+ * leading headers that match `earlier` are not checked again.
  */
 function areRequestHeaders(headers: Headers, earlier: Headers): boolean {
   let from = 0;

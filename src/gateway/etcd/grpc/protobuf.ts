@@ -103,8 +103,8 @@ protobuf.Reader.recursionLimit = protobuf.util.recursionLimit = depthMax;
 /** The registry of all messages, in which `protobufjs` looks up field types by name. */
 const schema = new protobuf.Root();
 /**
- * One function per message that builds its `protobufjs` type. The types are only added to `schema`
- * on first use, because messages can be recursive.
+ * The functions that build the `protobufjs` types, one per message. Building is deferred because
+ * messages can be recursive, so the types are only added to `schema` on first use.
  */
 const declarations: (() => protobuf.Type)[] = [];
 

@@ -12,7 +12,7 @@ import { type Keys, toKeyRange } from "../store.ts";
 
 /**
  * Maximum number of comparisons in a transaction, and maximum number of operations in each branch.
- * For a nested transaction, the enclosing transactions count toward the limit too.
+ * A nested transaction shares this limit with the transactions that enclose it.
  */
 export const operationsMax = 128;
 

@@ -22,8 +22,9 @@ export function toCondition(compare: Compare): Condition {
   const relation = relations[result];
   const withNumber = (field: NumberCondition["field"], operand: number): NumberCondition => {
     if (isUint48(operand)) return { kind: "number", field, keys, relation, operand };
-    // The operand is outside the store's range, so every key gives the same result. Use an
-    // equivalent comparison that is in range: `x > -1` becomes `x < uint48Max`.
+    // The operand does not fit into the store's unsigned 48-bit numbers, so the comparison has the
+    // same result for every key. Replace it with an equivalent comparison whose operand fits. For
+    // example, `x > -1` becomes `x < uint48Max`.
     const outside = operand < 0 ? mirrored[relation] : relation;
     return { kind: "number", field, keys, relation: outside, operand: idLimits.uint48Max };
   };

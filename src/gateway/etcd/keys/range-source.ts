@@ -118,8 +118,8 @@ async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Pag
   yield first.value;
   for (let next = await pages.next(); !next.done; ) {
     const following = pages.next();
-    // Yield to the event loop so that the client can send the request for the following page. If
-    // the caller stops iterating early, that page is ignored.
+    // Yield to the event loop so that the prefetch request is actually sent. If the caller stops
+    // iterating early, the prefetched page is ignored.
     await Promise.race([following, nextTurn().then(() => nextTurn())]);
     yield next.value;
     next = await following;
@@ -127,9 +127,9 @@ async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Pag
 }
 
 /**
- * Returns a source that copies the range in the same way as a backup, without relying on the
- * store's history. It is used when compactions keep removing the revision before a listing can
- * finish.
+ * Returns a source that copies the range in the same way as a backup does, without relying on the
+ * store's history. This is the fallback for when listing repeatedly fails because the revision
+ * being listed is compacted.
  */
 export async function copiedSource(
   store: EtcdStore,

@@ -45,7 +45,7 @@ type Collected = {
   readonly buffer: RangeBuffer;
 };
 
-/** Tracks how many bytes of memory are left for the Range responses in one call. */
+/** The remaining memory budget, in bytes, for the Range responses of one call. */
 export class RangeAllowance {
   bytesLeft = 64 << 20;
 
@@ -336,9 +336,9 @@ const toKeyValues = (request: RangeRequest, items: readonly KeyVersion[]): reado
     : items.map(toKeyValue);
 
 /**
- * Strips the value for a `keys_only` response. As in etcd, the lease is stripped too, except when
- * sorting by value. etcd stores the lease with the value, and reads neither unless the sort
- * requires it.
+ * Strips the value for a `keys_only` response. The lease is stripped too, unless the results are
+ * sorted by value. This matches etcd, which stores the lease together with the value and only loads
+ * them when it has to sort by value.
  */
 const withoutValue = (kv: KeyValue, { sortTarget }: RangeRequest): KeyValue => ({
   ...kv,

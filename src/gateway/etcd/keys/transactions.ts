@@ -107,8 +107,8 @@ async function readPast(
   for (const { requestRange } of allOperations(request)) {
     if (requestRange === null || requestRange.revision <= 0) continue;
     const response = await range(store, requestRange, allowance).catch((error) => {
-      // Defer the error, because it only matters if the transaction takes the branch with this
-      // range.
+      // Return the error instead of throwing it. It only matters if the transaction executes the
+      // branch that contains this range.
       if (error instanceof EtcdError && error.code === "outOfRange") return error;
       throw error;
     });

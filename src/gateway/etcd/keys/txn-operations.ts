@@ -59,13 +59,14 @@ const toNested = (
 });
 
 /**
- * Returns whether the keys are read after the transaction instead of inside it. There are two
- * cases:
+ * Returns whether the keys must be read after the transaction instead of inside it. There are two
+ * such cases:
  *
- * - Long keys. A list operation inside the transaction would repeat the key, which could make the
- *   request too large.
- * - The previous values for `prev_kv` at feature level 1. A session could not cache replies with
- *   those values for many writes, so a retried write would have an unknown outcome.
+ * - The keys are long. A list operation inside the transaction would repeat them, which could make
+ *   the request too large.
+ * - A write asks for `prev_kv` at feature level 1. The previous values would make the replies
+ *   large, so a session could cache the replies of only a few writes. A retried write without a
+ *   cached reply would have an unknown outcome.
  */
 export const isReadLater = (keys: Keys | RangeRequest, { isUnbounded }: Translation): boolean =>
   isUnbounded ? isLong(keys) : !("limit" in keys);

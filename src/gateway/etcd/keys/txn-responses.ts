@@ -173,7 +173,8 @@ const toKeyVersion = ({ key, value, version, ...rest }: KeyValue): KeyVersion =>
 
 /**
  * Rethrows an error from a read that follows a transaction. The transaction has already been
- * applied, so the error is converted to one that does not imply that the transaction failed.
+ * applied, so the error is rewritten to keep the client from concluding that the transaction
+ * failed.
  */
 function asApplied(error: unknown): never {
   if (!(error instanceof EtcdError) || error.code !== "resourceExhausted")

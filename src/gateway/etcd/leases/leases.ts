@@ -48,8 +48,8 @@ type KeepAliveResponse = MessageOf<typeof leaseKeepAliveResponse>;
 
 /** Renews a lease. The response has a TTL of 0 if the lease does not exist. */
 export async function keepAlive(store: EtcdStore, ID: EtcdLeaseId): Promise<KeepAliveResponse> {
-  // As in etcd, report a revision from before the renewal. By any later revision, the lease might
-  // already have been revoked.
+  // As in etcd, report a revision from before the renewal. A later revision could be misleading,
+  // because the lease might already have been revoked at that revision.
   const { revision } = store;
   const ttlMs = await store.renewLease(toStoreLease(ID).lease);
   return { header: store.header(revision || undefined), ID, TTL: Math.ceil(ttlMs / 1000) };
@@ -102,8 +102,8 @@ export async function timeToLive(
   const { now, items } = id > 0 ? await listLeases(store, id - 1, 1) : noLeases;
   const [lease] = items;
   if (lease?.lease !== id) {
-    // The lease may exist but belong to another user, since `listLeases` omits those leases. As in
-    // etcd, asking for the keys of such a lease must fail with a permission error.
+    // `listLeases` omits the leases of other users, so the lease may still exist. As in etcd, a
+    // request for the keys of another user's lease must fail with a permission error.
     if (keys && id > 0 && store.caller !== null) await checkLeaseRight(store, id);
     return { header, ID, TTL: -1, grantedTTL: 0, keys: [] };
   }

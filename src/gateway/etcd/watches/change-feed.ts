@@ -149,8 +149,9 @@ export class ChangeFeed {
   /**
    * Polls the cluster to detect a lost leader, for as long as there are listeners.
    *
-   * Only failed reads count as evidence. A reader that receives nothing is inconclusive, because it
-   * may be queued behind other readers, or this process may have been paused.
+   * Only a failed read counts as a sign that the leader is lost. A `FeedReader` that receives no
+   * updates proves nothing, because it may be queued behind other readers, or this process may have
+   * been paused.
    */
   async #checkLeader(): Promise<void> {
     this.#isCheckingLeader = true;
@@ -241,9 +242,9 @@ export class FeedReader implements Disposable {
       // The store was replaced. Report this as a compaction, which makes etcd clients list the keys
       // again. After any other error, they would resume at their old revision.
       //
-      // Some clients instead resume at the revision that the error reports. Report the lowest
-      // possible revision, because resuming at a revision of the old store would skip changes in
-      // the new store.
+      // Some clients do not list the keys again, but resume at the revision given in the compaction
+      // error. Report the lowest possible revision, so that these clients do not skip any changes
+      // in the new store.
       if (update.kind === "replaced" && update.by.kind === "other-store") {
         this.close();
         return { kind: "compacted", first: nextRevision(noRevision) };

@@ -32,8 +32,8 @@ export type Permit = {
   /** Resolves when the permit has been confirmed or revoked, or when `isWanted` returns false. */
   confirm(isWanted: () => boolean): Promise<void>;
   /**
-   * Keeps rechecking the permit until the result is disposed. Calls `onDenied` if the caller loses
-   * permission.
+   * Rechecks the permit periodically until the returned handle is disposed. Calls `onDenied` if the
+   * caller loses permission.
    */
   hold(onDenied: (error: DeniedError) => void): Disposable;
 };
@@ -110,8 +110,9 @@ export class WatchGuard {
         return checked.checkedAt >= oldestValid();
       },
       confirm: async (isWanted) => {
-        // Compute the required check time once, outside the loop. If it moved forward with the
-        // clock, slow checks might never satisfy it, and the changes would be held back forever.
+        // Compute the oldest acceptable check time once, outside the loop. If this cutoff advanced
+        // with the clock, slow checks might never catch up with it, and the watch's changes would
+        // be held back forever.
         const needed = oldestValid();
         while (checked.checkedAt < needed && this.#held.has(checked) && isWanted())
           if (checked.checkedAt > never || !(await this.#checkNow())) await this.#nextCheck;

@@ -87,8 +87,8 @@ class Responses {
   /** An upper bound on the revisions of all events sent so far. */
   revision = noRevision;
   /**
-   * Pauses delivery. While it is set, events with a revision above `revision` are held back until
-   * its promise resolves.
+   * Set while delivery is paused, and null otherwise. Events newer than `revision` are held back
+   * until this promise resolves.
    */
   hold: PromiseWithResolvers<void> | null = null;
   isClosed = false;
@@ -270,12 +270,12 @@ export class WatchSession {
   }
 
   /**
-   * Sends a progress response for the whole stream. Every watch must have sent all changes up to
-   * the reported revision and no later changes, because clients resume all their watches from that
-   * revision after reconnecting.
+   * Sends a progress response for the whole stream. After reconnecting, clients resume all their
+   * watches from the reported revision. Every watch must therefore have sent all changes up to that
+   * revision, and no later changes.
    *
-   * As in etcd, nothing is sent if there are no watches, or if any watch starts at a later revision
-   * or is lagging.
+   * As in etcd, nothing is sent if there are no watches, or if any watch is lagging or starts after
+   * that revision.
    */
   async #sendCommonRevision(): Promise<void> {
     const { store, feed } = this.#source;
@@ -329,8 +329,8 @@ const rangeOf = (request: WatchCreateRequest): KeyRange =>
 type WatchOptions = {
   readonly id: WatchId;
   /**
-   * A revision that the store has reached. For a watch without a start revision, it is the exact
-   * current revision.
+   * The store's revision when the watch was created. It is exact for a watch without a start
+   * revision, and may be slightly out of date for other watches.
    */
   readonly createdAt: Revision;
   readonly permit: Permit | null;
@@ -388,8 +388,8 @@ class Watch {
 
   /** Sends changes until the watch ends. Rejects if the whole stream has to fail. */
   async run(): Promise<void> {
-    // Check for a known compaction here, because a lagging node would still serve the compacted
-    // revision.
+    // Check here whether the start revision is known to be compacted. Relying on the node is not
+    // enough, because a lagging node would still serve that revision.
     if (this.#first < this.#store.compacted) return this.#endAsCompacted(this.#store.compacted);
     const { permit } = this.#options;
     using _ = permit?.hold((error) => this.#endAsDenied(error));
