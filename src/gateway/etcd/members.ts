@@ -162,8 +162,8 @@ type ListingServer = {
  * Builds the member list. Each member is listed with the client URLs that it has announced. A
  * member without a gateway has no client URLs.
  *
- * `requestUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". With a
- * proxy or a forwarded port, this may be the only address that the client can reach. It is
+ * `requestUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". Behind
+ * a proxy or a forwarded port, the client may be unable to reach any other address. `requestUrl` is
  * therefore added to the list, unless the operator has configured the gateway's URLs explicitly.
  */
 export function listMembers(
