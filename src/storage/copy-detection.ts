@@ -49,9 +49,11 @@ import { describeJournal, openSegmentFile } from "./segment-files.ts";
 type LocationRecord = { readonly file: FileIdentity; readonly end: JournalEnd };
 
 /**
- * Describes the location files of one data format version. `word` is the word used in their file
- * names. `unsyncedBytesMax` is the maximum number of bytes before the recorded journal end that may
- * never have been synced.
+ * Describes the location files of one data format version. `word` is part of their file names, such
+ * as "location" in `node1.location-7`.
+ *
+ * A location file records where the journal ends. In format 1, that position can include bytes that
+ * were never synced. `unsyncedBytesMax` is the maximum number of such bytes.
  */
 export type LocationFormat = { readonly word: string; readonly unsyncedBytesMax: number };
 
@@ -184,8 +186,8 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
  * before `known`, because opening the journal would truncate the segment there. Other damage is
  * left to the caller.
  *
- * `scan` reads the segment. It may return null instead if it has other proof that the segment
- * reaches `known`.
+ * The `scan` callback reads the segment. If the callback can prove without a scan that the segment
+ * reaches `known`, it may return null, and the check passes.
  */
 export function compareEnd(
   describe: () => JournalLocation,

@@ -1,6 +1,5 @@
 /**
- * Creates a new cluster from a journal of a cluster that has been lost, without changing the old
- * files.
+ * Rebuilds a lost cluster from one of its surviving journals, without changing the old files.
  *
  * Recovery picks the journal whose last entry has the highest term, breaking ties by length. Every
  * other node would vote for the owner of that journal (Raft paper §5.4.1). So if a majority of the
@@ -43,8 +42,8 @@ export type JournalCandidate =
       /** The last entry before the first gap, or the last entry of the log if there is no gap. */
       readonly last: EntryId;
       /**
-       * The unusable entries, from the first one lost to damage through the end of the log. Null if
-       * no entry is missing.
+       * The range of unusable entries. It starts at the first damaged or missing entry and extends
+       * to the end of the log. Null if no entry is missing.
        */
       readonly damaged: IndexRange | null;
       /** True if an unknown number of durable entries are missing from the end. */
@@ -128,9 +127,9 @@ export function mostUpToDate(candidates: readonly JournalCandidate[]): ReadableC
 
 export type DataLoss = {
   /**
-   * True if a majority of the voters have a complete journal, in which case the most up-to-date
-   * journal contains all acknowledged writes. The voters are taken from that journal. A joint
-   * configuration requires a majority of both groups.
+   * True if a majority of the voters have a complete journal. The most up-to-date journal then
+   * contains all acknowledged writes. The list of voters comes from the most up-to-date journal. In
+   * a joint configuration, both the old and the new voters need a majority.
    */
   readonly hasMajority: boolean;
   /** The highest commit index in any of the journals. */
@@ -150,7 +149,8 @@ export function estimateLoss(
   const readable = candidates.filter((candidate) => candidate.kind === "readable");
   const committed = readable.map(({ commitIndex }) => commitIndex).reduce(maxIndex);
   // A node that restarted after losing its files has a new, empty journal, which must not count as
-  // complete. Its incarnation differs from the one that the others recorded.
+  // complete. Such a journal can be recognized because its incarnation (its random ID) differs from
+  // the incarnation that the other nodes recorded for this node.
   const isOriginal = ({ node, incarnation }: ReadableCandidate): boolean =>
     readable.every(({ peers }) => (peers.get(node) ?? incarnation) === incarnation);
   const complete = readable

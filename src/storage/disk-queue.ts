@@ -80,9 +80,9 @@ export class DiskQueue {
   }
 
   /**
-   * Removes the partial file that a failed effect may have left, so that the effect can be retried.
-   * It is safe to retry a segment rotation from the start, because a rotation changes nothing
-   * before it creates the new file.
+   * Removes any partial file left by a failed effect, so that the effect can be retried. Even a
+   * segment rotation can then be retried from the start, because it changes nothing before creating
+   * its new file.
    */
   #removeIncompleteFile(effect: DiskEffect): void {
     const { disk } = this.#options;

@@ -16,8 +16,9 @@ export interface Disk {
   readonly list: () => readonly string[];
   readonly size: (name: string) => number;
   /**
-   * Returns a file's identity. Renaming or writing to the file preserves its identity, but copying
-   * does not, which is how a restored backup is detected.
+   * Returns a file's identity (its inode number and creation time). Renaming or writing to the file
+   * preserves the identity, but a copy gets a new identity. Nodes use this to detect files that
+   * were restored from a backup.
    */
   readonly identity: (name: string) => FileIdentity;
   /**
@@ -142,8 +143,8 @@ export class DiskError extends Error {
  */
 export type DiskEffect =
   /**
-   * Appends to a file. The journal may reuse the `bytes` buffer, so write it before the next flush
-   * and do not keep a reference to it.
+   * Appends to a file. The journal may reuse the `bytes` buffer, so the bytes must be written
+   * before the journal's next flush. Do not keep a reference to the buffer.
    */
   | {
       readonly kind: "append";

@@ -56,8 +56,8 @@ const restoreBackupSuggestion: Suggestion = {
 };
 
 /**
- * Suggests replacing the node. This can apply even if the journal lists no other members, because a
- * copied or truncated log does not show nodes that joined later.
+ * Suggests replacing the node. The suggestion is made even if the journal lists no other members.
+ * Other nodes may have joined later, and a copied or truncated log would not show them.
  */
 const replaceSuggestion = ({ node, isAlone }: Omit<JournalLocation, "folder">): Suggestion => ({
   purpose: `${isAlone === true ? "if other nodes have joined since, " : ""}replace the node with a new one`,
@@ -140,8 +140,8 @@ function damagedLogSuggestions(
 }
 
 /**
- * Extends an error to say that other nodes cannot repair the journal, because there is no way to
- * tell which entries are missing.
+ * Adds a note to an error, explaining that the journal cannot be repaired from other nodes. This
+ * happens when there is no way to tell which entries are missing.
  */
 export const unrecoverableJournalError = (
   { details }: OperatorError,
@@ -254,8 +254,8 @@ export function identityMismatchError(
     message: `${path} does not belong to this node`,
     reason,
     suggestions: [
-      // The default cluster ID is derived from the initial members' addresses, so it changes when
-      // they do.
+      // The default cluster ID is derived from the initial members' addresses, so changing an
+      // address also changes the expected ID.
       ...(isSameNode
         ? [`if the members' addresses have changed, pass the cluster id: --cluster-id ${cluster}`]
         : []),
@@ -297,8 +297,8 @@ export const copiedJournalError = (
   });
 
 /**
- * Returns the suggestions for a journal with data missing from its end. They do not include a
- * repair from other nodes, because the lost data may have contained a vote.
+ * Returns the suggestions for a journal with data missing from its end. Repairing the journal from
+ * other nodes is not suggested, because the lost data may have contained a vote.
  */
 function lostEndSuggestions(location: JournalLocation): readonly Suggestion[] {
   const restoreFiles = `restore the files of node ${location.node} exactly as they were when it stopped`;

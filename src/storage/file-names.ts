@@ -63,19 +63,22 @@ export const repairedSegmentName = (node: NodeId, state: "incomplete" | "complet
   `node${node}.log.${state === "complete" ? "repaired" : "repairing"}`;
 
 /**
- * Returns the name under which a damaged file is kept after it has been replaced. `copy` starts
- * at 1.
+ * Returns the name under which a damaged file is kept after it has been replaced. `copy` numbers
+ * the damaged files with the same name, starting at 1.
  */
 export const damagedFileName = (name: string, copy: number): string => `${name}.damaged-${copy}`;
 
 /**
  * Returns the name of the backup file for the bytes truncated from the journal at `offset`. `copy`
- * starts at 1.
+ * numbers the backups for the same offset, starting at 1.
  */
 export const truncatedTailName = (node: NodeId, offset: number, copy: number): string =>
   `node${node}.log.truncated-${offset}${copy === 1 ? "" : `-${copy}`}`;
 
-/** The word used in the names of location files. Format 1 uses a different word. */
+/**
+ * The word that identifies a location file in its name, as in `node1.location-7`. Data format 1
+ * uses "home" instead.
+ */
 export const locationWord: string = "location";
 
 /**

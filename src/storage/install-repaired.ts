@@ -79,8 +79,8 @@ export function installRepairedJournal(disk: Disk, repaired: RepairedJournal): r
 export function finishInterruptedInstall(disk: Disk, node: NodeId): readonly string[] {
   const complete = repairedSegmentName(node, "complete");
   if (!disk.list().includes(complete)) return [];
-  // The previous process may have exited before its rename to `.repaired` was synced. That rename
-  // must be durable before any damaged file is renamed.
+  // The previous process may have renamed the repaired journal to `.repaired` and then exited
+  // without syncing the folder. That rename must be durable before any damaged file is renamed.
   disk.syncFolder();
   const names = disk.list();
   const old = [

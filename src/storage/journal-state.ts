@@ -1,7 +1,9 @@
 /**
  * The state that results from applying a journal's records, such as the term, vote and last entry.
- * Each new segment header repeats this state. The writer and the reader share this class, so the
- * reader rejects any record that the writer would not have written, even if its checksum is valid.
+ * Each new segment header repeats this state.
+ *
+ * The journal's writer and reader both use this class to check each record against the earlier
+ * records. The reader therefore rejects an inconsistent record even if its checksum is valid.
  */
 import { indexAfter, type LogIndex, maxIndex, type NodeId } from "../base/ids.ts";
 import type {
@@ -40,7 +42,8 @@ export type Inconsistency =
   /** A snapshot does not end after the previous snapshot. */
   | "snapshot-decreases"
   /**
-   * A snapshot record says that the log is kept, but the log ends before the snapshot's last entry.
+   * A snapshot record has `log: "kept"`, which requires the log to contain the snapshot's last
+   * entry, but the log ends before that entry.
    */
   | "snapshot-of-unknown-entry";
 
@@ -144,8 +147,8 @@ export class JournalState {
   }
 
   /**
-   * Sets the configuration as of a snapshot's last entry. It has to come from the snapshot, because
-   * the segment that originally recorded the configuration may have been removed.
+   * Sets the configuration as of a snapshot's last entry. The snapshot has to supply this
+   * configuration, because the segment that originally recorded it may have been removed.
    */
   setSnapshotConfiguration({
     last,

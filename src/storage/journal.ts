@@ -62,8 +62,9 @@ export const segmentBytesDefault = 64 * 2 ** 20;
  */
 export const extensionBytesDefault = 256 * 2 ** 10;
 /**
- * Maximum size of a batch that triggers zero padding of the active segment. For larger batches,
- * writing every byte twice (first as a zero) costs more than the faster syncs save.
+ * The active segment is padded with zeros only after batches of at most this size. Padding means
+ * that every byte is written twice, first as a zero. For larger batches, that cost outweighs the
+ * benefit of faster syncs.
  */
 const extendingBatchBytesMax = 16 * 2 ** 10;
 
@@ -83,15 +84,16 @@ export type ActiveSegmentState = {
   /** Checksum of the last record, which seeds the next record's checksum. */
   previousChecksum: number;
   /**
-   * Checksum of the segment header. It seeds the second checksum that every batch header carries.
+   * Checksum of the segment header. Every batch header contains an extra checksum that is seeded
+   * with this value (record.ts).
    */
   readonly headerChecksum: number;
 };
 
 /**
- * The durable end of a journal, as stored in the location file. This position never moves backward.
- * A journal that ends before it must have been restored from a backup or have lost writes
- * (copy-detection.ts).
+ * The position up to which a journal is durable, as stored in the location file. This position
+ * never moves backward. So if a journal ends before the stored position, it was either restored
+ * from a backup or has lost writes (copy-detection.ts).
  */
 export type JournalEnd = Pick<ActiveSegmentState, "segment"> & { readonly bytes: number };
 
@@ -232,9 +234,10 @@ export class Journal {
   }
 
   /**
-   * Records a node's incarnation, replacing any earlier record for that node. The replica records a
-   * peer's incarnation when it first hears from that peer. It records its own incarnation once all
-   * peers have confirmed it (replica/identity-handshake.ts).
+   * Records a node's incarnation (the random ID of its journal), replacing any earlier record for
+   * that node. The replica records a peer's incarnation when it first hears from that peer. The
+   * replica records its own incarnation once all peers have confirmed that value
+   * (replica/identity-handshake.ts).
    */
   recordPeer(node: NodeId, incarnation: number): void {
     this.#recorded.applyPeer(node, incarnation);
@@ -254,8 +257,9 @@ export class Journal {
     const record = { kind: "snapshot", id, ...options } as const;
     assertConsistent(this.#recorded.applySnapshot(record));
     this.#batch.addSnapshot(record);
-    // The discarded entries are still in the file and may conflict with the snapshot, so this
-    // batch's header must not mark any more of them as committed.
+    // The discarded entries are still in the file and may conflict with the snapshot. Lowering
+    // `#lowestIndex` stops this batch's header from advancing the commit index, which would mark
+    // those entries as committed.
     if (options.log === "discarded") this.#lowestIndex = 1;
     this.#recordedCount += 1;
   }
@@ -265,9 +269,9 @@ export class Journal {
    * remove the file. Returns null if there is no closed segment or the oldest one contains entries
    * after `base`.
    *
-   * The caller must remove segments one at a time, so that a crash cannot leave a gap. Before a
-   * segment is removed, both the snapshot that covers its entries and the journal's record of that
-   * snapshot must be durable.
+   * The caller must remove segments one at a time, so that a crash cannot leave a gap. A segment
+   * may be removed only after a snapshot covers its entries. The snapshot file and the snapshot
+   * record in the journal must both be durable by then.
    */
   takeObsoleteSegment(base: LogIndex): string | null {
     const [oldest] = this.#closedSegments;

@@ -18,8 +18,8 @@ import type { Journal, JournalEnd } from "./journal.ts";
 
 export const locationTiming = {
   /**
-   * The journal counts as idle once it has not grown for this long. By then, a trailer has also
-   * been appended to the journal.
+   * The journal counts as idle once it has not grown for this long. The delay matches the time
+   * after which a trailer (an empty batch) is appended to an idle journal.
    */
   idleMs: 200,
   /**
@@ -32,14 +32,15 @@ export const locationTiming = {
 } as const;
 
 /**
- * The operation ID of the recorder's syncs. The journal's IDs start at 1, so the recorder and the
- * journal can share a disk.
+ * The operation ID of the recorder's syncs. The journal numbers its own operations from 1, so the
+ * IDs do not collide when the recorder and the journal share a `Disk`.
  */
 export const locationOperationId = 0;
 
 type State =
   /**
-   * No update is pending. The location file contains `#attempted`, unless the last update failed.
+   * No update is pending. The location file holds the journal end stored in `#attempted`, unless
+   * the last update failed.
    */
   | { readonly kind: "current" }
   | { readonly kind: "waiting"; readonly cancelTimer: () => void }
@@ -62,8 +63,9 @@ export class LocationRecorder {
   readonly #options: LocationRecorderOptions;
   #state: State = { kind: "current" };
   /**
-   * The journal end used in the latest update. It can be compared by identity, because
-   * `Journal.end` returns a new object after each sync.
+   * The journal end that the latest update wrote or tried to write. Comparing it to `Journal.end`
+   * with `===` is enough to detect a change, because the journal creates a new object after each
+   * sync.
    */
   #attempted: JournalEnd;
   #attemptedAt: Millis = distantPast;
@@ -95,8 +97,8 @@ export class LocationRecorder {
       switch (state.kind) {
         case "current":
         case "waiting":
-          // No sync is expected in this state, except for a late completion from an update that
-          // `recordNow` has superseded.
+          // No sync should complete in this state. The only exception is when `recordNow` has
+          // superseded an update whose sync was still in progress.
           return assert(this.#isStopped, "a sync of the location file is in progress");
         case "syncing-file":
           if (outcome.kind === "failed") throw outcome.error;

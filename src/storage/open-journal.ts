@@ -1,10 +1,10 @@
 /**
- * Opens a node's journal. This creates the journal if it does not exist, completes a rotation that
- * a crash interrupted, and truncates a torn write. It fails if the journal is damaged or belongs to
- * another node or cluster.
+ * Opens a node's journal. This creates the journal if it does not exist, completes a segment
+ * rotation that was interrupted by a crash, and truncates a torn write. Opening fails if the
+ * journal is damaged or belongs to another node or cluster.
  *
- * Nothing is changed until all files have been verified. Except for zero padding, bytes are
- * truncated only after a backup of them is durable.
+ * Nothing is changed until all files have been verified. Before any bytes other than zero padding
+ * are truncated, they are durably saved to a backup file.
  */
 
 import { assert, must } from "../base/assert.ts";
@@ -102,8 +102,9 @@ export type RecoveredJournal<Content = unknown> = {
   readonly openCount: number;
   readonly hardState: HardState;
   /**
-   * The active snapshot, or null if there is none. If no entries were replayed, the snapshot ends
-   * at or after `base`, and null means that `entries` is the complete log.
+   * The active snapshot, or null if there is none. Unless `replayed` is set, the snapshot and
+   * `entries` together cover the whole log. That is, the snapshot ends at or after `base`, or there
+   * is no snapshot and `entries` starts at the beginning of the log.
    */
   readonly snapshot: RecoveredSnapshot<Content> | null;
   /**
@@ -205,8 +206,8 @@ function* openExisting<Content>(
   const { replay } = options;
   const snapshotIndex = snapshot?.metadata.last.index ?? noIndex;
   // The first scan cannot apply entries, because the active snapshot is not known until the scan
-  // reaches the end. If that scan dropped entries after the snapshot to save memory, scan again and
-  // apply them this time.
+  // reaches the end. To save memory, that scan may have dropped entries that the snapshot does not
+  // cover. In that case, scan again and apply each such entry before dropping it.
   if (
     replay !== undefined &&
     must(scan.log, "a valid journal has a log").base.index > snapshotIndex
@@ -297,8 +298,9 @@ function* scanKeeping(
 type LogStart = Pick<RecoveredJournal, "base" | "entries" | "configuration">;
 
 /**
- * Returns the usable part of the scanned log. If the configuration at the log's base is known, the
- * result starts there. Otherwise it starts at the end of the snapshot or later.
+ * Returns the usable part of the scanned log, which must start at an entry whose configuration is
+ * known. That entry is normally the log's base. If the base's configuration is unknown, the
+ * snapshot supplies the configuration, and entries covered by the snapshot are omitted.
  */
 function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): LogStart {
   const { log, baseConfiguration: configuration } = scan;
@@ -342,9 +344,9 @@ const missingSnapshot = { kind: "invalid", offset: 0, reason: "missing" } as con
 
 /**
  * Throws if the only member of a cluster has a snapshot beyond the end of its log. Such a node
- * never receives snapshots, and commits an entry only after syncing it to its own disk. The
- * snapshot therefore proves that the disk has lost writes, and holds the only remaining copy of
- * those writes.
+ * never receives snapshots from other nodes, and commits an entry only after syncing it to its own
+ * disk. Its snapshot can therefore be ahead of its log only if the disk has lost writes. The
+ * snapshot then holds the only remaining copy of those writes.
  */
 function checkNoSnapshotAfterEnd(disk: Disk, node: NodeId, state: JournalState): void {
   if (memberIds(state.configuration).join() !== `${node}`) return;
@@ -474,9 +476,11 @@ const hasSameBytes = (disk: Disk, name: string, bytes: Uint8Array): boolean =>
   disk.size(name) === bytes.length && bytesEqual(readConfirmed(disk, name), bytes);
 
 /**
- * Prepares the active segment for writing. First truncates whatever follows the last valid record
- * (a torn write or zero padding). Then syncs the records, because the previous process may have
- * crashed before its last sync. Finally appends a batch header that marks them as durable.
+ * Prepares the active segment for writing, in three steps:
+ *
+ * 1. Truncates whatever follows the last valid record (a torn write or zero padding).
+ * 2. Syncs the records, because the previous process may have crashed before its last sync.
+ * 3. Appends a batch header that marks the records as durable.
  */
 function confirmDurable(
   disk: Disk,

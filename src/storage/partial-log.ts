@@ -115,9 +115,9 @@ export class PartialLog {
   }
 
   /**
-   * The index ranges and terms of the known entries after the first gap. A peer compares them with
-   * its own log before it fills the gap. One entry would not be enough, because the peer's log may
-   * have gaps too.
+   * The index ranges and terms of the known entries after the first gap. Before a peer sends the
+   * missing entries, it compares these ranges with its own log to check that the two logs match.
+   * Comparing a single entry would not be enough, because the peer might be missing that entry too.
    */
   get knownEntries(): readonly TermRange[] {
     if (this.gap === null) return [];
@@ -186,16 +186,18 @@ export class PartialLog {
   }
 
   /**
-   * Resumes the log after a damaged range. `last` is the log's last entry at the end of that range.
-   * Records inside the range may have overwritten earlier entries, so the earlier entries are kept
-   * only if one of these conditions holds:
+   * Resumes the log after a damaged range of the journal. `last` is the log's last entry at the end
+   * of that range.
    *
-   * - The count in the next batch header shows that no entry was overwritten.
+   * Unreadable records inside the range may have overwritten earlier entries. The earlier entries
+   * are therefore kept only if one of these conditions holds:
+   *
+   * - The next batch header's `overwrittenCount` shows that no entry was overwritten.
    * - The entries were already committed.
    * - The log contains `last` (Log Matching).
-   * - The term of the last entry before the range is still the current term after the range. In
-   *   that case only that term's leader appended entries in the range, and a leader never
-   *   overwrites its own entries (Leader Append-Only).
+   * - The current term after the range equals the term of the last entry before the range. All
+   *   entries in the range then came from that term's leader, and a leader never overwrites its own
+   *   entries (Leader Append-Only).
    */
   resumeAfterDamage(last: EntryId, bounds: DamageBounds): void {
     const containsLast = this.termAt(last.index) === last.term;
@@ -260,9 +262,12 @@ export class PartialLog {
   }
 
   /**
-   * Resolves a conflict with a peer that has committed `committedEntry`, where this log has a
-   * different entry at the same index. Our entry and all later ones can never be committed. Keeps
-   * the committed prefix of this log, and marks the rest up to `committedEntry` as missing.
+   * Resolves a conflict with a peer. The peer has committed `committedEntry`, but this log has a
+   * different entry at the same index. The local entry and all later entries can therefore never be
+   * committed.
+   *
+   * The method keeps only this log's committed entries. The log then ends at `committedEntry`, and
+   * the entries after the kept prefix are marked as missing.
    */
   truncateConflict(committedEntry: EntryId): void {
     assert(committedEntry.index > this.commitIndex, "committed entries are equal in all logs");
@@ -276,8 +281,8 @@ export class PartialLog {
   }
 
   /**
-   * Discards all entries after the log's base. Call this when those entries do not continue the
-   * committed log, so that they can never be committed.
+   * Discards all entries after the log's base. Call this when a peer reports that those entries
+   * have diverged from the committed log, which means that they can never be committed.
    */
   truncateToBase(): void {
     const { index, term } = this.base;
@@ -285,13 +290,13 @@ export class PartialLog {
   }
 
   /**
-   * Restarts the log after `end`, the last entry of a snapshot. Later entries are kept only if they
-   * are consistent with `end`. The log must not have a conflicting entry at that index, and the
-   * later entries must not have a lower term.
+   * Moves the log's base to `end`, the last entry of a snapshot. The entries after `end` are
+   * normally kept. They are discarded if the log has a different term at the index of `end`, or if
+   * the next known entry has a lower term than `end`.
    *
-   * If the entry at `end` is missing, we cannot tell whether the next entry really follows it. The
-   * next entry is then marked as missing too. Fetching it from a peer will verify that the two logs
-   * match.
+   * If this log is missing the entry at the index of `end`, we cannot tell whether the next entry
+   * really follows `end`. The next entry is then marked as missing too. Fetching it from a peer
+   * will verify that this log matches the peer's log.
    */
   rebaseOnSnapshot(end: EntryId): void {
     if (end.index >= this.last.index) return this.resetTo(end);

@@ -207,9 +207,11 @@ const isKnownKind = (kind: number): boolean =>
 export const extensionAlignment = 4096;
 
 /**
- * Returns the offset where a file's zero padding begins, but no less than `from`. A padded file's
- * size is always a multiple of `extensionAlignment`. For any other size, trailing zeros are lost
- * data rather than padding, so the function returns the file's size.
+ * Returns the offset at which a file's zero padding begins. The result is at least `from`.
+ *
+ * A padded file's size is always a multiple of `extensionAlignment`. If the file has any other
+ * size, its trailing zeros indicate lost data rather than padding, and the function returns the
+ * file's size.
  */
 export function findStartOfZeros(source: ByteSource, from: number): number {
   if (source.size % extensionAlignment !== 0) return source.size;
@@ -232,8 +234,8 @@ export function findStartOfZeros(source: ByteSource, from: number): number {
  * Searches the rest of the file for a batch header which proves that the byte at `bad.offset` was
  * once durable. Returns the first such header, or null.
  *
- * Stale bytes left over from an earlier truncation at this offset cannot cause a false positive.
- * They would not have been truncated if they had contained such a header.
+ * The file may contain stale bytes from an earlier truncation at this offset, but they cannot cause
+ * a false positive. A file is truncated only after this same search has found no such header.
  */
 export function findDurabilityHeader(
   source: ByteSource,

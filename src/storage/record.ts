@@ -137,7 +137,8 @@ export type BatchHeader = {
 };
 
 /**
- * Records that a snapshot became the active one. `log` says whether the entries after it were kept.
+ * A record stating that the node will restart from this snapshot. `log` indicates whether the
+ * existing log entries were kept or discarded.
  */
 export type SnapshotRecord = {
   readonly kind: "snapshot";
@@ -494,8 +495,8 @@ export function encodeSegmentHeader(header: Omit<SegmentHeader, "kind" | "versio
 }
 
 /**
- * Reads the previous segment's checksum from a record that may be a segment header. Returns null if
- * the record is too short to be one.
+ * Reads the segment header field that holds the previous segment's last checksum. The record has
+ * not been verified yet. Returns null if it is too short to be a segment header.
  */
 export const readPreviousChecksum = (
   bytes: Uint8Array,

@@ -206,8 +206,8 @@ export function planRepairedJournal(
   const { base, last, commitIndex } = log;
   const { term } = state.hardState;
   assert(base.term !== null, "the entry before the log is known");
-  // A fetched entry can have a higher term than this node has seen. The node adopts that term, in
-  // which it cannot have voted.
+  // A fetched entry can have a higher term than this node has seen. The node then adopts that term
+  // with no vote, because it cannot have voted in a term that it has never seen.
   const hardState = last.term > term ? { term: last.term, votedFor: null } : state.hardState;
   return {
     identity,

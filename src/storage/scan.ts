@@ -75,9 +75,10 @@ export type ScanResult = {
   /**
    * The configuration at the base of the log, or null if it is unknown.
    *
-   * The configuration normally comes from the header of the oldest remaining segment. If an entry
-   * overwrites entries from before that segment, the log's base moves back to a point that the
-   * header does not describe. A snapshot then covers the log up to that point.
+   * The configuration normally comes from the header of the oldest remaining segment. However, a
+   * later entry can overwrite entries from before that segment. The log's base then moves to an
+   * earlier index, where the header's configuration may not apply. In that case, a snapshot covers
+   * the log up to the new base.
    */
   readonly baseConfiguration: Configuration | null;
   readonly segment: number;
@@ -102,8 +103,9 @@ export type ScanResult = {
 
 export type ScanOptions = {
   /**
-   * The segment with which the files must begin. "first-segment" requires segment 1, unless a
-   * snapshot covers the missing segments. "any-segment" accepts any starting point.
+   * Specifies where the journal may begin. With "first-segment", the first file must be segment 1,
+   * unless a snapshot covers the missing segments. With "any-segment", the first file can be any
+   * segment.
    */
   readonly from: "first-segment" | "any-segment";
   readonly keep: "entries" | "nothing";
@@ -180,8 +182,9 @@ type KnownState = Pick<HeaderFields, "hardState" | "commitIndex"> &
 const unknownCount = -1;
 
 /**
- * Approximate limit on the size of the entries dropped from memory at one time. `onDrop` may apply
- * each dropped entry, so this limit bounds the pause between yielded records.
+ * Approximate limit on the total size of the entries that are dropped from memory in one step of
+ * the scan. The `onDrop` callback may apply each dropped entry to the state machine, which takes
+ * time. The limit keeps the scan from blocking for too long between two records.
  */
 const droppedBytesMax = 256 << 10;
 
@@ -351,8 +354,9 @@ class JournalScanner {
     const problem = { kind: "segment-order", reason } as const;
     if (this.#options.policy !== "salvage" || reason === "other-identity") return problem;
     if (reason === "header-mismatch") {
-      // The segment header does not match the earlier records. Unless earlier damage explains the
-      // mismatch, it indicates a bug, and the journal cannot be salvaged.
+      // The segment header does not match the earlier records. If damage was found earlier, that
+      // can explain the mismatch. Otherwise the mismatch indicates a bug, and the journal cannot be
+      // salvaged.
       if (this.#damages.length === 0) return problem;
     } else if (this.#previousChecksum !== null) {
       this.#damages.push({ file: file.name, offset: 0, bytes: 0 });
@@ -382,8 +386,8 @@ class JournalScanner {
 
   /**
    * Skips the rest of a damaged closed segment. This is safe because the next segment's header
-   * records the state at the end of the damaged segment. The active segment has no successor and
-   * cannot be skipped, so in that case the method returns `problem`.
+   * records the state at the end of the damaged segment. The active segment cannot be skipped,
+   * because no segment follows it. For the active segment, the method returns `problem`.
    */
   #skipRest(file: SegmentFile, problem: SegmentProblem): SegmentProblem | null {
     if (file.role === "active") return problem;
@@ -454,10 +458,11 @@ function isHeaderConsistent(header: SegmentHeader, state: JournalState): boolean
 /**
  * Returns the batch header at which to resume reading after damage, or null if there is none.
  *
- * The damage may end inside the frame of a trailer (a batch header with no records). The trailer is
- * then still found, but the batch header right after it fails its chained checksum. In that case,
- * reading resumes at the second header, and the same check is repeated there. Without this step,
- * the last batch would be mistaken for a torn write, even though it may contain a vote.
+ * This is normally the first batch header after the damage. However, that header may be a trailer
+ * (a batch header with no records) whose frame is damaged. The frame's checksum seeds the next
+ * record's checksum, so the next batch header would then look invalid too. In that case, the
+ * function moves on to the next header and repeats the check. Otherwise, the last batch could be
+ * mistaken for a torn write and dropped, even though it may contain a vote.
  */
 function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeader | null {
   let header = findNextBatchHeader(file.source, bad);
@@ -471,9 +476,10 @@ function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeade
 }
 
 /**
- * Returns a reader positioned after a batch header, seeded with the checksum in that header's
- * frame. If the header is itself the damaged record, its checksum is recomputed from the previous
- * record, so that the intact record after it is not lost.
+ * Returns a reader positioned just after a batch header. The reader's checksum chain normally
+ * continues from the checksum in the header's frame. If the header is itself the damaged record,
+ * that checksum is recomputed from the previous record. This keeps an intact record after the
+ * header from being lost.
  */
 function readerAfter(
   { source }: SegmentFile,

@@ -91,9 +91,10 @@ export class SegmentReader {
     if (role === "active" && offset > 0 && findStartOfZeros(source, offset) === offset)
       return endOfLog;
     const proof = findDurabilityProof({ role, source }, position);
-    // Read the invalid record again after searching for proof that it was durable. The first read
-    // may have returned bad data. Also, a running node may have written both the record and the
-    // batch header that serves as proof since the first read.
+    // Read the invalid record a second time, because the first read may have returned bad data. The
+    // second read must come after the search for proof. Since the first read, a running node may
+    // have finished writing the record and appended a batch header that marks it as durable. The
+    // record would then be wrongly reported as damaged.
     this.#records = new RecordReader(source, position);
     const again = this.#records.next();
     if (again.kind === "record") return again;
@@ -129,9 +130,9 @@ const copyBlockBytes = 512;
  */
 const holeBytesMin = 64;
 /**
- * The number of bytes after the first invalid record to search for a hole (a run of zeros left by
- * copying the file). Only small batches trigger zero padding, so a hole starts close to that
- * record.
+ * The number of bytes to search for a hole, starting at the first invalid record. A hole is zero
+ * padding that ended up in a copy of a running node's journal. Only small batches trigger zero
+ * padding, so a hole always starts close to the invalid record.
  */
 const holeSearchBytes = 1 << 20;
 
@@ -139,10 +140,10 @@ const holeSearchBytes = 1 << 20;
  * Returns true if the range contains a hole, which is a run of zeros caused by copying a running
  * node's journal.
  *
- * The copying program first reads the zero padding after the last record. By the time of its next
- * read, the node has written past that point. The hole therefore ends on one of the program's block
- * boundaries. It starts at a record boundary, or inside a record if the node was in the middle of a
- * write.
+ * A hole arises when the copying program reads the zero padding after the last record, and the node
+ * then writes past that point before the program's next read. The hole therefore ends on one of the
+ * program's block boundaries. The hole starts at a record boundary, or inside a record if the node
+ * was in the middle of a write.
  */
 function hasHole(
   source: ByteSource,

@@ -75,8 +75,9 @@ const endPayloadBytes = 6;
 
 /**
  * Encodes the blocks of one snapshot file, in order. The returned bytes are views into a single
- * buffer that is reused after `drain()`. Writing a snapshot therefore creates little garbage, which
- * keeps garbage collection pauses no longer than the time it takes to write one slice.
+ * buffer that is reused after `drain()`, so writing a snapshot creates little garbage. A server
+ * writes a snapshot in short slices, and reusing the buffer keeps garbage collection pauses as
+ * short as those slices.
  */
 export class SnapshotEncoder {
   readonly #last: SnapshotHeader["last"];
@@ -297,7 +298,8 @@ function readHeader(payload: Uint8Array): SnapshotHeader | "unknown-version" | n
   if (payload.length < configurationAt) return null;
   const level = hasLevel ? readU16(payload, levelAt) : firstLevel;
   if (hasLevel && level <= firstLevel) return null;
-  // A later feature level may lay out its sections differently, so this release cannot read them.
+  // This release cannot read a snapshot from a feature level that it does not know, because the
+  // layout of the sections may have changed.
   if (level > latestLevel) return "unknown-version";
   const configuration = readConfiguration(payload, configurationAt, payload.length);
   const last = { index: logIndex(readU48(payload, 16)), term: term(readU48(payload, 22)) };
