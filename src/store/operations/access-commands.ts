@@ -54,9 +54,9 @@ const grant: Schema<Grant> = struct({
 const grants = array(grant, Number.POSITIVE_INFINITY);
 
 /**
- * Returns true if a grant's start key is only the beginning of one of the `namePrefixes`, such as
- * "q" for "queue/". Such grants are rejected, because a grant on the prefix "q" would also cover
- * every queue.
+ * Returns true if a grant's start key is an incomplete form of one of the `namePrefixes`, as "q" is
+ * of "queue/". Such grants are rejected, because a grant on the prefix "q" would also give access
+ * to every queue.
  */
 const isStartOfNamePrefix = ({ from }: Grant): boolean =>
   from !== "" && namePrefixes.some((prefix) => prefix !== from && prefix.startsWith(from));
@@ -170,8 +170,9 @@ export const accessAnswerSchema = union({
 export type AccessAnswer = ValueOf<typeof accessAnswerSchema>;
 
 /**
- * The encoding of a child key (`KeyInfo.child`). The nonce distinguishes children with identical
- * rights, which must not share sessions or leases.
+ * The encoding of a child key (`KeyInfo.child`), which is a credential derived from a named key.
+ * The nonce gives each child key its own identity, so that two child keys with identical rights do
+ * not share sessions or leases.
  */
 export const childSchema = struct({ nonce: uint, expiresAt: uint, grants });
 

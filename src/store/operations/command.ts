@@ -45,14 +45,15 @@ export type LeaseTag = { readonly leaseTag?: number | undefined };
 
 /**
  * Option that lifts the limits on how many keys a request may scan and change. All of the changes
- * still share one revision, and that revision may be too large for watchers from the first releases
- * to read. In nested transactions, only the outermost transaction's flag applies.
+ * still share one revision. Watch clients from the first releases may be unable to receive such a
+ * large revision. In nested transactions, only the outermost transaction's flag applies.
  */
 type Unbounded = { readonly isUnbounded?: true | undefined };
 
 /**
- * An expiry that belongs to the written key itself. The write creates a new, renewable lease for
- * the key. At feature level 3 and above, that lease is stored as a TTL (leases/key-ttls.ts).
+ * An expiry that is set directly on a key, rather than through an existing lease. The write creates
+ * a new, renewable lease for the key. At feature level 3 and above, that lease is stored as a
+ * per-key TTL (leases/key-ttls.ts).
  */
 export type OwnExpiry =
   /** The key expires after `ttlMs` milliseconds. */
@@ -151,7 +152,9 @@ export type Operation =
       /** Lists the keys in descending order. Not allowed in a transaction. */
       readonly isReversed?: boolean;
     }
-  /** Counts the keys in a range. The result is paginated like a list. */
+  /**
+   * Counts the keys in a range. The result is paginated in the same way as for a "list" operation.
+   */
   | ({ readonly kind: "count"; readonly after: string; readonly revision: Revision } & KeyRange)
   /**
    * Lists the versions of a key that are older than the revision `before`, newest first. If
@@ -180,9 +183,10 @@ export type Operation =
    * of nested transactions, are evaluated before the first operation runs. A batch is a transaction
    * whose condition is an empty "and".
    *
-   * In an `isUnbounded` transaction, the result of a list may be too large for the reply. The list
-   * is then returned empty, with `continueAfter` set to "". The same happens if it is too large for
-   * the copy of the reply that is cached for retries.
+   * In an `isUnbounded` transaction, a "list" operation may find more data than fits in the reply.
+   * The operation then returns no items, and sets `continueAfter` to "". The store also caches each
+   * reply for retries, and an oversized "list" result in the cached reply is emptied in the same
+   * way.
    */
   | ({
       readonly kind: "txn";
@@ -210,8 +214,8 @@ export type Operation =
   /** Discards the versions that are visible only at revisions before `revision`. */
   | { readonly kind: "compact"; readonly revision: Revision }
   /**
-   * Raises the store's revision to at least `revision`, and makes future lease IDs greater than it.
-   * No keys change. `chooseJump` (jump.ts) builds this operation for a restore.
+   * Raises the store's revision to at least `revision`, and makes future lease IDs greater than
+   * `revision`. No keys change. `chooseJump` (jump.ts) builds this operation for a restore.
    *
    * If the store has no keys or `compactsAlways` is set, all earlier revisions are compacted.
    * Otherwise the history and watches are preserved, and a read at a skipped revision sees the keys
@@ -289,8 +293,9 @@ export const canChangeStore = (operation: Operation): boolean =>
     : !isReadOperation(operation) && operation.kind !== "abort";
 
 /**
- * Returns true for renewals, revocations, deletes and access changes, and for transactions whose
- * only writes are of these kinds. Small upkeep operations are exempt from write throttling.
+ * Returns true for *upkeep* operations, which are lease renewals, revocations, deletes and access
+ * changes. A transaction counts as upkeep if all of its writes do. Small upkeep operations are
+ * exempt from write throttling.
  */
 export function isUpkeep(operation: Operation): boolean {
   if (operation.kind === "sweep") return operation.action !== "retry";
@@ -407,8 +412,8 @@ export type TxnOperation = Extract<
 >;
 
 /**
- * Returns the expiry for which the operation may create a new lease, or null if it has no such
- * expiry.
+ * Returns the TTL or expiry time that the operation sets on its key. Returns null if the operation
+ * sets no expiry or attaches the key to an existing lease.
  */
 export function ownExpiryOf(operation: Operation): OwnExpiry | null {
   if (operation.kind === "incr") {
@@ -529,7 +534,7 @@ export type StoredValue = KeyMetadata & { readonly value: Uint8Array };
 
 /**
  * One version of a key. `value` is null if the key was deleted at this revision, in which case
- * `created` and `version` are 0. It is also null in a list that does not include values.
+ * `created` and `version` are 0. `value` is also null if a "list" operation did not request values.
  */
 export type KeyVersion = KeyMetadata & { readonly key: string; readonly value: Uint8Array | null };
 
@@ -557,9 +562,9 @@ export type Reply =
   | { readonly kind: "absent" }
   | ({ readonly kind: "found" } & StoredValue)
   /**
-   * One page of a list, read at `revision`. To get the next page, repeat the list at that revision
-   * with `after` set to `continueAfter`. `continueAfter` is null on the last page. A page can be
-   * empty without being the last.
+   * One page of the result of a "list" operation, read at `revision`. To get the next page, send
+   * the operation again with this `revision` and with `after` set to `continueAfter`.
+   * `continueAfter` is null on the last page. An empty page is not necessarily the last page.
    */
   | {
       readonly kind: "listed";
@@ -660,9 +665,9 @@ export type Reply =
    */
   | { readonly kind: "lease-limit"; readonly of: "leases" | "keys" }
   /**
-   * The write would exceed a quota, so nothing was changed. This is either the store's quota, which
-   * depends on the nodes' memory or disk space, or the smaller quota for a named key or for rate
-   * limits.
+   * The write would exceed a quota, so nothing was changed. `resource` identifies the quota. The
+   * store's overall quota depends on the nodes' memory or disk space. Named keys and rate limits
+   * have their own, smaller quotas.
    */
   | {
       readonly kind: "store-full";

@@ -5,8 +5,8 @@ import { byteString, oneOf, text, uint, union, type ValueOf } from "../../protoc
 import type { KeyInterval, Rights } from "./rights.ts";
 
 /**
- * Maximum length of the range bounds reported in a denial. Any prefix that a watch subscription can
- * have fits within this limit.
+ * Maximum length of each key range bound that is reported in a denial. Longer bounds are truncated.
+ * The limit is high enough that the prefix of a watch subscription is never truncated.
  */
 export const deniedBytesMax = 1100;
 
@@ -20,8 +20,8 @@ export const denialSchema = union({
   expired: [1, { name: text }],
   keys: [2, missingRight],
   /**
-   * A child key claims a right that its parent lacks, and the fields describe that right. Such a
-   * child key is denied all access.
+   * A child key claims an access right that its parent key does not have. The denial's fields
+   * describe the missing right. Such a child key is denied all access.
    */
   child: [6, missingRight],
   lease: [3, { name: text, lease: uint }],

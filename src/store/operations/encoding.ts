@@ -284,8 +284,9 @@ export const operationSchema: Schema<Operation> = union({
   (decoded) => {
     if (decoded.kind === "schedule-3" || decoded.kind === "take-3") {
       const step = withoutNulls(decoded, decoded.kind === "take-3" ? "take" : "schedule");
-      // The level 3 encoding is accepted only if the step uses a level 3 field. Otherwise, a level
-      // 2 command could be encoded in a form that level 2 releases cannot decode.
+      // The level 3 encoding is accepted only if the step uses a level 3 field. Without this check,
+      // a command that requires only feature level 2 could enter the log in a form that level 2
+      // releases cannot decode.
       return hasThirdLevelField(step) && validateOperation(step) === null ? step : undefined;
     }
     const operation: Operation =

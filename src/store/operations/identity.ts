@@ -56,11 +56,12 @@ export type Successor = Pick<StoreIdentity, "id" | "parent"> & { readonly revisi
 export type IdentityOperation =
   | { readonly kind: "identity" }
   /**
-   * Starts a restore by setting the restore mark. Does nothing if the store already has this mark.
+   * Starts a restore by setting the restore mark, which shows that a restore is in progress. Does
+   * nothing if the store's mark already equals `mark`.
    *
-   * If `successor` is given, the store must have no keys. The store then adopts the successor's
-   * identity, and drops its history, its leases and every session except the sender's. Without
-   * `successor`, the store must either have no mark or have the mark `replaces`.
+   * If `successor` is given, the store must have no keys. The store then adopts the identity in
+   * `successor`, and drops its history, its leases and every session except the sender's. Without
+   * `successor`, the store must have no mark, or its current mark must equal `replaces`.
    */
   | {
       readonly kind: "restore-begin";
@@ -69,10 +70,11 @@ export type IdentityOperation =
       readonly replaces?: string | undefined;
     }
   /**
-   * Finishes a restore by removing the restore mark. Fails if the store has a different mark.
+   * Finishes a restore by removing the restore mark, which shows that a restore is in progress.
+   * Fails if the store has a mark other than `mark`.
    *
-   * `parent` (feature level 4) is the ID of the store that was backed up. If the mark matches, the
-   * store records this ID as its parent and keeps its own ID.
+   * `parent` (feature level 4) is the ID of the store from which the backup was taken. If the mark
+   * matches, the restored store records that ID as its parent. Its own ID does not change.
    */
   | { readonly kind: "restore-end"; readonly mark: string; readonly parent?: StoreId | undefined };
 
@@ -86,9 +88,11 @@ export type IdentityReply =
     };
 
 /**
- * Assigns the store an ID if it has none, and makes future lease IDs greater than `leasesAbove`. If
- * `isRecovery` is set, the store always gets the new ID, its old ID becomes its parent, and all
- * sessions are dropped. Only the leader proposes this command.
+ * Assigns the store an ID if it has none, and makes future lease IDs greater than `leasesAbove`.
+ * Only the leader proposes this command.
+ *
+ * If `isRecovery` is set, the new ID replaces any existing ID. The old ID is then recorded as the
+ * store's `parent`, and all sessions are dropped.
  */
 export type StoreIdCommand = {
   readonly kind: "store-id";
@@ -98,16 +102,17 @@ export type StoreIdCommand = {
 };
 
 /**
- * The range of store IDs. A session ID is the store ID plus a log index. The upper bound keeps
- * session IDs within 48 bits. The lower bound keeps them from colliding with the session IDs issued
- * by a store that has no ID.
+ * The range of valid store IDs. A session ID is the sum of the store ID and a log index, so `max`
+ * keeps session IDs within 48 bits. A store without an ID issues low session IDs, and `min`
+ * prevents collisions with those IDs.
  */
 export const storeIdRange = { min: 2 ** 44, max: 2 ** 47 - 1 } as const;
 
 /**
- * The `Request.onBehalfOf` value of a client that knows a restore is in progress. Such a client has
- * the rights of its role key, and can access keys while the restore mark is set. The value cannot
- * collide with the name of a named key or an etcd caller, because those never start with "!".
+ * The `Request.onBehalfOf` value that a client sends to access keys while a restore is in progress
+ * (that is, while the restore mark is set). The client has the usual rights of its role key. The
+ * value cannot collide with the name of a named key or an etcd caller, because those names never
+ * start with "!".
  */
 export const restoringCaller = "!restore";
 

@@ -1,8 +1,9 @@
 /**
  * Reads and edits a job's value, which is a JSON object written by the library
  * (library/recipes/queue/jobs.ts). The store looks only at top-level fields and never parses the
- * user's data. Parsing it would be slow, because it can be a megabyte in size. It could also give
- * different results on different nodes, because runtimes differ in how much nesting they accept.
+ * user's data. That data can be a megabyte in size, so parsing would be slow. Parsing could also
+ * give different results on different nodes, because runtimes differ in how much nesting they
+ * accept.
  */
 import {
   concat,
@@ -201,8 +202,9 @@ export function groupOf({ group, schedule = "", overlap }: JobPlacement): string
  * Returns the rank (the encoded priority) to put in a job's key. Returns undefined for a plain job,
  * which is stored under `waiting/` without a rank.
  *
- * Workers built for feature level 2 ignore newer options such as `attempts`, but they never claim
- * ranked jobs. A job with such an option therefore always gets a rank, even if it has no priority.
+ * A job that uses a newer option such as `attempts` always gets a rank, even if it has no priority.
+ * Workers built for feature level 2 would ignore the option. They never claim ranked jobs, so the
+ * rank keeps the job away from them.
  */
 export function rankOf(record: JobPlacement): number | undefined {
   const { priority, attempts, keepFailedMs, group, overlap } = record;

@@ -1,11 +1,11 @@
 /**
- * Chooses revision jumps. After a restore or recovery, revisions and lease IDs must jump past
- * anything that the old cluster could have issued.
+ * Chooses the revision that a store jumps to after a restore or recovery. New revisions and lease
+ * IDs must be higher than any that the old cluster could have issued.
  *
  * The backup does not show how high those numbers got. The old cluster kept running after the
- * backup, and the same backup may already have been restored into another cluster. The revision to
- * jump to (the *target*) is therefore derived from wall-clock time, which all clusters share. The
- * target grows faster than any cluster can write, so no cluster's revision overtakes it.
+ * backup, and the same backup may already have been restored into another cluster. The new revision
+ * is therefore derived from wall-clock time, which all clusters share. The derived value grows
+ * faster than any cluster can write, so it stays ahead of every cluster's revision.
  */
 
 import { type StoreId, revision as toRevision } from "../../base/ids.ts";
@@ -27,8 +27,9 @@ const originMs = 1_735_689_600_000;
  */
 const revisionsPerMs = 200;
 /**
- * Number of revisions to jump past the backup's highest revision when the revision derived from the
- * clock is too low. That happens if the clock is wrong or the data comes from etcd.
+ * Number of revisions to skip beyond the backup's highest revision if the clock cannot be used. A
+ * restore normally derives the new revision from the clock. That revision can be too low if the
+ * clock is wrong or the data comes from etcd.
  */
 const fallbackDistance = 2 ** 32;
 /**
@@ -38,16 +39,16 @@ const fallbackDistance = 2 ** 32;
 export const jumpedRevisionMin = fallbackDistance;
 
 /**
- * The largest clock error that is considered plausible. Jumps derive revisions from the clock, so a
- * revision corresponds to a time. If that time is further in the future than this, corrupt data is
- * a more likely cause than a wrong clock.
+ * The largest clock error that is considered plausible. A revision jump derives its revision from
+ * the clock, so each revision can be converted back to a time. If the resulting time is more than
+ * 30 days in the future, the cause is more likely corrupt data than a wrong clock.
  */
 const plausibleAheadMs = 30 * 24 * 60 * 60 * 1000;
 
 /**
- * Returns true if `knownRevision` is plausible. It must not exceed the revision that a jump would
- * derive from the current time plus `plausibleAheadMs`. A jump cannot be undone, so any revision
- * that is not protected by a checksum must pass this check.
+ * Returns true if `knownRevision` is low enough to be genuine. A revision jump derives its revision
+ * from the clock, so the limit is the revision for the time `unixMs + plausibleAheadMs`. A jump
+ * cannot be undone, so every revision from a source without a checksum must pass this check.
  */
 export const isPlausibleRevision = (source: {
   readonly unixMs: number;
@@ -80,8 +81,9 @@ export const randomStoreId = (random: Random): StoreId => between(random, storeI
 /** Returns the command that assigns a random ID to a store that has none. */
 export function chooseStoreId(random: Random, unixMs: number): StoreIdCommand {
   const id = randomStoreId(random);
-  // A random `knownRevision` is passed so that two stores get different lease IDs even if the clock
-  // is wrong.
+  // Lease IDs start at a value derived from the clock. If the clock is too far behind, `chooseJump`
+  // falls back to `knownRevision`. Passing a random value there keeps the lease IDs of different
+  // stores apart in that case too.
   const leasesAbove = chooseJump({ unixMs, knownRevision: id % 2 ** 40 }).revision;
   return { kind: "store-id", id, leasesAbove, isRecovery: false };
 }

@@ -14,9 +14,9 @@ export type KeyFilter = {
 };
 
 /**
- * Truncates a filter that is too long for a subscription. A subscription must fit in a datagram,
- * and every release must be able to decode it. The truncated filter is a prefix filter, so it
- * matches every key that the original matches.
+ * Truncates a filter that is too long for a watch subscription. The length is limited because a
+ * subscription must fit in a datagram and be decodable by every release. The truncated filter is a
+ * prefix filter, so it still matches every key that the original filter matches.
  */
 export const toShortFilter = (filter: KeyFilter): KeyFilter =>
   filter.prefix.length <= firstLevelLimits.keyBytesMax
@@ -26,7 +26,10 @@ export const toShortFilter = (filter: KeyFilter): KeyFilter =>
 export const filterInterval = ({ prefix, isExact }: KeyFilter): KeyInterval =>
   isExact ? keyInterval(prefix) : prefixInterval(prefix);
 
-/** Returns the total length of the filters' prefixes. Packed filters provide it precomputed. */
+/**
+ * Returns the total length of the filters' prefixes. If `filters` already stores this total in a
+ * `bytes` field, that value is returned.
+ */
 export const filterBytesOf = (
   filters: readonly KeyFilter[] | { readonly bytes: number },
 ): number =>

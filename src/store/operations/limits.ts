@@ -18,11 +18,13 @@ export const secondLevelLimits = {
   /** Maximum total size of the keys and values in one page of a list. */
   listBytesMax: 1 << 20,
   /**
-   * Maximum number of keys that one page of a list may skip. A key is skipped if it does not exist
-   * at the requested revision. Skipping this many keys takes about 10 ms.
+   * Maximum number of keys that a "list" operation may skip while reading one page. A key is
+   * skipped if it does not exist at the requested revision. Skipping this many keys takes about
+   * 10 ms.
    *
-   * The limit is higher than the number of keys that a transaction can delete, so it never cuts
-   * short a list inside a transaction.
+   * Inside a transaction, a "list" also skips the keys that the transaction has deleted. This limit
+   * is higher than the number of keys that a transaction can delete, so such a "list" never reaches
+   * it.
    */
   listSkippedKeysMax: 25_000,
   /**
@@ -79,9 +81,10 @@ export const secondLevelLimits = {
   /** A session expires after this much cluster time without a write. */
   sessionIdleMs: 24 * 60 * 60 * 1000,
   /**
-   * Limits on how far back the store can be read: the number of changes, and the approximate size
-   * of the replaced or deleted versions. They must be the same on all nodes, because they determine
-   * what is compacted. "keep-history" extends both (retention.ts).
+   * Limits on the history that the store keeps for reads at past revisions. `historyChangesMax`
+   * limits the number of changes, and `historyBytesMax` limits the approximate size of the replaced
+   * or deleted versions. The limits determine what is compacted, so they must be the same on all
+   * nodes. The "keep-history" operation extends both limits (retention.ts).
    */
   historyChangesMax: 500_000,
   historyBytesMax: 32 << 20,
@@ -169,9 +172,9 @@ export const leaseBytes = 512;
  */
 export const ttlBytes = 40;
 /**
- * Maximum number of TTLs that one log entry expires, in addition to `expiryLeasesMax` leases. A
- * full entry deletes too many keys for a single slice (keys/slices.ts), so it is applied in several
- * steps.
+ * Maximum number of key TTLs that one log entry may expire, in addition to `expiryLeasesMax`
+ * leases. Deleting this many keys in one go would block the node for too long, so such an entry is
+ * applied in several steps (keys/slices.ts).
  */
 export const expiryTtlsMax = 4000;
 /**
@@ -188,8 +191,9 @@ export const itemBytes = (keyLength: number, valueLength: number): number =>
   keyOverheadBytes + 2 * keyLength + valueLength;
 
 /**
- * The feature level that introduces the reserve for a full store, and caps rate limit keys at a
- * share of the quota (keys/quota.ts).
+ * The feature level that introduces the reserve, which is extra space above the quota for locks,
+ * leases and running jobs. This level also limits rate limit keys to a fraction of the quota
+ * (keys/quota.ts).
  */
 export const reserveLevel = 3;
 
@@ -197,14 +201,15 @@ export const reserveBytesOf = (quotaBytes: number): number =>
   Math.min(16 << 20, Math.max(256 << 10, Math.floor(quotaBytes / 16)));
 
 /**
- * The number of extra leases that locks may create beyond `leasesMax`, as a fraction of
- * `leasesMax`.
+ * The number of extra leases that are allowed for locks once the store has reached `leasesMax`
+ * leases, as a fraction of `leasesMax`.
  */
 export const lockLeasesShare = 1 / 10;
 
 /**
- * Fractions of the quota that rate limit keys may use. `all` is the overall cap. Once usage exceeds
- * `newNames`, no new rate limits can be created.
+ * Fractions of the store's quota that the keys of all rate limits may use together. `all` is the
+ * hard limit. Once these keys use more than the fraction `newNames`, no new rate limits can be
+ * created.
  */
 export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
 

@@ -1,7 +1,7 @@
 /**
  * Encodes the store's requests and responses (protocol/requests.ts). The most frequent messages
  * have short forms with a faster encoder. List requests also have a short form, because the etcd
- * gateway turns every read into a list.
+ * gateway turns every read into a list request.
  *
  * ```
  * request    id, 1, key                        linearizable get
@@ -17,18 +17,26 @@
  * ```
  *
  * `created` is the revision that created the key, and `version` counts its writes since then. If
- * the client supports it, `changedAt` may follow the value (times.ts).
+ * the client supports timestamps, `changedAt` may follow the value (times.ts).
  *
  * If the store has an ID, each batch of responses ends with the store tag: 0, the store ID, and
  * `unnamedUntil`. To older clients, this looks like a response to a request that they never sent.
  *
  * Any write can get a "store-full" reply, which first-release clients cannot decode. The reply is
- * therefore sent as a "stale-read" outcome with a "lease-limit" reply. That combination occurs
- * nowhere else, and first-release clients report it as a write that was rejected by a limit. In
- * this encoding, `of` is "leases" if memory is full and "keys" if the disk is full, and `ageMs`
- * carries the quota in bytes. Exceeding a named key's quota or the quota for rate limits is encoded
- * with the same two `of` values, but with term 0. Every release therefore reports these cases as a
- * full store.
+ * therefore sent as a "stale-read" outcome with a "lease-limit" reply, a combination that occurs
+ * nowhere else. First-release clients report it as a write that was rejected by a limit, and later
+ * clients convert it back. `ageMs` carries the quota in bytes. `of` and the term identify the
+ * quota:
+ *
+ * ```
+ * quota        of        term
+ * memory       "leases"  the actual term
+ * disk         "keys"    the actual term
+ * named key    "leases"  0
+ * rate limits  "keys"    0
+ * ```
+ *
+ * A client that does not know the last two quotas ignores the term, and still reports a full store.
  */
 
 import {

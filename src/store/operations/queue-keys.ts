@@ -213,9 +213,9 @@ export function queueKindOf(key: string, at: number): QueueKeyKind | null {
   return null;
 }
 
-// These patterns classify keys when the store is full or throttled. Logs are replayed with the
-// patterns of their feature level, so a released level's patterns must never change, not even in
-// how they treat malformed keys.
+// These patterns classify keys when the store is full or throttled. Replaying a log uses the
+// patterns of the log's feature level and must always give the same result. Once a level has been
+// released, its patterns must therefore never change, even for malformed keys.
 
 const jobPatterns = {
   third: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
@@ -306,8 +306,9 @@ export function parsePlacePrefix(prefix: string): { queue: string; group: string
 }
 
 /**
- * A group's position in its queue's round robin. For an "open" group, `order` is the rank of its
- * first job. For a "full" group, it is the concurrency limit that the group has reached.
+ * A group's position in the round-robin order in which a queue's groups start their jobs. An "open"
+ * group may start a job, and its `order` is the rank (encoded priority) of its first job. A "full"
+ * group has reached its concurrency limit, and its `order` is that limit.
  */
 export type GroupTurn = {
   readonly state: "open" | "full";
@@ -426,8 +427,8 @@ export const prefixOfRank = (keys: QueueKeys, key: string): string =>
 export type RunningKey = {
   readonly arrival: string;
   /**
-   * The job's original due time, from when it was waiting. Undefined if the job's key has no label,
-   * because only labeled keys record this time.
+   * The time at which the job was due while it was waiting. Undefined if the job's key has no
+   * `~DUE~LABEL` suffix.
    */
   readonly due: string | undefined;
   readonly group: string | undefined;
@@ -492,15 +493,19 @@ export function renewalOf(
 }
 
 /**
- * Returns the position that a running job had while it was waiting. A key without a label does not
- * record the original due time, so 0 is used, which puts the job at the front of the queue.
+ * Returns the queue position that a running job had while it was waiting. The position includes the
+ * job's original due time, which only keys with a `~DUE~LABEL` suffix record. For other keys, the
+ * due time defaults to 0, which puts the job at the front of the queue.
  */
 export function positionOfRunning(keys: QueueKeys, key: string): JobPosition {
   const { arrival, due = formatDue(0), group } = parseRunning(keys, key);
   return { stamp: due + arrival, group };
 }
 
-/** Returns the waiting key that requeues a running job at its original position. */
+/**
+ * Returns the key under which to requeue a running job, so that the job regains its original
+ * position.
+ */
 export function returnedKey(keys: QueueKeys, key: string, rank: number | undefined): string {
   const { stamp, group } = positionOfRunning(keys, key);
   const groupRank = group === undefined ? undefined : plainRank;
@@ -529,8 +534,9 @@ export const windowOfKey = (keys: QueueKeys, key: string): number =>
   Number(key.slice(keys.limit.length));
 
 /**
- * Returns the key that tracks the queue's `rate` limit. Such keys are named after the window's
- * duration. This key uses a duration of 0, which no worker's `limit` can have.
+ * Returns the key that tracks the queue's `rate` limit, `limit/0`. The other `limit/WINDOW` keys
+ * track the `limit` option of workers, and WINDOW is the duration of that limit's window. A
+ * duration is never 0, so the keys cannot collide.
  */
 export const rateKey = (keys: QueueKeys): string => limitKey(keys, 0);
 
@@ -543,14 +549,17 @@ export type KeyTimes = {
   readonly due: string;
   readonly middle: string;
   /**
-   * A running job's original due time. Empty for all other keys, and for a running job's key that
-   * has no label.
+   * The time at which a running job was due while it was waiting. Empty unless the key is a running
+   * job's key with a `~DUE~LABEL` suffix.
    */
   readonly earlierDue: string;
   readonly tail: string;
 };
 
-/** For each kind of key, a pattern for the text between its prefix and its stamp. */
+/**
+ * For each kind of key, a pattern that matches the text between the key's prefix and its
+ * `DUE-REVISION-POSITION` stamp.
+ */
 const beforeStamp: Partial<Record<QueueKeyKind, RegExp>> = {
   waiting: /^/,
   running: /^/,
@@ -562,7 +571,10 @@ const beforeStamp: Partial<Record<QueueKeyKind, RegExp>> = {
   place: /^[^~]+~/,
 };
 
-/** Splits a queue key around its timestamps. Returns null if the key has no stamp. */
+/**
+ * Splits a queue key around its timestamps. Returns null if the key contains no
+ * `DUE-REVISION-POSITION` stamp.
+ */
 export function splitAtTimes(key: string, { queue, kind }: QueueKey): KeyTimes | null {
   const start = (queuesPrefix + queue + nameEnd + paths[kind]).length;
   const skipped = beforeStamp[kind]?.exec(key.slice(start))?.[0];

@@ -24,8 +24,9 @@ export type Grant = KeyInterval & {
 };
 
 /**
- * Key prefixes of locks, elections, semaphores, queues and rate limits. Their keys start with the
- * prefix followed by their name. This list is part of feature level 2.
+ * Key prefixes of locks, elections, semaphores, queues and rate limits. Each key starts with the
+ * prefix, followed by the name of the lock, queue or other object. This list is part of the
+ * definition of feature level 2.
  */
 export const namePrefixes = ["lock/", "elect/", "semaphore/", "queue/", "rate-limit/"] as const;
 
@@ -68,7 +69,8 @@ export function rangeInterval(range: KeyInterval & { readonly prefix: string }):
 }
 
 /**
- * Returns the prefix whose keys the interval covers exactly, or null if there is no such prefix.
+ * If the interval consists of exactly the keys that start with some prefix, returns that prefix.
+ * Otherwise returns null.
  */
 export const prefixOfInterval = ({ from, to }: KeyInterval): string | null =>
   prefixEnd(from) === to ? from : null;

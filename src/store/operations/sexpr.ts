@@ -70,8 +70,9 @@ type Field<Value = unknown> = {
   /** Parses the field's value. `where` identifies the enclosing option in error messages. */
   parse(value: Sexp | undefined, where: string): Value;
   /**
-   * Formats the field's value. Returns null if the option should be omitted, which happens when the
-   * value is a different variant of a union than the option describes.
+   * Formats the field's value, or returns null if the option should be omitted. For example, a
+   * union-typed field has one option per variant, and each option returns null for the other
+   * variants.
    */
   format(value: Value): readonly SexpInput[] | null;
 };
@@ -577,8 +578,8 @@ function parseIf(parts: readonly Sexp[]): Transaction {
 }
 
 /**
- * Parses the arguments of `(txn X)`, which is equivalent to `X` unless it has the `(unbounded)`
- * option.
+ * Parses the arguments of `(txn X)` or `(txn X (unbounded))`, where `X` is an `(if …)` or `(do …)`
+ * transaction. Without the option, the result is the same as for `X` alone.
  */
 function parseTxn(parts: readonly Sexp[]): Operation {
   const [inner, option] = parts;
@@ -663,8 +664,8 @@ export function operationToSexp(operation: Operation): Sexp {
 }
 
 /**
- * Formats a restore step for display only. The parser does not accept it, because only a restore
- * may choose a mark and a store ID.
+ * Formats a restore step for display only. The parser does not accept restore steps, because users
+ * must not choose a restore mark or a store ID by hand.
  */
 function restoreStepToSexp(step: RestoreStep): Sexp {
   if (step.kind === "restore-end" && step.parent !== undefined)
@@ -688,9 +689,9 @@ function transactionToSexp({ isUnbounded, ...transaction }: Transaction): Sexp {
 
 function branchToSexp(operations: readonly TxnOperation[]): Sexp {
   const [only] = operations;
-  // A branch with one operation normally omits the enclosing `(do …)`. If that operation is a
-  // transaction, the wrapper is kept. Otherwise, the transaction's own `(do …)` would be parsed as
-  // the branch's list of operations.
+  // A branch with one operation normally omits the enclosing `(do …)`. The wrapper is needed if
+  // that operation is a transaction. Without the wrapper, the transaction's own `(do …)` would be
+  // parsed as the branch's list of operations.
   if (only !== undefined && operations.length === 1 && only.kind !== "txn")
     return operationToSexp(only);
   return tagged("do", ...operations.map(operationToSexp));

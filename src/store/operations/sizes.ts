@@ -65,9 +65,9 @@ export class LargestPrefixes {
 
   add(item: PrefixSize): void {
     const { prefix } = item;
-    // A group's keys are contiguous, so when a new group starts, all earlier groups are complete
-    // and the small ones can be dropped. The exception is the group of keys directly under the
-    // prefix, which are not contiguous.
+    // Keys arrive in sorted order, so when a new group starts, all earlier groups are complete and
+    // the small ones can be dropped. One group is an exception and is always kept: the keys with no
+    // further "/" after the prefix. These keys are scattered between the other groups.
     const isNew = prefix !== this.total.prefix && !this.#sizes.has(prefix);
     if (isNew && this.#sizes.size > 2 * this.#count + 100) {
       const own = this.#sizes.get(this.total.prefix);

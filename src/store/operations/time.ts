@@ -5,9 +5,9 @@
 import { formatRoughly } from "../../base/duration.ts";
 
 /**
- * The lowest value on the real-time scale (store/time/clock.ts), which corresponds to
- * November 2004. Cluster time never gets this high, so a timestamp's magnitude shows which of the
- * two scales it uses.
+ * The lowest timestamp on the real-time scale, which is the store's clock that includes downtime
+ * (store/time/clock.ts). The value corresponds to November 2004. Cluster time never gets this high,
+ * so a timestamp's magnitude shows whether it is in real time or cluster time.
  */
 export const realTimeMin = 2 ** 40;
 
@@ -33,9 +33,9 @@ export type TimeReply = {
   readonly unixMs: number;
   readonly realTime: number;
   /**
-   * A running total of the shifts applied to deadlines that are fixed wall-clock times. Such
-   * deadlines shift when the clock is set back or corrected (store/time/clock.ts). Present only if
-   * `withShifts` was set.
+   * The total amount by which the store has shifted deadlines that were given as wall-clock times.
+   * The store shifts these deadlines when the clock is set back or corrected (store/time/clock.ts).
+   * Present only if `withShifts` was set.
    */
   readonly shiftedMs?: number | undefined;
 };

@@ -13,10 +13,12 @@ import type { Revision } from "../../base/ids.ts";
 import { idLimits } from "../../base/ids.ts";
 
 /**
- * The time scale for the due times of the keys that a step creates (feature level 3). "real"
- * includes cluster downtime. "cluster" excludes it, which suits keys that a process has to renew. A
- * step that specifies a scale does not create a clock key (schedule.ts), so its `clock` field may
- * be "".
+ * Selects the clock that measures the due times of the keys that a step creates (feature level 3).
+ * The "real" clock keeps running while the cluster is down. The "cluster" clock pauses, which suits
+ * keys that a process has to renew.
+ *
+ * Steps without a time scale store their own clock in the key named by their `clock` field
+ * (schedule.ts). A step with a time scale never creates that key, so its `clock` field may be "".
  */
 export type TimeScale = "real" | "cluster";
 
@@ -26,8 +28,8 @@ export type TimedStep =
    *
    * `unique` names a second key that prevents duplicates, or is "" for none. If the `unique` key
    * already exists, the step does nothing. Otherwise, the step creates both keys. At level 3 and
-   * above, the `unique` key's value is the scheduled key's stamp, so that the scheduled key can be
-   * looked up.
+   * above, the `unique` key's value points to the scheduled key. The value holds the scheduled
+   * key's stamp (its due time, revision and position).
    */
   | {
       readonly kind: "schedule";
@@ -37,8 +39,8 @@ export type TimedStep =
       readonly delayMs: number;
       readonly value: Uint8Array;
       /**
-       * Priority of the key, for a `prefix` that holds ranked keys. Among due keys, lower ranks are
-       * taken first. Requires level 3.
+       * Priority of the key, for a `prefix` that holds ranked keys. Among due keys, those with
+       * lower ranks are claimed first. Requires level 3.
        */
       readonly rank?: number | undefined;
       /**
@@ -69,20 +71,22 @@ export type TimedStep =
       readonly delayMs: number;
       readonly limit: number;
       /**
-       * A second prefix to claim keys from, whose keys include a rank (a priority). The keys under
-       * `prefix` are treated as having `plainRank`. Requires level 3.
+       * A second prefix from which to claim keys. Each key under this prefix includes a rank (a
+       * priority). The keys under `prefix` have no rank and are ordered as if their rank were
+       * `plainRank`. Requires level 3.
        */
       readonly ranked?: string | undefined;
       /**
-       * Label to append to each claimed key that has no label yet, or "" to append nothing.
-       * Existing labels are preserved only if this field is present. Requires level 3.
+       * Label to append to each claimed key, or "" to append nothing. A key that already has a
+       * label keeps that label. If this field is omitted, existing labels are dropped. Requires
+       * level 3.
        */
       readonly label?: string | undefined;
       readonly time?: TimeScale | undefined;
       /**
-       * Also claims jobs that belong to groups. This applies when `prefix` holds a queue's waiting
-       * jobs. The reply includes `blockedBy` and `rateRoom` only if this flag is set. Requires
-       * level 4.
+       * If true, the step also claims jobs that belong to groups. The flag applies to steps whose
+       * `prefix` holds a queue's waiting jobs. The reply includes `blockedBy` and `rateRoom` only
+       * if this flag is set. Requires level 4.
        */
       readonly withGroups?: true | undefined;
       /**
@@ -93,7 +97,7 @@ export type TimedStep =
       readonly rateWindowMs?: number | undefined;
       /**
        * Number of lease expiries after which a job is suspected of crashing its workers. The step
-       * takes at most `suspectsMax` such jobs. Requires level 5 and `withGroups`.
+       * claims at most `suspectsMax` such jobs. Requires level 5 and `withGroups`.
        */
       readonly suspectCrashes?: number | undefined;
       readonly suspectsMax?: number | undefined;
@@ -123,15 +127,16 @@ export const admitModes = ["count", "look", "refund"] as const;
 export type AdmitMode = (typeof admitModes)[number];
 
 /**
- * The reason why due jobs are not starting. "running" means the concurrency limit of either the
- * queue or the jobs' groups.
+ * The reason why due jobs are not starting. "running" means that the queue or the jobs' groups have
+ * reached their concurrency limit.
  */
 export type Blocker = "pause" | "rate" | "running";
 
 export type TimedReply =
   /**
-   * The keys that a "schedule" or "take" step created. "schedule" omits the value. After a "take",
-   * `nextMs` is the time until the next remaining key is due, or null if no keys remain.
+   * The reply to a "schedule" or "take" step. `items` lists the keys that the step created, with
+   * null values in the case of "schedule". For a "take" step, `nextMs` is the time until the next
+   * unclaimed key is due, or null if no keys remain.
    */
   | {
       readonly kind: "scheduled";
@@ -174,8 +179,8 @@ export const hasThirdLevelField = (step: { readonly kind: string }): boolean =>
 
 /**
  * Returns true if the step uses a field that requires feature level 4. An `arrival` longer than
- * `arrivalBytesMax` also requires that level. It occurs when a grouped job is renewed, because the
- * `arrival` then includes the group's name.
+ * `arrivalBytesMax` also requires level 4. Such an `arrival` is sent to renew the lease of a job in
+ * a group, and is longer because it includes the group's name.
  */
 export const hasFourthLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
@@ -239,9 +244,11 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
 }
 
 /**
- * Age at which a "take" step rewrites the clock key, as long as keys are waiting. After a restore,
- * the clock resumes from its last written value, so waiting keys are delayed by the clock key's
- * age. This limit bounds that delay.
+ * Maximum age of the clock key, which saves a queue's current time (schedule.ts). While keys are
+ * waiting, a "take" step rewrites a clock key that has reached this age.
+ *
+ * After a restore, the clock resumes from the last saved time. Waiting keys are therefore delayed
+ * by however old the clock key was at the time of the backup, and this limit bounds that delay.
  */
 export const clockAgeMsMax = 30_000;
 
@@ -269,8 +276,9 @@ function formatHex(number: number, length: number): string {
 type ClockReading = { readonly now: number; readonly ageMs: number };
 
 /**
- * Returns the current time according to a clock key, and the key's age. If the key is missing or
- * malformed, the current time is `clusterTime`.
+ * Reads a clock key, which saves a queue's time across restores (schedule.ts). Returns the clock's
+ * current time and the time since the key was written. If the key is missing or malformed, the
+ * current time is `clusterTime`.
  */
 export function readClock(
   stored: { readonly value: Uint8Array; readonly revision: Revision } | undefined,

@@ -303,7 +303,8 @@ function validateTransaction(
   limits: StoreLimits,
 ): InvalidOperationReason | null {
   const step = loneStepOf(transaction);
-  // For a lone timed step, `validateTimedStep` already checks the size of the whole request.
+  // If the transaction's only step is "schedule", "take" or "admit", validating that step is
+  // enough. `validateTimedStep` already checks the size of the whole request.
   if (step !== null && isTimedStep(step)) return validateTimedStep(step, limits);
   const comparisons: Compare[] = [];
   const operations: TxnOperation[] = [];

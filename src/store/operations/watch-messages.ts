@@ -135,8 +135,8 @@ export const watcherLimits = {
   watchersMax: 8192,
   filtersMax: 200_000,
   /**
-   * Lower bound for the limit on the total length of all filter keys. The effective limit is
-   * `max(filterBytesMin, keptBytesMax)`.
+   * A node accepts filters up to at least this total key length, summed over all watchers. The
+   * actual limit is `max(filterBytesMin, keptBytesMax)`.
    */
   filterBytesMin: 12 << 20,
   /** Maximum number of unacknowledged revisions queued per watcher. */
@@ -152,11 +152,15 @@ export const watcherLimits = {
    */
   partChangesMax: 4096,
   partBytesMax: 128 << 10,
-  /** Maximum size of the compacted changes that are retained for watchers. */
+  /**
+   * Maximum total size of the changes that a node keeps for lagging watchers after the store has
+   * compacted those changes.
+   */
   keptBytesMax: 64 << 20,
   /**
-   * Maximum number of steps that each scan of the changes performs in one replica turn. Reading one
-   * change is a step, and so is offering it to one watcher.
+   * Limits how long a scan for changes that match watchers can run in one replica turn. Each scan
+   * counts one step for reading a change, and one step for each watcher that the change is offered
+   * to.
    */
   scanStepsPerTurn: 4096,
   nearlyCurrentRevisions: 256,
@@ -168,9 +172,9 @@ export const watcherLimits = {
   bytesPerTurn: 64 << 10,
   batchesPerTurn: 32,
   /**
-   * Length of the pause in serving watchers after a replica turn has hit one of the limits above,
-   * as a multiple of that turn's duration. Even on a slow machine, lagging watchers therefore leave
-   * three quarters of the time for requests and heartbeats.
+   * When a replica turn hits one of the per-turn limits above, the node stops serving watchers for
+   * this multiple of the turn's duration. Even on a slow machine, this leaves three quarters of the
+   * node's time for requests and heartbeats while watchers catch up.
    */
   pauseTurns: 3,
   pauseMsMax: 50,

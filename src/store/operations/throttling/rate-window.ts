@@ -20,9 +20,9 @@ import { secondLevelLimits } from "../limits.ts";
 import type { TimedReply, TimedStep } from "../timed-command.ts";
 
 /**
- * Maximum number of admissions stored per window. Beyond this, one admission is merged into the
- * next. The merged admission then counts toward the limit slightly too long, by at most 1/63 of the
- * window's duration.
+ * Maximum number of admissions (allowed requests) stored per window. When a window exceeds this
+ * number, one admission is merged into the following admission. The older of the two then counts
+ * toward the rate limit slightly longer than it should, by at most 1/63 of the window's duration.
  */
 export const admissionsMax = 128;
 /**
@@ -117,8 +117,8 @@ function windowFor(windows: Window[], lengthMs: number): Window {
 }
 
 /**
- * Returns how long to wait until the window has `missing` more units of capacity, as its oldest
- * admissions expire.
+ * Returns the time until enough old admissions have left the window to free `missing` units of
+ * capacity.
  */
 function waitMs(
   admissions: readonly Admission[],
@@ -180,9 +180,9 @@ function parseWindows(
 }
 
 /**
- * Merges two adjacent admissions into one. Each entry stands for everything admitted since the
- * previous entry. To lose the least precision, this merges the pair that covers the shortest time
- * span.
+ * Merges two adjacent admissions into one. Each stored admission stands for all requests that were
+ * admitted since the previous stored admission. To lose the least precision, the function picks the
+ * pair that covers the shortest time span.
  */
 function mergeClosest(admissions: Admission[]): void {
   const spanAt = (at: number): number => admissions[at - 1]!.ageMs - admissions[at + 1]!.ageMs;
