@@ -41,7 +41,8 @@ export function convertStore(
     leaseByRevision.set(item.revision, item.lease);
   }
   keys.endRestore();
-  // Format 1 snapshots omit the lease from cached put replies, so look it up by the put's revision.
+  // In format 1 snapshots, the cached replies to puts do not include the lease ID. Look up the
+  // lease by the put's revision.
   const withLease = (reply: Reply): Reply =>
     reply.kind === "written"
       ? { ...reply, lease: leaseByRevision.get(reply.revision) ?? reply.lease }

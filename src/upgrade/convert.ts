@@ -67,11 +67,12 @@ export type ConversionOptions = {
   /** The nodes whose journals are in format 1. */
   readonly nodes: readonly NodeId[];
   /**
-   * The scope of the conversion. It determines how journals that were copied from elsewhere are
-   * treated. In every scope, copied journals themselves stay unconverted.
+   * The scope of the conversion, which determines how journals that were copied from elsewhere are
+   * treated. A copied journal is never converted itself, but it may count toward the majority of
+   * journals that a conversion needs.
    *
-   * - "node": a single node, the only one in `nodes`, is starting.
-   * - "folder": a whole folder is converted. Copied journals do not count toward the majority.
+   * - "node": converts a single node as it starts. That node is the only one in `nodes`.
+   * - "folder": converts a whole folder. Copied journals do not count toward the majority.
    * - "copies": copied journals count toward the majority, because an operator collected them on
    *   purpose.
    */
@@ -203,8 +204,8 @@ function selectLog(
 ): ReadableCandidate {
   const logs = journals.flatMap((journal) => {
     const { candidate } = journal;
-    // Skip incomplete logs, and nodes that do not know the voters because they have not received a
-    // configuration yet.
+    // Skip incomplete logs. Also skip a node that has not received a configuration yet, because it
+    // does not know the voters.
     if (!isComplete(candidate) || candidate.configuration.voters.length === 0) return [];
     const mayBeOld = scope !== "copies" && isCopy(journal);
     return { ...candidate, hasLostEnd: candidate.hasLostEnd || mayBeOld };
@@ -235,8 +236,9 @@ function checkLeases(folder: string, { leases }: Store): void {
 }
 
 /**
- * Derives a node's new incarnation from its old one and the snapshot's last entry. The result is at
- * least 1, and distinct incarnations stay distinct.
+ * Derives a node's new incarnation (the random ID of its journal) from the old incarnation and the
+ * snapshot's last entry. The result is at least 1. Different old incarnations map to different new
+ * incarnations.
  */
 function convertIncarnation(incarnation: number, { index, term }: EntryId): number {
   const sum = BigInt(incarnation) + BigInt(index) + (BigInt(term) << 32n);

@@ -49,9 +49,9 @@ export const filesOf = (disk: Disk): FolderFiles => ({
 });
 
 /**
- * Maximum number of log bytes that a quick check reads. The check runs on every node start, and
- * nearly always finds just a format 2 location file. The limit keeps such a start from reading the
- * whole log twice.
+ * Maximum number of log bytes that a quick format check reads. The check runs on every node start,
+ * and the journal is nearly always in format 2 already. Without this limit, a normal start could
+ * read the whole log twice, once for the check and once to open the journal.
  */
 const quickCheckBytesMax = 1 << 16;
 
@@ -59,8 +59,8 @@ const quickCheckBytesMax = 1 << 16;
  * Returns the format of a node's journal, or null if there is no evidence for either format. A
  * journal counts as format 1 until its conversion is complete.
  *
- * The "quick" effort saves time in the common case, where the journal's only location file is in
- * format 2. It then reads just the start of the log.
+ * In the common case, the journal has a format 2 location file and no format 1 location file. If
+ * `effort` is "quick", the function then saves time by reading only the start of the log.
  */
 export function detectFormat(
   files: FolderFiles,
@@ -82,8 +82,8 @@ export function detectFormat(
     const { size, read } = open(segments[0]!);
     return formatOfCommands([{ size: Math.min(size, quickCheckBytesMax), read }]) ?? 2;
   }
-  // If `converted.snap` exists, the cluster used to be in format 1. Conversion removes a journal's
-  // format 1 location file, so a journal that still has that file has not been converted.
+  // If `converted.snap` exists, the cluster used to be in format 1. Converting a journal removes
+  // its format 1 location file. So if both files exist, this journal has not been converted yet.
   const isLeftOver = old !== null && names.includes(convertedStateName);
   const format =
     formatOfCommands(openEach(segments, open)) ?? (isLeftOver ? 1 : formatOfLocation(old, current));

@@ -21,8 +21,8 @@ const votersOf = ({ voters, outgoing }: Configuration): readonly NodeId[] =>
   [...new Set([...voters, ...outgoing])].sort((a, b) => a - b);
 
 /**
- * Creates the error for a node that starts with a format 1 journal but needs the journals of other
- * nodes to convert it. `isShared` is true if the folder also contains other nodes' journals.
+ * Creates the error for a starting node that cannot convert its format 1 journal without the
+ * journals of other nodes. `isShared` is true if the folder also contains other nodes' journals.
  */
 export const cannotConvertAloneError = (
   folder: string,

@@ -46,9 +46,9 @@ export const format1FilePattern =
   /^(node\d+\.(home(-\d+|\.new)|log\.(cut(-\d+)+|converting|converted)|snap\.converted)|converted\.snap(\.new)?)$/;
 
 /**
- * Renames the fields of a format 1 `cluster.json` to their current names. The version number cannot
- * identify such a file, because it is the same in both formats. Old and new names can also be
- * mixed, because the second release rewrote these files with only some of the new names.
+ * Renames the fields of a format 1 `cluster.json` to their current names. The file's version number
+ * is the same in both formats, so it cannot be used to recognize an old file. A file can also mix
+ * old and new field names, because the second release renamed only some of the fields.
  */
 export function upgradeClusterJson(json: Record<string, unknown>): Record<string, unknown> {
   const { founders, highest, clientSecretFile: _, nodes, ...rest } = json;

@@ -59,7 +59,7 @@ type Position = { readonly revision: Revision; readonly time: Millis };
 
 /**
  * Applies a command and returns its reply. Returns null for a request that lists keys or leases,
- * because a list changes nothing and its reply is not cached.
+ * because such a request changes nothing and its reply is not cached.
  */
 export function applyFormat1Command(
   store: Format1Store,
@@ -173,8 +173,8 @@ function applyWrite(store: Format1Store, position: Position, operation: Operatio
 }
 
 /**
- * Applies a put. If the lease is unknown and the condition also fails, format 1 reports the unknown
- * lease, unlike the current store.
+ * Applies a put. A put can fail for two reasons at once: its lease does not exist, and its
+ * condition is not met. Unlike the current store, format 1 then reports the unknown lease.
  */
 function applyPut(
   store: Format1Store,

@@ -79,7 +79,7 @@ export function finishReplacement(disk: Disk, node: NodeId): void {
   const { segment, snapshot } = first.record;
   if (locationFileNumbers(node, disk.list(), format1Location.word).length > 0) {
     // If a crash interrupted the conversion, the folder may have been copied in the meantime. Check
-    // for that before writing the new location file, which would make a copy look like the
+    // for a copy first, because writing the new location file would make a copy look like the
     // original.
     checkNotCopied(disk, node, format1Location);
     recordLocation(disk, node, { segment, bytes: first.length });
