@@ -1,8 +1,9 @@
 /**
  * Paces a client's large writes while the leader is rejecting writes as "busy".
  *
- * Even a rejected attempt consumes network bandwidth and memory, which are needed for the accepted
- * writes and for followers that are catching up. Without pacing, retries would use up most of both.
+ * Even a rejected attempt consumes network bandwidth and memory. The leader needs these resources
+ * to process accepted writes and to help lagging followers catch up. Without pacing, retries would
+ * use up most of them.
  */
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 import { slowedWrites } from "../machine/slowdown.ts";

@@ -157,8 +157,8 @@ export class ClientCore {
   /** The session that new writes use. Null until one is registered. */
   #session: ClientSession | null = null;
   /**
-   * A second session, reserved for lock operations and lease renewals. They use it when a busy
-   * leader is delaying so many writes that the window of `#session` is full.
+   * A second session, reserved for lock operations and lease renewals. These requests switch to it
+   * when the window of `#session` is full of writes that a busy leader is delaying.
    */
   #spareSession: ClientSession | null = null;
   readonly #busyLeader = new BusyLeader();
@@ -180,8 +180,8 @@ export class ClientCore {
    */
   readonly #waitingForLevel = new Set<PendingRequest>();
   /**
-   * The pending queries for a node's short status. They all use the same ID on the wire, so
-   * responses are matched to them by sender.
+   * The pending requests for a short status, which is an abbreviated form of a node's status. These
+   * requests all use the same ID on the wire, so responses are matched by sender instead.
    */
   readonly #shortStatusQueries = new Set<PendingRequest>();
   /** The last time the leader sent a reply that required a quorum. */
@@ -658,8 +658,8 @@ export class ClientCore {
    */
   #onUnreadableStatus(node: Node): void {
     for (const pending of this.#waitingForLevel) {
-      // A write with an earlier attempt may already have been applied, so it cannot be rejected. It
-      // keeps retrying until its deadline.
+      // Do not reject a write on its second or later attempt, because an earlier attempt may have
+      // been applied. Such a write keeps retrying until its deadline.
       const hasNoEffect = !isWrite(pending.spec) || pending.attemptCount === 1;
       if (pending.state === "waiting" && pending.lastAttempt?.node === node && hasNoEffect)
         this.#reject(pending, unreadableStatus);
@@ -810,8 +810,9 @@ export class ClientCore {
   }
 
   /**
-   * Handles a permission denial. The denied attempt had no effect. However, an earlier attempt may
-   * have been applied, because the store denied this one without checking for a cached reply.
+   * Handles a permission denial. The denied attempt had no effect, but an earlier attempt of the
+   * same write may have been applied. The denial does not rule that out, because the store denied
+   * the request before looking for a cached reply.
    */
   #onDenied(pending: PendingRequest, denial: Denial, isLastAttempt: boolean): void {
     const isForOtherKey = denial.kind === "session" && pending.session !== null;
@@ -854,8 +855,9 @@ export class ClientCore {
   }
 
   /**
-   * Determines the outcome of a write that one node rejected, when another node (such as a leader
-   * running a newer release) may have accepted an earlier attempt.
+   * Determines the outcome of a write that a node has rejected. The rejection alone is
+   * inconclusive, because an earlier attempt may have been accepted by another node, such as a
+   * leader that runs a newer release.
    *
    * The client sends a no-op with the same request ID. If the write was applied, the store returns
    * the write's cached reply. Otherwise the no-op uses up the ID, so the write can never be
@@ -924,8 +926,8 @@ export class ClientCore {
     if (reply.kind === "session-unknown") this.#onReplyLost(pending, "session-expired");
     else if (reply.kind === "already-acknowledged") this.#onReplyLost(pending, "reply-deleted");
     else if (reply.kind === "window-exceeded") {
-      // The sequence number is beyond the session window, which can only happen with `retryOf`.
-      // Keep retrying until the session's owner has acknowledged enough replies.
+      // The sequence number is beyond the session window, which can only happen with `retryOf`. The
+      // window advances as the client that owns the session acknowledges replies, so keep retrying.
       if (pending.state === "waiting") this.#retryLater(pending);
     } else if (reply.kind === "denied") {
       // A denial caused by insufficient rights is final, because the store caches it in the session
@@ -985,8 +987,10 @@ export class ClientCore {
 
   /**
    * Times out a request that has reached its deadline, and checks whether its node has gone silent.
-   * Requests with deadlines shorter than the response timeout are never retried, so without this
-   * check a client that only sends such requests would never detect a dead node.
+   *
+   * A dead node is normally detected when a request is retried. However, a request is never retried
+   * if its deadline is shorter than the response timeout. Without this check, a client that always
+   * uses such short deadlines would never detect a dead node.
    */
   #onDeadline(pending: PendingRequest): void {
     const { lastAttempt } = pending;
@@ -1116,9 +1120,9 @@ export class ClientCore {
   }
 
   /**
-   * Handles an internal request that has reached its deadline. If another request is still queued,
-   * the internal request inherits its deadline and keeps running. Otherwise the internal request is
-   * dropped.
+   * Handles an internal request ("register" or "probe") that has reached its deadline. If other
+   * requests are still queued, they may depend on the internal request, so its deadline is extended
+   * to match the first of them. Otherwise it is dropped.
    */
   #extendInternal(pending: PendingRequest, kind: "register" | "probe"): void {
     const waiting = this.#requests.queue.find(

@@ -7,14 +7,16 @@ import type { KeyInterval } from "../store/operations/rights.ts";
 import { prefixOfInterval } from "../store/operations/rights.ts";
 
 /**
- * A permission denial, with an added flag. Nodes identify a child key by its parent's name, so the
- * client sets `isOfChild` if it is actually using a child of the named key (see own-key.ts).
+ * A permission denial, with the added flag `isOfChild`. The client sets the flag if its credential
+ * is a child key derived from the key that the denial names. The flag is needed because nodes only
+ * report the parent key's name (see own-key.ts).
  */
 export type OwnDenial = Denial & { readonly isOfChild?: true };
 
 /**
- * Returns a message that names the denied key and the right it lacks. For a child key, the message
- * makes clear that the child was denied, because its parent may have more rights or expire later.
+ * Returns a message that says which credential was denied and which right it lacks. If the
+ * credential is a child key, the message says so, because the parent key may have more rights or
+ * expire later.
  */
 export function explainDenial(denial: OwnDenial): string {
   const named = denial.name === "" ? "this client's key" : `the key ${JSON.stringify(denial.name)}`;
@@ -53,8 +55,8 @@ const quote = (key: string): string =>
 
 export function formatInterval(interval: KeyInterval): string {
   const { from, to } = interval;
-  // The interval contains a single key. Equal bounds also mean a single key, one so long that both
-  // bounds were truncated to the same string.
+  // The interval contains a single key. This is also the case if the bounds are equal, which
+  // happens when the key is so long that both bounds were truncated to the same string.
   if (to === `${from}\0` || (to === from && from !== "")) return quote(from);
   const prefix = prefixOfInterval(interval);
   if (prefix !== null) return prefix === "" ? "all keys" : `the keys under ${quote(prefix)}`;

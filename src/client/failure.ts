@@ -268,8 +268,8 @@ const explainBlocked = (ms: number): string =>
 const hasAnswered = ({ reachability }: NodeReport): boolean => reachability.kind === "answered";
 
 /**
- * Returns whether the client has seen any node fail. If a request timed out and no node failed, its
- * timeout was simply too short.
+ * Returns whether the client has seen any node fail. If none has failed, a request that timed out
+ * simply had too short a timeout.
  */
 export const hasFailedNode = (nodes: readonly NodeReport[]): boolean =>
   nodes.some(({ reachability: { kind } }) => kind !== "answered" && kind !== "not-asked");

@@ -32,8 +32,9 @@ const knownStoreOf = ({ id, unnamedUntil }: StoreTag): KnownStore => ({
 });
 
 /**
- * Ties a set of requests and watches to one store, namely the store that replies first. To create a
- * pin, use an empty object.
+ * A pin ties a set of requests and watches to a single store, so that they do not carry over to a
+ * replacement store. Create one as an empty object. Its `store` field is then set to the first
+ * store that replies.
  */
 export type StorePin = { store?: KnownStore | undefined };
 
@@ -43,9 +44,9 @@ export type NodeStore = {
   /** Identifies the node's store. Null until the node reports it. */
   tag: StoreTag | null;
   /**
-   * True if the client cannot tell whether this node still has the same store. This happens when
-   * the store has no ID and the node appears with a new data folder. The doubt is resolved when a
-   * node with an unchanged folder responds.
+   * True if the client cannot tell whether this node still has the same store. A store without an
+   * ID is recognized only by its nodes' data folders, so the doubt arises when a node appears with
+   * a new folder. The doubt ends when another node responds with an unchanged folder.
    */
   isInDoubt: boolean;
 };
@@ -77,8 +78,9 @@ export class StoreTracker {
     let known = this.#byNode.get(node);
     if (known?.incarnation !== incarnation) {
       const isUnnamed = this.current?.id === noStore;
-      // A new data folder can mean either a new installation or just a replaced member. The client
-      // can only tell them apart if it has previously heard from a second node.
+      // A node with a new data folder can mean that the whole cluster was reinstalled, or that only
+      // this member was replaced. To tell the two cases apart, the client must have heard from a
+      // second node earlier, so that it can check that node's folder too.
       const isTelling = known !== undefined && (this.#byNode.size > 1 || this.#nodeCount() === 1);
       const isInDoubt = isUnnamed && (isTelling || this.#doubtSince !== null);
       if (isInDoubt) this.#doubtSince ??= now;
@@ -90,9 +92,10 @@ export class StoreTracker {
   }
 
   /**
-   * True if the client has to hear from a second node before it can distinguish a new installation
-   * from a replaced member. The distinction matters because a new installation reuses session IDs,
-   * so a write could receive another client's reply.
+   * True if the client still needs a response from a second node. With only one node's data folder
+   * to go by, it cannot distinguish a reinstalled cluster from a replaced member. The distinction
+   * matters because a reinstalled cluster reuses session IDs, so a write could receive another
+   * client's reply.
    */
   get needsSecondNode(): boolean {
     return this.current?.id === noStore && this.#byNode.size === 1;
@@ -120,9 +123,9 @@ export class StoreTracker {
   }
 
   /**
-   * Returns true if the node should be treated as having a different store, and false while it
-   * could still be just a replaced member. Call this only for a node that has a quorum and fails
-   * `isCurrent`.
+   * Returns whether the node should be treated as having a different store. Returns false as long
+   * as the node could be a replaced member of the same store. Call this only for a node that has a
+   * quorum and fails `isCurrent`.
    */
   isOtherStore({ tag, isInDoubt }: NodeStore, now: Millis): boolean {
     if (!isInDoubt || this.#doubtSince === null) return true;
@@ -137,10 +140,10 @@ export class StoreTracker {
    */
   replace(by: NodeStore | null): void {
     if (this.current !== null) this.current.isReplaced = true;
-    // Other clients may have seen higher revisions in the old store than we did. The new store is
-    // only certain to exceed them once its revision has jumped ahead, as it does in a restore. No
-    // jump is required if the old store had no ID, because the "new" store may be the same store
-    // with all its members replaced.
+    // The new store must get past every revision of the old store, including revisions that only
+    // other clients have seen. That is only certain once the new store's revision has jumped far
+    // ahead, as it does in a restore. The exception is an old store without an ID: the "new" store
+    // may then be the same store with all its members replaced, so no jump is required.
     const needsJump = this.#revision > 1 && this.current?.id !== noStore;
     const jumped = needsJump ? jumpedRevisionMin : 0;
     this.#revisionMin = Math.max(this.#revisionMin, this.#revision, jumped);

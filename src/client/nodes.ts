@@ -39,11 +39,11 @@ export type Node = {
   /** When a chunk or a chunk acknowledgement last arrived from this node. */
   lastChunkAt: Millis;
   /**
-   * The ID of the newest attempt whose response arrived over the stream. `lastLargeAttempt` is the
-   * same for large responses only.
+   * The ID of the newest attempt whose response arrived over the reliable stream.
+   * `lastLargeAttempt` is similar, but only counts large responses.
    *
-   * These IDs show which responses could still be queued in the stream. The stream delivers
-   * responses in order, except that small responses can overtake large ones.
+   * The stream delivers responses in order, except that small responses can overtake large ones.
+   * The two IDs therefore show which responses could still be queued in the stream.
    */
   lastStreamedAttempt: number;
   lastLargeAttempt: number;
@@ -116,8 +116,9 @@ export class Nodes {
   readonly #byAddress = new AddressMap<Node>();
   membersKnownAt = distantPast;
   /**
-   * An upper bound on the cluster's feature level. It is set when the leader rejects a command that
-   * needs a higher level, and holds until a status shows that the level was raised.
+   * An upper bound on the cluster's feature level. The client sets the bound when the leader
+   * rejects a command for needing a higher level. The bound applies until a node's status shows
+   * that the level was raised.
    */
   levelMax = Number.POSITIVE_INFINITY;
 
@@ -135,9 +136,10 @@ export class Nodes {
     this.membersKnownAt = now;
     const ids = new Set(members.map(({ id }) => id));
     for (const node of this.all) {
-      // Mark each known address as `isFormer`. `addMember` below then clears the mark for the
-      // addresses in the member list. A member that has just responded is never marked, because the
-      // client may be reaching it at an unlisted address, such as a forwarded port.
+      // Set `isFormer` on every known address. The `addMember` calls below then clear it for the
+      // addresses in the member list. The exception is a member that has just responded: the client
+      // may be reaching it at an unlisted address, such as a forwarded port, so that address is not
+      // marked.
       node.isFormer = node.id === null || !ids.has(node.id) || node.lastResponseAt < now;
     }
     for (const { id, address } of members) this.addMember({ id, address });
@@ -394,8 +396,8 @@ export class LeaderFinder {
     if (this.isConfirmed && this.target !== stopping) return;
     this.resumeAt = distantPast;
     if (this.target !== leader) this.#setTarget(leader);
-    // The previous leader has just handed over to this node, so a probe to confirm it would only
-    // delay writes.
+    // The stopping node was the confirmed leader and has just handed over to `leader`. Treat the
+    // new leader as confirmed too, since probing it first would only delay writes.
     if (this.#lastConfirmed === stopping) this.onConfirmed(this.epoch);
   }
 

@@ -222,8 +222,8 @@ export class PendingRequests {
   }
 
   /**
-   * Returns whether any request has reached its deadline or retry time. The result is usually false
-   * even at `nextTimeoutAt`, because the request that was due then has normally completed already.
+   * Returns whether any request has reached its deadline or retry time. Even at `nextTimeoutAt`,
+   * the result is usually false, because most requests complete before their timeout.
    */
   hasTimeouts(now: Millis): boolean {
     return this.active.minOf(timeoutOf) <= now;

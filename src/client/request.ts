@@ -76,21 +76,22 @@ export type Request = {
    */
   readonly retryOf: RequestId | null;
   /**
-   * The name of the principal on whose behalf the request is made (see
-   * store/operations/access-commands.ts). This is for clients that hold an operator key and serve
-   * other users, such as the etcd gateway.
+   * The name of the principal (a user or named key) on whose behalf the request is made. See
+   * store/operations/access-commands.ts. This option is for clients that hold an operator key and
+   * serve other users, such as the etcd gateway.
    *
    * The node checks the request against that principal's rights, and records the principal as the
-   * author of its writes. Requests for different principals share one session.
+   * author of the writes. Requests for different principals share one session.
    *
-   * A shared watch runs with the client's own rights. To authorize a watcher, list one key of the
-   * range on its behalf.
+   * Watches are not covered: a watch that several users share runs with the client's own rights. To
+   * check that a user may watch a range, first send a list request for one key of that range on the
+   * user's behalf.
    */
   readonly onBehalfOf?: string | undefined;
   /**
-   * Ties the request to a particular store, which matters if the store is replaced. If this is
-   * unset, a request that contains a revision or a lease ID is tied to the client's current store
-   * at submission. All other requests go to whichever store is running.
+   * Ties the request to a particular store, which matters if the store is replaced. Without a pin,
+   * a request goes to whichever store is running. The exception is a request that contains a
+   * revision or a lease ID, which is tied to the store that was current when it was submitted.
    */
   readonly pin?: StorePin | undefined;
   /**
@@ -119,8 +120,8 @@ export type Rejection =
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
   /**
    * The request is tied to a store that has been replaced. If `wouldTokenFall` is set, the request
-   * is a `takesToken` write, and the new store could issue a lower fencing token because it has not
-   * been restored yet.
+   * was a write that acquires a fencing token (`takesToken`). The new store has not been restored
+   * yet, so it could have issued a lower token than the old store did.
    */
   | { readonly kind: "store-replaced"; readonly wouldTokenFall?: true }
   /** No node has responded since the request was submitted. */
@@ -194,8 +195,8 @@ export type RequestResult =
       readonly kind: "unknown";
       readonly reason: UnknownReason;
       /**
-       * Set if the client's credential was denied access to the reply, which may still be cached in
-       * the session.
+       * Set if the client was denied permission to fetch the write's reply. The reply may still be
+       * cached in the session.
        */
       readonly denial?: Denial;
       /**

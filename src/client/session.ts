@@ -1,10 +1,11 @@
 /**
  * The client side of a session (dissertation 6.3). It assigns sequence numbers to writes, and tells
- * the cluster up to which number all replies have arrived.
+ * the cluster which replies the client has received.
  *
  * A write that times out with an unknown outcome stays unacknowledged, so it can be retried with
- * the same ID for as long as the session exists. If such a write blocks the window, the client
- * registers a new session.
+ * the same ID for as long as the session exists. The session's window of sequence numbers cannot
+ * advance past such a write. If the window fills up as a result, the client registers a new
+ * session.
  */
 import { assert } from "../base/assert.ts";
 import type { Millis } from "../base/ids.ts";

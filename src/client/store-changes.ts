@@ -64,8 +64,8 @@ export class StoreChanges {
    */
   #otherClusterSince: Millis | null = null;
   /**
-   * When the client last asked for the current store's revision. `#reportedAt` is when a status
-   * last reported it.
+   * When the client last requested the current store's revision. `#reportedAt` is the last time
+   * that a node's status reported that revision.
    */
   #askedAt: Millis = distantPast;
   #reportedAt: Millis = distantPast;
@@ -155,10 +155,13 @@ export class StoreChanges {
    * Delivers a watch message if the node has the current store. Otherwise holds the message back
    * and requests the node's status.
    *
-   * Watch messages carry no store tag, so the node's last tag is used. That is safe because a
-   * node's store only changes along with its data folder, or through a restore, which closes the
-   * node's watchers. However, the store may have been assigned an ID since that tag was sent, so
-   * the revisions in these messages must not be passed to `onRevision`.
+   * Watch messages do not include the tag that identifies a store, so this method relies on the
+   * last tag that the node sent. That is safe because a node can only get a different store in two
+   * ways: through a new data folder, or through a restore, which closes the node's watchers.
+   *
+   * The tag can still be outdated in one respect, since the store may have been assigned an ID in
+   * the meantime. For that reason, the revisions in watch messages must not be passed to
+   * `onRevision`.
    */
   onWatchMessage(node: Node, store: NodeStore, message: ServerMessage, now: Millis): void {
     const { watches, transport } = this.#options;
@@ -206,9 +209,9 @@ export class StoreChanges {
   /**
    * Returns whether a request that acquires a fencing token can be sent now.
    *
-   * If the token could be lower than an earlier one, the request waits for a fresh node status,
-   * because a restore may have finished since the last response. The request is rejected only if a
-   * status received after its submission confirms the problem.
+   * If the store could issue a lower token than an earlier store did, the request waits for a fresh
+   * node status. A restore may have finished since the last response, which would remove the risk.
+   * The request is rejected only if the fresh status shows that the risk remains.
    */
   canTakeToken(pending: PendingRequest, now: Millis): boolean {
     if (!this.#stores.isBehindEarlierStores) return true;
@@ -240,8 +243,8 @@ export class StoreChanges {
     watches.onStoreReplaced();
     const isUnnamed = (this.#stores.current?.id ?? noStore) === noStore;
     core.endSessions();
-    // Request IDs only have to be discarded if neither the old nor the new store has a store ID. A
-    // store with an ID rejects sessions from earlier stores on its own.
+    // Discard the request IDs only if both the old and the new store lack a store ID. A store that
+    // has an ID automatically rejects sessions from earlier stores.
     if (wasUnnamed && isUnnamed) this.#dropRequestIds();
   }
 

@@ -24,8 +24,8 @@ type Observations = {
   readonly stage: RequestStage;
   readonly wasBusy: boolean;
   /**
-   * True if nodes answered "not-leader" to a read that any node may serve. For such a read, that
-   * answer means that the node knows of no leader.
+   * True if nodes answered "not-leader" to a read that any node may serve. Followers can serve such
+   * a read too, so the answer means that those nodes know of no leader.
    */
   readonly wasDenied: boolean;
   /** See `Stalls.blockedMsSince`. */
@@ -56,8 +56,8 @@ export function timeoutReason(observed: Observations): Rejection {
 
 /**
  * Returns whether the request's timeout was too short to conclude that the nodes are unreachable.
- * That is the case if they responded to earlier requests, and the timeout left no time to see any
- * of them fail.
+ * This applies when the nodes responded to earlier requests, and this request timed out before the
+ * client could have detected a node failure.
  */
 const wasTooShort = ({ nodes, submittedAt, now }: Observations): boolean =>
   now - submittedAt < clientTiming.silentMs &&
@@ -83,9 +83,9 @@ const deniesLeadership = ({ reportedRole }: Node): boolean =>
   reportedRole?.kind === "replaying";
 
 /**
- * Returns the responding node that appears to be the leader. A node qualifies if it has answered as
- * the leader. It also qualifies if another node follows it, provided that it has not denied being
- * the leader.
+ * Returns the responding node that appears to be the leader. A node that has answered as the leader
+ * is preferred. The fallback is a node that other nodes follow, unless that node has itself denied
+ * being the leader.
  */
 function findLeader(responding: readonly Node[], confirmed: Node | null): Node | undefined {
   const isFollowed = ({ id }: Node): boolean =>

@@ -102,8 +102,9 @@ export const clientLimits = {
 } as const;
 
 /**
- * The bounds passed to `RoundTrip.timeoutMs`. Retries do not distort the measurements, because each
- * attempt has its own ID and a late response is matched to the right one.
+ * The bounds passed to `RoundTrip.timeoutMs`, which derives the response timeout from measured
+ * round-trip times. Retries do not distort those measurements, because each attempt has its own ID,
+ * so a late response is matched to the right attempt.
  */
 export const responseTimeoutBounds = {
   initial: clientTiming.initialTimeoutMs,

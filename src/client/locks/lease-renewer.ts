@@ -3,11 +3,12 @@
  * sent by lease-scheduler.ts.
  *
  * The cluster counts the TTL from the log entry that granted or renewed the lease, and that entry
- * is never older than the request. The lease therefore lasts at least one TTL from the time the
- * request was sent, provided that our clock runs as fast as the leader's.
+ * is created after the request is sent. The lease therefore lasts at least one TTL from the time
+ * the request was sent, provided that our clock runs as fast as the leader's.
  *
- * The holder relies on the lease for two thirds of the TTL, and must have stopped its work by five
- * sixths. The remainder allows for clock drift and for the time it takes to stop a process (P30).
+ * The holder relies on the lease for two thirds of the TTL, and must have stopped its work when
+ * five sixths of the TTL have passed. The remainder allows for clock drift and for the time it
+ * takes to stop a process (P30).
  */
 import { assert } from "../../base/assert.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
@@ -67,9 +68,9 @@ export class LeaseRenewer {
   }
 
   /**
-   * The time until which the lease is guaranteed to exist, so that no other client can acquire a
-   * lock that depends on it. After this time the lease may have expired, although a renewal can
-   * still succeed.
+   * The time until which the lease is guaranteed to exist. Until then, no other client can acquire
+   * a lock that is held with this lease. Afterward the lease may have expired, although a renewal
+   * can still succeed.
    */
   get validUntil(): Millis {
     return this.#atFraction(leaseFractions.valid);

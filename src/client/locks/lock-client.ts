@@ -90,8 +90,9 @@ export class LockClient {
   #stopFollowing: (() => void) | null = null;
   #stopWatchingEntry: (() => void) | null = null;
   /**
-   * True until a release request ends with an unknown outcome. From then on, we may already have
-   * revoked the lease ourselves.
+   * True as long as no release request has ended with an unknown outcome. After such an outcome, a
+   * missing lease does not prove that the lock was lost, because our own request may have revoked
+   * the lease.
    */
   #isFirstRevocation = true;
   #wasGone = false;
@@ -198,7 +199,7 @@ export class LockClient {
     if (result.kind !== "committed" && denialIn(result) === null && !isReplaced) return;
     const hasEnded =
       isReplaced || (result.kind === "committed" && result.reply.kind === "lease-unknown");
-    // A missing lease only proves that the lock was lost if we are still before `validUntil`. After
+    // A missing lease proves that the lock was lost only if `validUntil` has not passed yet. After
     // that time, the lease may simply have expired while the release was in progress.
     this.#wasGone = hasEnded && this.#isFirstRevocation && now < this.validUntil;
     this.#state = { kind: "ended", reason: this.#releaseReason, result: null };
@@ -223,9 +224,9 @@ export class LockClient {
 
   #nextOperation(now: Millis): Operation | null {
     if (now < this.wakeAt) return null;
-    // If the entry has a lease, revoke it. Otherwise send the enqueue request, even while
-    // releasing: an earlier attempt may have created an entry that must be deleted, and only a
-    // retry reveals that.
+    // If the entry has a lease, revoke it. Otherwise send the enqueue request, even if the lock is
+    // being released. An earlier attempt may have created an entry that must now be deleted, and
+    // retrying the request is the only way to find out.
     if (this.#renewer !== null) return { kind: "lease-revoke", lease: this.#renewer.lease };
     this.#enqueuedAt ??= now;
     const { value, ttlMs } = this.#options;

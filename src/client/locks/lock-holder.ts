@@ -25,8 +25,8 @@ export type HeldLock = { readonly token: number; readonly key: string };
 export type LossReason = "not-renewed" | "lease-ended";
 
 /**
- * The outcome of an attempt to hold a lock. The `result` field of some variants holds the result of
- * the last request if that request failed, and is null otherwise.
+ * The outcome of an attempt to hold a lock. Some variants have a `result` field, which holds the
+ * last request's failure, or null if that request did not fail.
  */
 export type LockOutcome =
   /** The lock was held until `release` was called. */
@@ -254,9 +254,9 @@ export class LockHolder {
   }
 
   /**
-   * Returns whether the attempt should fail if the cluster does not respond in time. This is not
-   * the case for a client that has joined the queue and is willing to wait for the lock, since it
-   * can wait out an outage too.
+   * Returns whether the attempt to acquire the lock should fail if the cluster does not respond in
+   * time. Returns false once the client has joined the queue and is willing to wait for the lock,
+   * since such a client can also wait out an outage.
    */
   #needsResponse(): boolean {
     const { kind } = this.#lockClient.state;

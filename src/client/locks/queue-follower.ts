@@ -221,8 +221,9 @@ class QueueFollower {
     if (this.#waiting.size === 0) return;
     if (ahead === null) return this.#listWithin(0);
     const limit = this.#limit;
-    // Watching the whole queue saves one list request for each of this client's waiters. So the
-    // more waiters the client has, the further from the front it starts watching the whole queue.
+    // Decide whether the first waiter is near enough to the front to watch the whole queue. Such a
+    // watch saves one list request for each of this client's waiters, so the threshold grows with
+    // the number of waiters.
     const isNear = ahead.length < limit + this.#waiting.size;
     if (isNear || limit > watchedKeysMax) return this.#follow(queue, ahead.length);
     if (this.#hasUnplacedWaiter()) return this.#listWithin(0);
@@ -272,8 +273,8 @@ class QueueFollower {
   }
 
   /**
-   * Returns how many times the lock must change hands before a waiter with `ahead` entries in front
-   * of it holds the lock.
+   * Returns how many lock handovers a waiter must wait for if there are `ahead` entries in front of
+   * it.
    */
   #rounds(ahead: number): number {
     return Math.floor(ahead / this.#limit);

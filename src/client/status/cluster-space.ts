@@ -36,8 +36,9 @@ export type ClusterSpace = {
 };
 
 /**
- * A member's disk is reported as limiting the quota if its capacity is at most this multiple of the
- * quota. The margin is needed because the quota lags behind changes in free space.
+ * The tolerance for deciding which members' disks limit the quota. A disk is reported if its
+ * capacity is at most `diskSpread` times the quota. An exact comparison would not work, because the
+ * quota lags behind changes in free space.
  */
 const diskSpread = 1.1;
 

@@ -102,16 +102,17 @@ export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterSt
   const { voters = [], outgoing = [] } = upToDate?.members ?? {};
   const isMajorityOf = (group: readonly number[]): boolean =>
     others.filter(({ id }) => group.includes(id)).length > group.length / 2;
-  // A leader steps down when it loses its quorum, so a node that claims to be the leader is
-  // believed unless a majority contradicts it.
+  // A leader steps down when it loses its quorum, so a leader's existence normally implies a
+  // quorum. Report a lost quorum only if a majority of the voters responded and are not following a
+  // leader.
   const isRefuted = isMajorityOf(voters) || isMajorityOf(outgoing);
   const quorum = isRefuted ? "no" : leader === null ? "unknown" : "yes";
   return { leader: leader?.id ?? null, term, members: leader?.members ?? null, quorum };
 }
 
 /**
- * Finds a leader that did not respond to the caller, but that the nodes in the highest term still
- * follow. Returns the leader's ID and those followers, or null if there is no such leader.
+ * Finds a leader that the caller could not reach, although the nodes in the highest term still
+ * follow it. Returns the IDs of the leader and its followers, or null if there is no such leader.
  */
 export function unreachedLeader(
   statuses: readonly NodeStatus[],

@@ -55,8 +55,8 @@ type ObservedNode = {
 
 /**
  * Diagnoses the cluster from `messages`, the latest message from each node. `earlier` optionally
- * holds the messages from a few seconds before. If it is given, slow disks are judged only by their
- * syncs since then.
+ * holds the messages from a poll a few seconds before. With `earlier`, the check for slow disks
+ * only considers the syncs between the two polls.
  */
 export function diagnoseCluster(
   messages: readonly FeedMessage[],
@@ -128,8 +128,8 @@ function explainUnreachedLeader(
 }
 
 /**
- * Returns true if a peer has heard from node `id` since the `earlier` poll, in which that node was
- * already not responding to us. This proves that the node is still running.
+ * Returns true if node `id` did not respond to the `earlier` poll, but one of its peers has heard
+ * from it since. In that case the node is still running, and only the observer cannot reach it.
  */
 function hasSentSinceFailure(
   id: number,
@@ -183,8 +183,9 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
 }
 
 /**
- * Describes a node that has lost its data folder, or returns null if there is no such node. Its
- * peers ignore it, so the problem could otherwise be mistaken for a network failure.
+ * Describes a node that has lost its data folder, or returns null if there is no such node. The
+ * other nodes ignore such a node, so without this check the problem would look like a network
+ * failure.
  */
 function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
   const rejected = statuses.find(({ rejectedBy }) => rejectedBy.length > 0);

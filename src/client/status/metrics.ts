@@ -58,9 +58,9 @@ type Metric = {
 );
 
 /**
- * Returns a sampler for a number in the status's `store` group. It yields no sample while the node
- * is repairing its journal or loading a snapshot, because having no store is not the same as having
- * an empty one.
+ * Returns a function that reads the number `name` from the `store` group of a node's status. While
+ * the node is repairing its journal or loading a snapshot, it has no store. The function then
+ * returns no sample, because a 0 would suggest an empty store.
  */
 const storeNumber =
   (name: string) =>

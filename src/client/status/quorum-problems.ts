@@ -1,6 +1,7 @@
 /**
- * Finds voters that answer status requests but do not count toward the quorum. They look healthy,
- * yet with them the cluster tolerates fewer failures than its size suggests.
+ * Finds voters that answer status requests but do not count toward the quorum, for example because
+ * their disk is full. Such voters look healthy, but they reduce the number of failures that the
+ * cluster can tolerate.
  */
 import type { NodeStatus } from "./node-status.ts";
 

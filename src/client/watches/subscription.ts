@@ -114,15 +114,16 @@ export class Subscription implements Progress {
   /** Number of node switches since the last batch arrived. */
   #failures = 0;
   /**
-   * Tracks rejections of the subscription. Set when a node rejects it, and cleared when a batch
-   * arrives. `tried` holds the nodes tried since the first rejection. If some of them have already
-   * compacted revision `next`, `first` is the oldest revision that any of those nodes still has.
+   * Tracks the nodes' rejections of the subscription. It is set at the first rejection and cleared
+   * when a batch arrives. `tried` holds the nodes tried in the meantime. `first` is the oldest
+   * revision still available among the nodes that have compacted revision `next`, or null if no
+   * node has reported compaction.
    */
   #refusal: { readonly since: Millis; first: Revision | null; readonly tried: Set<Node> } | null =
     null;
   /**
-   * The time at which an up-to-date node first turned out not to have reached revision `next - 1`.
-   * Null if there is no such discrepancy.
+   * When the subscription first found that a node claims to be up to date but has not reached
+   * revision `next - 1`. Null if there is no such discrepancy.
    */
   #missingSince: Millis | null = null;
   /** The nodes that the subscription gave up on before receiving any response from them. */
@@ -363,10 +364,10 @@ export class Subscription implements Progress {
   /**
    * Handles a permission denial.
    *
-   * A denial for a key range ends only the watches on that range. The range may match no watch at
-   * all, if it is the watches' common prefix that exceeds the client's rights. In both cases the
-   * remaining watches continue, and the subscription sends filters that list their exact ranges.
-   * Every node that supports named keys understands these filters.
+   * A denial for a key range ends only the watches on exactly that range. There may be no such
+   * watch, because the denied range can also be the common prefix that the subscription requested.
+   * Either way, the remaining watches continue, and the subscription sends filters that list their
+   * exact ranges. Every node that supports named keys understands these filters.
    *
    * Any other kind of denial ends the whole subscription.
    */
@@ -410,12 +411,12 @@ export class Subscription implements Progress {
     const isUpToDate = ageMs !== null && ageMs < watchTiming.upToDateMs;
     const isBehind = current < previousRevision(this.next);
     // Detect a node that claims to be up to date but has not reached the last revision that we
-    // received. Batches that start before `next` are excluded, because they were sent before that
-    // revision and merely arrived late.
+    // received. Do not count a batch that starts before `next`. Such a batch is simply an old one
+    // that arrived late.
     const isOlderStore = isUpToDate && isBehind && from === this.next;
-    // Treat such an inconsistent node as lagging, because it may wrongly believe that it is up to
-    // date, for example if its clock has stopped. The subscription then tries other nodes before it
-    // ends its watches.
+    // Treat a node with an older store as lagging, because its claim to be up to date may be wrong,
+    // for example if its clock has stopped. The subscription then tries other nodes before it ends
+    // its watches.
     if (isUpToDate && !isOlderStore) connection.laggingSince = null;
     else connection.laggingSince ??= now;
     this.isCurrent = from <= this.next && to === current && !isBehind;
@@ -439,9 +440,9 @@ export class Subscription implements Progress {
     const next = nextRevision(current);
     for (const watch of this.watches) {
       if (watch.isAccepted) continue;
-      // A watch that starts at a future revision needs a separate subscription. That revision may
-      // come from a different store and never be reached, and a subscription can only detect this
-      // for its own starting revision.
+      // Move a watch that starts at a future revision to its own subscription. The revision may
+      // come from a different store, in which case this store might never reach it. A subscription
+      // can only detect that problem for its own starting revision.
       if (watch.next > next && this.next <= next) this.#evict(watch);
       else {
         watch.isAccepted = true;
@@ -550,8 +551,8 @@ export class Subscription implements Progress {
         : addMs(lastResponseAt, watchTiming.silentMs);
     const canMove = this.#host.nodes.all.length > 1;
     const idleSince = millis(Math.max(connectedAt, this.#lastProgressAt));
-    // A stalled subscription does not switch nodes. Its current node retains the changes that it
-    // has yet to fetch, whereas other nodes may have compacted them.
+    // A stalled subscription does not switch nodes. Its current node retains the changes that have
+    // not been fetched yet, whereas other nodes may have compacted them.
     const idleAt = canMove && !this.isStalled ? addMs(idleSince, watchTiming.idleMs) : noDeadline;
     // A lagging node is given less time if other nodes have already rejected the subscription.
     const laggingMs = this.#refusal === null ? watchTiming.laggingMs : this.#firstResponseMs;

@@ -66,7 +66,7 @@ export type WatchOptions = {
    */
   readonly atLeader?: boolean;
   /**
-   * If true, a response only counts toward `servedAt` if the node is up to date or delivers a new
+   * If true, responses from a lagging node do not update `servedAt` unless they deliver a new
    * revision.
    */
   readonly requiresLeader?: boolean;
@@ -105,8 +105,8 @@ export type Progress = {
   /** The first revision whose changes have not arrived yet. */
   readonly next: Revision;
   /**
-   * When a node last responded. `upToDateAt` only counts responses from a node that was up to date
-   * or had a new revision.
+   * When a node last responded. `upToDateAt` is similar, but only counts a response if the node was
+   * up to date or delivered a new revision.
    */
   readonly servedAt: Millis;
   readonly upToDateAt: Millis;
@@ -124,8 +124,8 @@ export class Watch {
   isAccepted = false;
   ended: WatchEnded | null = null;
   /**
-   * The store being watched. It stays null until the first response if the watch has a `storeId` or
-   * the client does not know its store yet.
+   * The store being watched. If the watch was created with a `storeId`, or before the client knew
+   * its store, this field is null until the first response arrives.
    */
   store: KnownStore | null = null;
   readonly #createdAt: Millis;

@@ -3,7 +3,7 @@
  * subscriptions.
  *
  * Watches that start together get one new subscription, and subscriptions that have caught up are
- * merged. A thousand idle watches therefore cost the node no more than one.
+ * merged. A thousand idle watches therefore put no more load on the node than a single watch does.
  */
 
 import { addMs, distantPast, type Millis, minTime, noDeadline, noStore } from "../../base/ids.ts";
@@ -22,14 +22,15 @@ export const subscriptionLimits = {
    */
   filterBytesMax: 512 << 10,
   /**
-   * Soft limit on the number of subscriptions. Above it, merging starts immediately. New
-   * subscriptions are also delayed by 1 ms for each subscription over the limit, so that they
-   * collect more watches.
+   * Soft limit on the number of subscriptions. Once the limit is exceeded, merging starts
+   * immediately. In addition, the creation of a new subscription is delayed by 1 ms for each
+   * subscription over the limit, so that more watches can share it.
    */
   usualCount: 8,
   /**
-   * A subscription with more than this many bytes of filters is only merged if that increases its
-   * size by at least half. Each filter is therefore resent only a logarithmic number of times.
+   * The filter size, in bytes, above which a subscription counts as large. A large subscription is
+   * only merged if the merge makes it at least 50% larger. Every merge resends all filters, and
+   * this rule ensures that each filter is resent only a logarithmic number of times.
    */
   smallBytes: 4 << 10,
   /**
@@ -266,8 +267,9 @@ export class Watches {
   }
 
   /**
-   * Closes a subscription and ends the watches that depend solely on it. If the cause is
-   * compaction, watches whose own position has not been compacted get a new subscription instead.
+   * Closes a subscription, and ends any of its watches that have no other subscription. If the
+   * subscription ended because of compaction, a watch that is already past the compacted revisions
+   * gets a new subscription instead.
    */
   #end(subscription: Subscription, now: Millis): void {
     const { ended } = subscription;
@@ -290,9 +292,9 @@ export class Watches {
 }
 
 /**
- * Picks the subscriptions to merge from those that have caught up. They are considered in order of
- * filter size, smallest first. Large subscriptions at the end are left out if merging would add
- * little to their size.
+ * Picks the subscriptions to merge, among those that have caught up. They are added in order of
+ * filter size, smallest first. The largest ones are left out if the merge would barely increase
+ * their size (see `smallBytes`).
  */
 function partsToMerge(all: readonly Subscription[]): readonly Subscription[] {
   const { smallBytes, filterBytesMax } = subscriptionLimits;
