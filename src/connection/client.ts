@@ -39,11 +39,11 @@ import { WatchStream } from "./watch-stream.ts";
 export type ClientMachine = Machine & {
   /**
    * Wraps a promise that the caller is going to await. The real machine returns `promise`
-   * unchanged, while `testCluster` advances simulated time only as long as a wrapped promise is
+   * unchanged. `testCluster` uses the wrapper to advance simulated time only while a promise is
    * pending.
    *
-   * A watch also passes `nextChange`, which returns the revision it is waiting for. Its promise
-   * only advances simulated time once the store has reached that revision.
+   * A watch also passes `nextChange`, which returns the revision that the watch is waiting for. A
+   * watch's promise does not advance simulated time until the store has reached that revision.
    */
   readonly wait: <T>(promise: Promise<T>, nextChange?: () => Revision) => Promise<T>;
   /**
@@ -112,13 +112,16 @@ export class Client {
   #frozenNow: Millis | null = null;
   #isClosed = false;
   /**
-   * The number of results in the last delivery. After several results, several callers are likely
-   * to submit new requests. The first of those requests is therefore held back so that they can all
-   * share a batch.
+   * The number of results that were last delivered together. If there was more than one, several
+   * callers are probably about to submit new requests. The client then holds back the first new
+   * request, so that all of them can share a batch.
    */
   #lastResultCount = 0;
   readonly #storeListeners = new Set<() => void>();
-  /** The current store as of the start of the last turn, used to detect a replacement. */
+  /**
+   * The store that was current when `#turn` last started. It is used to detect that the store has
+   * been replaced.
+   */
   #store: KnownStore | null = null;
 
   readonly #keys: RoleKeys;
@@ -188,8 +191,8 @@ export class Client {
     const { now } = this;
     this.#waiting.add(this.#core.submit(request, now), onResult);
     this.#core.stalls.expectTurnAt(now);
-    // A request submitted while results are being delivered is sent at the end of the current turn
-    // anyway.
+    // If results are being delivered, there is no need to schedule a send. The running `#turn` call
+    // will send this request before it returns.
     if (this.#frozenNow !== null) return;
     const isLone = this.#waiting.size === 1 && this.#lastResultCount <= 1;
     if (isLone && this.clock.beforeInput !== undefined) this.clock.beforeInput(this.#sendLone);
@@ -303,9 +306,9 @@ export class Client {
   }
 
   /**
-   * Runs one turn of the client and returns the time of the next one. Results are delivered first,
-   * because their callbacks usually submit another request, which can then be sent in the same
-   * turn.
+   * Runs one iteration of the client's loop and returns the time at which to run the next one.
+   * Results are delivered first, because their callbacks usually submit another request, which can
+   * then be sent in the same iteration.
    */
   #turn(now: Millis): Millis {
     this.#core.stalls.onTurn(now);

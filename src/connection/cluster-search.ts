@@ -5,8 +5,8 @@
  * 1. The nodes that the user specified.
  * 2. The nodes in an environment variable.
  * 3. The nodes in the data folder's `cluster.json`.
- * 4. The default address of a first node. If the user specified a data folder, only the cluster
- *    that matches that folder or its secret is accepted at this address.
+ * 4. The default address of a cluster's first node. If the user specified a data folder, the
+ *    cluster at this address must match that folder's journal or secret.
  *
  * The caller supplies the file contents and environment variables, because a browser has neither.
  */
@@ -131,9 +131,9 @@ function clusterOfNamedFolder(search: ClusterSearch): number {
   if (dataSource === null) return 0;
   const cluster = search.readJournalCluster(dataFolder);
   if (cluster !== null) return cluster;
-  // The folder has no journal to identify the cluster. That is acceptable if the user gave a
-  // cluster ID or the folder's secret is used, because either one keeps the client from connecting
-  // to the wrong cluster.
+  // The folder has no journal from which to read the cluster ID. Continue anyway if the user gave a
+  // cluster ID, or if the client uses the folder's secret. Either one keeps the client from
+  // connecting to the wrong cluster.
   const usesSecretOfFolder =
     search.secretFile === undefined && search.findSecretFile(dataFolder) !== null;
   if (search.clusterId !== undefined || usesSecretOfFolder) return 0;
@@ -267,7 +267,7 @@ export async function askGateways(
   return {
     nodes: greeting.nodes.map((text) => ({ id: null, address: parseAddress(text)!, pid: null })),
     datagramBytesMax: greeting.datagramBytesMax,
-    // Put the gateway that answered first, so that the client starts with it.
+    // Move the responding gateway to the front of the list, so that the client tries it first.
     machine: relayedMachine([...new Set([gateway, ...gateways])]),
   };
 }

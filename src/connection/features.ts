@@ -37,12 +37,13 @@ export const featureLevels = {
   /** A job or schedule records the trace in which it was added. */
   "job-traces": 4,
   /**
-   * A non-empty store that is overwritten by a restore is recorded as the successor of the
-   * backed-up store.
+   * A restore can make its destination a successor of the backed-up store even if the destination
+   * already had keys.
    */
   "restored-parent": 4,
   /**
-   * Bulk job operations, paused groups, `waitingPerGroup`, and handling of suspect jobs in "take".
+   * Bulk job operations, paused groups, and `waitingPerGroup`. The "take" step also handles suspect
+   * jobs, which are jobs that may be crashing their workers.
    */
   "job-selectors": 5,
 } as const;

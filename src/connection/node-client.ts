@@ -266,8 +266,8 @@ const transferPacing = { attemptsMax: 3, intervalMs: 3000, silentMs: 2000 } as c
 
 /**
  * Limits how often a leadership transfer is attempted, because each attempt pauses writes. For a
- * while after an attempt, requests are sent without an expected term. Such requests only check the
- * outcome and cannot start another transfer.
+ * while after each attempt, the client omits the expected term from its transfer requests. Without
+ * that term, a request only checks the outcome and cannot start another transfer.
  */
 class TransferAttempts {
   #count = 0;

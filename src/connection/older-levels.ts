@@ -114,11 +114,11 @@ export async function countInOneRequest(
 }
 
 /**
- * Writes a key while keeping its current lease. The caller must give `put` a condition that
- * guarantees that the lease in `put` is still the key's current lease.
+ * Writes a key while keeping its current lease. `put` must name that lease, and must include a
+ * condition that fails if the key's lease has changed.
  *
- * If the cluster supports it, an "update" operation is sent instead, because a put would also
- * restart the key's TTL.
+ * If the cluster supports the "update" operation, this function sends an update instead of the put,
+ * because a put would also restart the key's TTL.
  */
 export async function putKeepingLease(
   send: (operation: Operation) => Promise<Reply>,

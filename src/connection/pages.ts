@@ -101,9 +101,10 @@ function endOfPart({ items, continueAfter }: ListedReply): string | null {
  * Deletes a range in one request if possible, and otherwise in parts, in key order. Yields the
  * result of `remove` for each part. `remove` must return null if its range contains too many keys.
  *
- * A job consists of several keys, which must be deleted together. So if the range covers an entire
- * queue, the queue is never split between two parts. A queue that is too large for one part is
- * passed to `removeQueue` instead, provided that the cluster's feature level supports it.
+ * A job in a job queue consists of several keys, which must be deleted together. A queue that lies
+ * entirely within the range is therefore never split between two parts. If such a queue is too
+ * large for one part, it is passed to `removeQueue` instead, provided that the cluster's feature
+ * level supports queue removal.
  */
 export async function* deleteInParts<Deleted>(
   source: {
@@ -127,8 +128,8 @@ export async function* deleteInParts<Deleted>(
       from = to;
     }
     const page = await source.list({ ...listAllKeys, ...range, from });
-    // A page holds a single key only if that key or the next one is very long. In that case, fetch
-    // the next key and use it as the end of the part.
+    // If the page holds just one key although more follow, then that key or the next one is very
+    // long. Fetch the next key separately and use it as the end of the part.
     const { items, continueAfter: after } = page;
     const isSingle = items.length === 1 && after !== null;
     const next = isSingle ? await source.list({ ...listAllKeys, ...range, after, limit: 1 }) : null;

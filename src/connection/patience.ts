@@ -1,12 +1,13 @@
 /**
- * Splits a caller's timeout into attempts. The first attempt is short, so that little time is lost
- * on a dead node. Each unanswered attempt doubles the length of the next, so that a slow link is
- * limited only by the caller's timeout.
+ * Splits a caller's overall timeout into attempts. The first attempt has a short timeout, so that
+ * little time is lost on a dead node. The attempt timeout doubles after each unanswered attempt, so
+ * a request over a slow link can still succeed within the overall timeout.
  */
 
 /**
  * Minimum time allowed for an attempt, even if the overall timeout is shorter. Scripts pass a tiny
- * timeout to start a change without waiting for it.
+ * timeout to start a change without waiting for it to finish, and their request still needs time to
+ * reach the node.
  */
 const attemptMsMin = 300;
 

@@ -57,7 +57,7 @@ export async function* removeQueueInSteps(
     remaining = await requests.count(keys.all);
     if (remaining >= before) throw requests.outpacedError();
   }
-  // Delete the signal key, which the last step may have written to notify workers that their
-  // running jobs were removed.
+  // Delete the queue's signal key. The last step may have written this key to notify workers that
+  // their running jobs were removed.
   await requests.deleteKey(keys.signal);
 }

@@ -82,9 +82,9 @@ export class WatchStream {
   }
 
   /**
-   * Advances a consumer's position past revisions that are known to contain no events. `next` is
-   * the `next` revision of the last update that the consumer processed. Returns the first revision
-   * that may still contain changes.
+   * Returns the first revision that may contain changes that a consumer has not processed yet.
+   * Revisions that are known to contain no events are skipped. Pass the `next` field of the last
+   * update that the consumer processed.
    */
   progressSince(next: Revision): Revision {
     const hasNothingNew = next === this.#deliveredNext && this.#watch.room === watchWindowBytes;
