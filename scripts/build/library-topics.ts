@@ -64,7 +64,7 @@ export const topics: readonly Topic[] = [
     file: "locks",
     title: "Locks, elections and leases",
     introduction:
-      "Make sure that only one process does something. For an introduction, see [the guide](../../guides/locks.md).",
+      "Ensure that only one process performs a task at a time. For an introduction, see [the guide](../../guides/locks.md).",
     names: words(`
       Boat.lock Boat.semaphore Lock Boat.elect Boat.leader Boat.observe Boat.lease Lease Held
       LockOptions ObserveOptions
