@@ -174,8 +174,8 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
 }
 
 /**
- * Returns the ID of the node whose files are in the folder, or 1 if the folder has no node files.
- * Always defaulting to 1 would make a folder that belongs to node 2 look empty.
+ * Returns the default node ID, which is the ID of the node whose files are in the folder, or 1 if
+ * there are none. If the default were always 1, a folder that belongs to node 2 would look empty.
  */
 function idInFolder(folder: string, refuse: Refuse): NodeId {
   const [first = nodeId(1), ...others] = nodesInFolder(listFolder(folder));

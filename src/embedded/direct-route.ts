@@ -145,8 +145,8 @@ export class DirectServer {
   readonly #link: Link;
   #socket: Parameters<OpenDirectRoute>[0] | null = null;
   /**
-   * The source address of the last request. The object is reused so that responses can be batched
-   * into one message, which requires them to share the same address object.
+   * The source address of the last request. The same object is reused for later requests, because
+   * responses are only batched into one message if their addresses are the same object.
    */
   #lastSource: Address = { host: ownHost, port: 0 };
 

@@ -1,9 +1,10 @@
 /**
  * Locks the journal of an embedded node (see platform/locks/journal-lock.ts).
  *
- * An earlier release does not know about this lock and may be running on the same folder. To be
- * safe, the node only opens journals that such a release would reject, namely journals with a seal
- * file or a raised feature level. The node adds a seal file to every new journal.
+ * Earlier releases do not know about this lock, so it cannot keep them out of the folder. To be
+ * safe, the node only opens a journal if those releases would refuse to open it. They refuse a
+ * journal that has a raised feature level, or a special marker called the seal file. The node adds
+ * a seal file to every new journal.
  */
 
 import { dataFlag } from "../base/data-flag.ts";

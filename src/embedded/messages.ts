@@ -18,9 +18,15 @@ export type Task = {
   readonly isShared?: boolean;
   /** The location of the application's backup, if it has one. */
   readonly backup?: string | null;
-  /** During a takeover, the ID of the cluster whose journal must still be in the folder. */
+  /**
+   * The cluster ID, set only when this process takes over a shared node. The folder must still
+   * contain that cluster's journal.
+   */
   readonly cluster?: number | null;
-  /** During a takeover, the tuning options that the node had in the previous serving process. */
+  /**
+   * The tuning options that the previous serving process used. Set only when this process takes
+   * over a shared node.
+   */
   readonly lastTuning?: Tuning;
   /**
    * True if the store must be checked or restored before it is used. Other callers of `open` then

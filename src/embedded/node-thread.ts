@@ -33,15 +33,16 @@ export type RunningNode = {
    */
   readonly admitOpeners: () => void;
   /**
-   * Waits for `lastWork` and then stops the node. A leader transfers its leadership first. Resolves
-   * once the node has stopped, and never rejects.
+   * Waits for the `lastWork` promise and then stops the node. A leader transfers its leadership
+   * first. Resolves once the node has stopped, and never rejects.
    */
   readonly stop: (lastWork?: Promise<void>) => Promise<void>;
 };
 
 /**
- * The threads that are still shutting down, by data folder. `close` does not wait for the node, so
- * the next `open` has to wait for the thread that still holds its folder.
+ * The node threads that are still shutting down, by data folder. `close` returns before the node
+ * has stopped, so the next `open` of the same folder has to wait for the old thread to release the
+ * folder.
  */
 const stoppingThreads = new Map<string, Promise<void>>();
 

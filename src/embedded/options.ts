@@ -101,16 +101,16 @@ export type OpenOptions = {
   readonly backup?: string;
   /**
    * The backup retention period in milliseconds, at least 1000. The store can be restored to any
-   * time within this period, and backup files that are not needed for that are deleted. By default,
-   * all files are kept. Requires `backup`.
+   * time within this period. Older backup files are deleted once they are no longer needed for such
+   * a restore. By default, all files are kept. Requires `backup`.
    */
   readonly backupKeepMs?: number;
   /**
    * Restores from `backup` on startup if the store is empty. If a backup exists, the store contains
-   * its data by the time `open` resolves.
+   * the backup's data by the time `open` resolves. Requires `backup`. Defaults to false.
    *
-   * The data folder may hold a different store than the backup does. If that store has no keys, it
-   * is replaced. If it has keys, `open` fails. Requires `backup`. Defaults to false.
+   * The data folder may hold a store other than the one that was backed up. If the folder's store
+   * has no keys, the backup replaces it. If it has keys, `open` fails.
    */
   readonly restoreIfEmpty?: boolean;
   /** Interval between the leader's heartbeats, in milliseconds. Defaults to 60. */

@@ -2,9 +2,9 @@
  * Raises the feature level of a data folder that was written by an earlier release. This applies
  * only to single-node clusters.
  *
- * The folder's lock proves that no other node is running. However, a client of the shared node may
- * be running an earlier release, and could not take over the node at a higher level. The level is
- * therefore only raised while no such client is connected.
+ * The folder's lock proves that no other node is running. However, another process that shares the
+ * node may be running an earlier release. After the level is raised, that process would be unable
+ * to take over the node. The level is therefore only raised while no such process is connected.
  */
 import type { FeatureLevel } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
@@ -43,8 +43,9 @@ type Parts = {
 
 /**
  * Raises the feature level. Resolves once the level has been raised, or after logging a warning
- * that explains why it was not. If a client from an earlier release is connected, this keeps
- * waiting in the background and raises the level after that client exits.
+ * that explains why it could not be raised. If the obstacle is a client that runs an earlier
+ * release, the function keeps waiting in the background and raises the level after that client
+ * exits.
  */
 export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise<void> {
   const decided = deferred<void>();

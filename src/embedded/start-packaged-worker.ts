@@ -7,8 +7,9 @@ import { Worker } from "node:worker_threads";
 import type { startWorker as startFromSource } from "./start-worker.ts";
 
 /**
- * Both constants are defined at build time. Bun would keep several copies of the worker's source
- * string in memory, so on Bun the same code is run from `bunWorkerFile` if that file exists.
+ * These two constants are defined at build time, and together form the path of a file that contains
+ * the worker's code. On Bun, the worker is started from that file if it exists. Starting the worker
+ * from a string would make Bun keep several copies of the code in memory.
  */
 declare const moduleFolder: string;
 declare const bunWorkerFile: string;

@@ -1,10 +1,11 @@
 /**
- * Carries datagrams between a shared node that has no network port and its other clients (see
- * sharing/). A *link* sends batches of datagrams through the data folder's socket.
+ * Carries datagrams between a shared node that has no network port and the other processes that use
+ * it (see sharing/). Each process has a *link*, which sends batches of datagrams through the data
+ * folder's socket.
  *
- * Both sides run their usual code on top of the link, including channels, sessions and retries.
- * When another process takes over the node, the clients therefore only need a new link. Clients in
- * the node's own process use direct-route.ts instead.
+ * The node and the clients run their usual code on top of the link, including channels, sessions
+ * and retries. When another process takes over the node, the clients therefore only need a new
+ * link. Clients in the node's own process use direct-route.ts instead.
  *
  * A batch holds the datagrams of one `send` call. Each datagram is: client port (u16), length
  * (u32), bytes.

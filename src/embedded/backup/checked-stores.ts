@@ -1,10 +1,10 @@
 /**
  * Remembers which stores have passed the `restoreIfEmpty` check, which verifies that a store
- * contains the data of a backup target. An application whose store has passed can start even while
- * the target is down.
+ * contains the data from a backup target. Once its store has passed, an application can start even
+ * while the backup target is down.
  *
- * Each result is recorded in the name of an empty file, so any process that opens the data folder
- * can add a record without holding the folder's locks.
+ * Each record is an empty file whose name identifies the store and the backup target. Any process
+ * that opens the data folder can therefore add a record without holding the folder's locks.
  */
 import { createHash } from "node:crypto";
 import { existsSync, rmSync, writeFileSync } from "node:fs";
@@ -16,9 +16,9 @@ import { inheritOwner } from "../../platform/file-owner.ts";
 /** The feature level of the first release that records which stores have been checked. */
 const firstRecordedLevel = 4;
 /**
- * The name of a marker file for folders from an earlier release, which did not record checked
- * stores. While the marker exists, every store counts as checked. It is removed when the first real
- * record is added.
+ * The name of a marker file for data folders from an earlier release, which did not record checked
+ * stores. While the marker exists, every store counts as checked. The marker is removed as soon as
+ * a check is recorded for a specific store.
  */
 const earlierReleaseName = "backup.earlier.checked";
 

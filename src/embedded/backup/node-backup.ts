@@ -54,10 +54,11 @@ type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
  * Decides when to warn that the backup is lagging, on an instance that does not run the backup
  * itself.
  *
- * The backup age that the node reports would cause false alarms on its own. After a restart, the
- * node has no report at first, and its first report shows the age of the last backup file. The
- * alarm therefore tracks the latest time at which the backup is known to have been current, and
- * measures the lag from then. It never measures from before this instance started.
+ * Relying only on the backup age in the node's status would cause false alarms. Right after a
+ * restart, the node reports no age at all, and then it reports the age of the last backup file,
+ * which can be old. The alarm therefore remembers the latest time at which the backup was known to
+ * be up to date, and measures the lag from that time. The initial value is this instance's start
+ * time.
  */
 export class LagAlarm {
   #coveredUntil: number;
@@ -214,8 +215,9 @@ export class NodeBackup {
     const stop = async (): Promise<void> => {
       reading.abort();
       this.#node.client.timeOutAll();
-      // Normally, abort the writes immediately, because unsaved changes can be read from the node
-      // again later. A failed node cannot be read again, so in that case allow time to save them.
+      // Normally, abort the writes to the backup target immediately, because unsaved changes can be
+      // read from the node again later. That is not possible if the node has failed, so in that
+      // case allow time to save the changes.
       const timer = setTimeout(() => writing.abort(), this.#hasNodeFailed ? timing.lastWriteMs : 0);
       await ended;
       clearTimeout(timer);

@@ -1,10 +1,11 @@
 /**
- * Implements the `restoreIfEmpty` option, which makes sure that the store contains the backup's
- * data and throws if that cannot be done. The check compares store IDs (see store-check.ts).
+ * Implements the `restoreIfEmpty` option, which makes sure that the node's store contains the
+ * backup's data, and throws if that is not possible. Stores are compared by their IDs (see
+ * store-check.ts).
  *
- * If the node's store is not the backed-up store and has no keys, the backup is restored over it.
- * An interrupted restore is completed. The instance whose node is the leader performs the restore
- * while the other instances wait.
+ * If the node has an empty store that differs from the backed-up store, this module restores the
+ * backup into it. It also finishes a restore that was interrupted. The instance whose node is the
+ * leader performs the restore while the other instances wait.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { isClusterUnavailable } from "../../backup/backup.ts";
@@ -40,9 +41,9 @@ const timing = {
   /** Interval between log messages about waiting or about a restore's progress. */
   reportMs: 10_000,
   /**
-   * If the store has not changed for this long, an instance that is not the leader performs the
-   * restore. This is needed because the leader may be a standalone node, and standalone nodes never
-   * start a restore.
+   * How long an instance that is not the leader waits for the store to change before it performs
+   * the restore itself. This fallback is needed because the leader may be a standalone node, and
+   * standalone nodes never start a restore.
    */
   takeoverMs: 15_000,
   /**
@@ -199,7 +200,8 @@ class Examiner {
     });
     if (saved === null) return false;
     if (saved.length === 0) return this.#withoutBackup(identity, isUsed).kind === "ready";
-    // If the store was assigned its ID by an upgrade, its earlier backup files have no ID.
+    // A store that received its ID in an upgrade had no ID before then, so also accept backup files
+    // that have no store ID.
     const ids = [identity.id, ...(identity.unnamedUntil > 1 ? [noStore] : [])];
     const isSaved = saved.some(({ owner }) => ids.includes(owner.id));
     if (!isUsed || !isSaved) return false;

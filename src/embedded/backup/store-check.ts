@@ -36,11 +36,11 @@ export async function explainMissingData(
 type Replaceable = Pick<Candidate, "identity" | "target"> & { readonly revision: number };
 
 /**
- * Returns the backed-up store that has replaced `store` through a later restore, if any. A node can
- * end up with a replaced store when an old disk is put back into use.
+ * Returns the backed-up store that has superseded `store` through a later restore, if any. A node
+ * can end up with a superseded store when an old disk is put back into use.
  *
- * A restored store that was never written to, such as a test restore, does not count as a
- * replacement.
+ * A restored copy that never received a write, such as the result of a test restore, does not
+ * supersede the original.
  */
 export async function findReplacement(
   store: Replaceable,
@@ -51,8 +51,8 @@ export async function findReplacement(
 }
 
 /**
- * Returns the store to restore. A test restore that was never written to is ignored in favor of the
- * store that stayed in use.
+ * Returns the backed-up store that should be restored. If the backup target holds both a store that
+ * stayed in use and an unmodified copy from a test restore, the copy is ignored.
  */
 export async function findLatestStore(
   target: BackupTarget,
@@ -70,9 +70,9 @@ function findLaterStore(
   const own = saved.find(({ owner }) => owner.id === identity.id);
   const complete = saved.filter(({ fulls }) => fulls.length > 0);
   if (own !== undefined) return complete.find((child) => hasReplaced(child, own));
-  // The store has no backup files of its own, but it may have been restored from a backed-up store
-  // (its parent). Look for a later restore of the same parent. Each restore jumps to a higher
-  // revision, so a later restore has a higher revision than this store.
+  // This store has no backup files of its own, but it may have been restored from a backed-up store
+  // (its parent). Look for another store that was restored from the same parent more recently. Each
+  // restore jumps to a higher revision, so a more recent store starts above this store's revision.
   const parent = saved.find((other) => isParentOf(identity, other));
   return complete.find(
     (other) =>

@@ -110,9 +110,9 @@ export type ServingProcess = {
 type NoServingProcess = { readonly kind: "free" | "unshared" };
 
 /**
- * The number of closed connections after which we conclude that the folder is not shared. One is
- * not enough, because a process that shares the folder also closes a connection when it exits. A
- * process that does not share the folder closes every connection.
+ * The number of connection attempts that the folder's owner must close before we conclude that it
+ * does not share the folder. An owner that does not share closes every connection. A single closed
+ * connection is inconclusive, because a sharing owner may have just exited.
  */
 const attemptsMax = 3;
 

@@ -125,9 +125,9 @@ export class SharedNode implements RunningNode {
   }
 
   /**
-   * Returns whether this caller must run the backup that its `backup` option specifies. The serving
-   * process always runs its own backup. A backup to any other location is run by one of the guests
-   * that specified that location.
+   * Returns whether this process is responsible for writing the backup named in its `backup`
+   * option. The serving process always writes its own backup. If guests specify a different backup
+   * location, one of those guests writes to that location.
    */
   readonly makesBackup = (): boolean =>
     this.#role?.kind === "serving" || (this.#role !== null && this.#role.backup !== this.#backup);
@@ -267,8 +267,8 @@ export class SharedNode implements RunningNode {
   }
 
   /**
-   * Switches the clients over to the node that `role` describes. Throws if that node conflicts with
-   * this caller's options or differs from the node that the clients used before.
+   * Switches the clients over to the node that `role` describes. Throws if the node's settings
+   * conflict with this caller's options, or if it is not the node that the clients used before.
    */
   #adopt(role: Role): void {
     const { data } = this.#settings;
