@@ -52,9 +52,9 @@ export type Budgets = {
   /** Size limit for changes that have been compacted but that watchers still need. */
   readonly watchBytes: number;
   /**
-   * Size limit for the backlog when the store is full. The backlog is the log entries and old
-   * versions kept in memory for a snapshot or a lagging follower. Writes are throttled to stay
-   * within this limit.
+   * Size limit for the backlog, which applies when the store is at its quota. The backlog consists
+   * of the log entries and old key versions that stay in memory for a snapshot or a lagging
+   * follower. Writes are throttled to keep the backlog within this limit.
    */
   readonly backlogBytes: number;
   /** Maximum amount of snapshot data written in one replica turn. */
@@ -89,9 +89,10 @@ export function budgetsFor(machine: {
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
   const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
   const backlogBytes = (machine.isEmbedded === true ? 2 : 3) * wholeMib(machine.memoryBytes / 32);
-  // Three budgets are counted twice. An old version in the history can occupy up to twice its
-  // accounted size. The client streams buffer another `pendingBytes`, and the keys being watched
-  // use another `watchBytes`.
+  // Three of the budgets are counted twice. `pendingBytes` is doubled because the client streams
+  // buffer the same amount again. `historyBytes` is doubled because an old version can occupy up to
+  // twice its accounted size. `watchBytes` is doubled because the watched keys themselves use the
+  // same amount again.
   const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
   const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
   const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
@@ -125,7 +126,10 @@ export type DiskUse = {
   readonly snapshotBytes: number;
 };
 
-/** Returns the disk space that the node needs in addition to the copies of the store. */
+/**
+ * Returns the disk space that the node needs regardless of the store's size. This is in addition to
+ * the space that `diskCopies` accounts for.
+ */
 export function diskReserveBytes(budgets: Budgets): number {
   const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes } = budgets;
   // `historyBytes` is counted four times. There are two snapshots on disk, and each contains both
@@ -136,9 +140,9 @@ export function diskReserveBytes(budgets: Budgets): number {
 export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskUse): Capacity {
   const { historyBytes, storeBytes } = budgets;
   const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
-  // If the store has shrunk, the current snapshot may be larger than its share of the disk. That
-  // snapshot and a log of the same size stay on disk until the next snapshot is complete, so
-  // subtract the excess.
+  // If the store has shrunk, the current snapshot may be larger than `copyBytes`, the disk space
+  // allotted to one copy of the store. That snapshot and a log of the same size stay on disk until
+  // the next snapshot is complete. Reduce the capacity by the excess to make room for them.
   const excessBytes = Math.max(0, snapshotBytes - 2 * historyBytes - copyBytes);
   const onDisk = Math.max(0, Math.floor(copyBytes - excessBytes));
   return { memoryBytes: storeBytes, diskBytes: Math.min(storeBytes, onDisk), historyBytes };

@@ -57,9 +57,9 @@ export async function convertClusterFiles(
  * Returns true if `cluster up` must convert journals from an earlier format before it starts the
  * nodes.
  *
- * Converting the remaining journals requires the state that an earlier conversion saved. If that
- * state is gone and a majority is already converted, this returns false, and the cluster starts
- * without the unconverted nodes.
+ * If an earlier run converted only some of the journals, converting the rest requires the state
+ * file that it saved. That file may be gone. If so, and a majority of the journals is already
+ * converted, the function returns false and the cluster starts without the unconverted nodes.
  */
 function needsConversion(folder: string, members: readonly NodeId[]): boolean {
   if (findFormat(1, folder, members).length === 0) return false;
@@ -107,8 +107,8 @@ async function convertLocked(
     disk,
     nodes: request.nodes.filter((node) => isFormat1(disk, node)),
   });
-  // Acquiring the folder's locks creates lock files. To leave the folder unchanged on failure, a
-  // starting node first checks that its journal can be converted.
+  // Acquiring the folder's locks creates lock files. A starting node therefore checks beforehand
+  // that its journal can be converted, so that a failure leaves the folder unchanged.
   const check = (): void => {
     if (request.scope !== "node") return;
     readFolder(folder, (disk) =>

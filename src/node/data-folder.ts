@@ -40,8 +40,9 @@ export type Purpose =
 export type FolderLocks = {
   readonly journal: (folder: string, node: NodeId) => Promise<FileLock>;
   /**
-   * Keeps a node of the project's first release from using the folder, without creating a lock
-   * file. An embedded node omits this lock and uses the seal file instead.
+   * Acquires a lock that keeps nodes of the project's first release out of the folder. This lock
+   * creates no file. An embedded node does not provide this function, and keeps that release out
+   * with a marker file (the seal file) instead.
    */
   readonly firstRelease?: (folder: string, nodes: readonly NodeId[]) => FileLock;
   readonly supervisor?: (folder: string) => FileLock;
@@ -92,8 +93,8 @@ export class FolderClaim {
       claim.release();
       const isInUse = error instanceof OperatorError && error.details.code === "folder-locked";
       if (!isInUse || request.purpose !== "delete") throw error;
-      // Do not suggest stopping the other process or removing its lock, because a retry would then
-      // delete that process's data.
+      // Do not suggest stopping the other process or removing its lock. If the user did that and
+      // ran the command again, it would delete the other process's data.
       throw new OperatorError({ ...error.details, suggestions: [useOtherFolder] });
     }
   }
@@ -110,8 +111,9 @@ export class FolderClaim {
     // lock last, so that a failed claim leaves no new file in an application's folder.
     if (listFolder(folder).includes("cluster.lock.sqlite")) lockSupervisor();
     this.#nodes = nodesToLock(folder, request);
-    // The "serve" and "supervise" purposes skip the lock that keeps out the first release. A node
-    // converts that release's files before it starts serving, and NFS may reject the lock.
+    // The "serve" and "supervise" purposes do not take the lock that keeps out the project's first
+    // release. They do not need it, because a node converts that release's files before it starts
+    // serving. Taking the lock could also fail on NFS.
     if (purpose !== "serve" && purpose !== "supervise" && locks.firstRelease !== undefined)
       this.#journalLocks.push(locks.firstRelease(folder, this.#nodes));
     if (purpose !== "serve") await rejectDuringTakeover(folder, this.#nodes);

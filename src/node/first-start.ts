@@ -40,8 +40,9 @@ export async function checkFirstStart(
     [...peers].map(async ([peer, address]) => ({ peer, address, isOwn: await isOwn(address) })),
   );
   const others = entries.filter(({ peer }) => peer !== id);
-  // The addresses of several members can belong to the same machine, as with Kubernetes service
-  // IPs. That is fine as long as this node's own address is one of them.
+  // Several members' addresses can appear to belong to this machine, as happens with Kubernetes
+  // service IPs. That is not an error as long as one of them is the address listed for this node's
+  // ID.
   const hasOwnAddress = entries.some(({ peer, isOwn }) => peer === id && isOwn);
   const taken = others.find(
     ({ address, isOwn }) => addressesEqual(address, advertise) || (isOwn && !hasOwnAddress),

@@ -19,14 +19,14 @@ import { folderLostError } from "./folder-lost.ts";
  */
 const checkMs = {
   /**
-   * The check interval for replica turns whose only inputs are datagrams. No disk operation
-   * completes in such a turn.
+   * The check interval while the replica is only processing datagrams, and no disk operation has
+   * completed.
    */
   idle: 1000,
   /**
-   * The check interval for all other turns, when other voters also store the data. The delay is
-   * harmless, because to the cluster it looks as if the files were lost slightly later. A sole
-   * voter checks on every such turn.
+   * The check interval at all other times, provided that other voters also store the data. Late
+   * detection is harmless in that case: to the cluster, it just looks as if the files were lost
+   * slightly later. A sole voter ignores this interval and checks every time.
    */
   replicated: 20,
 } as const;
@@ -45,8 +45,8 @@ export function guardFolder(
   disk.isInPlace(journal);
   return (now, inputs) => {
     if (now - checkedAt < checkMs.replicated && isReplicated()) return;
-    // Turns that only handle datagrams need fewer checks, because the node can acknowledge a write
-    // only after a sync completes.
+    // Check less often while the only inputs are datagrams. The node can only acknowledge a write
+    // after a sync completes, and a completed sync is a different kind of input.
     if (now - checkedAt < checkMs.idle && inputs.every(({ kind }) => kind === "datagram")) return;
     checkedAt = now;
     if (!disk.isInPlace(journal)) throw folderLostError(disk.folder);

@@ -23,9 +23,9 @@ const timing = {
   /** How long the replay may run before it yields to the event loop. */
   sliceMs: 20,
   /**
-   * How long the replay runs before the node opens a temporary socket to answer clients. For a
-   * shorter replay, the socket does not pay off, because clients would have to open their secure
-   * channels twice.
+   * How long the replay runs before the node opens a temporary socket to answer clients. The delay
+   * avoids opening the socket for short replays, because clients have to set up their secure
+   * channels again when the regular socket replaces it.
    */
   quietMs: 500,
 } as const;

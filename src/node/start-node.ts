@@ -427,8 +427,9 @@ async function openNodeJournal(
   const opened = config.repair
     ? await openOrRepair({ ...standIn, journal })
     : await runReplay(openJournalInSteps(journal), standIn);
-  // Update the location file before the node votes or acknowledges anything, so that an older copy
-  // of the journal can be detected.
+  // Record the journal's current end in the location file before the node votes or acknowledges
+  // anything. The node uses that file to detect if its journal is later replaced with an older
+  // copy.
   if (opened !== "stopped") recordLocation(disk, node, opened.journal.end);
   return opened;
 }
@@ -469,8 +470,9 @@ async function raiseLevel(
 }
 
 /**
- * Waits for the last fsync and for the journal's trailer to be written. Without the trailer, damage
- * to the last write could be mistaken for a torn write.
+ * Waits for the last fsync and for the journal's trailer, which is a marker that proves that the
+ * last write was synced. Without the trailer, later corruption of that write could be mistaken for
+ * a torn write.
  */
 async function completeWrites(
   driver: ReplicaDriver,
@@ -497,9 +499,9 @@ async function clusterIdOf(
   { keys, stopRequested }: Pick<OpenOptions, "keys" | "stopRequested">,
 ): Promise<number | "stopped"> {
   const hasJournal = nodesInFolder(listFolder(dataFolder)).includes(id);
-  // A standalone embedded node does not derive its cluster ID from its address, so a derived ID
-  // would not match its journal. Ignore the derived ID if the journal is sealed, which marks it as
-  // belonging to an embedded node.
+  // The folder may come from an embedded single-node cluster, which a seal file indicates. The ID
+  // of such a cluster is not derived from the node's address, so the derived ID would not match the
+  // journal. In that case, use the ID in the journal.
   const isGuessed = peers.size === 1 && clusterId === derivedClusterId(peers);
   if (hasJournal && (clusterId === 0 || (isGuessed && isSealed(dataFolder, id)))) return 0;
   if (clusterId !== 0) return clusterId;
@@ -576,8 +578,8 @@ const replicaSettings = (
 
 /**
  * Throws if `--peers` lists different members than the journal, because the flag cannot change the
- * membership. The check is skipped after a membership change. From then on the log defines the
- * members, and `--peers` only supplies addresses that are missing from the log.
+ * membership. The check is skipped once the membership has changed, since the log then defines the
+ * members. `--peers` then only supplies addresses that are missing from the log.
  */
 function checkMembers(config: NodeConfig, recovered: RecoveredJournal): void {
   const { configuration, origin, entries, base } = recovered;
