@@ -43,8 +43,8 @@ export class Signals {
   };
 
   /**
-   * Resolves with the next signal. If this is called again before a signal arrives, only the most
-   * recent promise is resolved.
+   * Resolves with the next signal. Only one call can wait at a time: after a second call, the
+   * promise from the first call never resolves.
    */
   next(): Promise<SignalName> {
     const pending = this.#pending.shift();

@@ -52,8 +52,9 @@ export const isJsonObject = (value: unknown): value is JsonObject =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 
 /**
- * Returns a function that adds the legacy output fields to a result. The returned function also
- * accepts `unprinted`, an object with extra inputs for computing those fields.
+ * Returns a function that adds the legacy output fields to a result. That function takes an
+ * optional second argument, `unprinted`, with extra values from which the legacy fields can be
+ * computed.
  */
 export function createFieldAdder(
   lists: readonly FieldAliases[],

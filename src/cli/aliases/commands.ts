@@ -69,9 +69,10 @@ export const watchStatusCommand = command({
 });
 
 /**
- * Returns a variant of `original` that also accepts the cluster selection flags, such as `--nodes`.
- * The supervisor can start nodes only in its own cluster, so the variant merely verifies that the
- * flags refer to the supervisor's cluster.
+ * Returns a variant of the `original` command that also accepts the cluster selection flags, such
+ * as `--nodes`. The flags cannot actually select another cluster, because a supervisor can start
+ * nodes only in its own cluster. The variant just checks that the flags refer to the supervisor's
+ * cluster, and then runs `original`.
  */
 const withTargetFlags = (original: Command): Command =>
   command({
@@ -92,7 +93,7 @@ async function checkIsLocalCluster(
   { patience, silenceMs }: CommandTimeout,
 ): Promise<void> {
   const local = await resolveTarget({ data: flags.data });
-  // The original command will report that there is no supervisor.
+  // There is no supervisor. The wrapped command reports that error itself.
   if (!local.isLocalCluster) return;
   // An empty environment is passed because `cluster add` and `cluster replace` must ignore
   // environment variables, which may select a different cluster.

@@ -3,9 +3,10 @@
  * renamed or dropped. They are described in docs/compatibility.md. Never remove an entry.
  *
  * The `index` field is a special case. Earlier releases used the log index as the revision, the
- * fencing token and the watch position, and `client` commands printed it as `index`. Scripts pass
- * that value to flags that expect a revision in this release, so `index` holds the revision in
- * `client` results. In `inspect` results, `index` is still a log index.
+ * fencing token and the watch position, and `client` commands printed it as `index`. Existing
+ * scripts pass the printed value to flags that take a revision in this release. To keep those
+ * scripts working, `index` holds the revision in `client` results. In `inspect` results, `index` is
+ * still a log index.
  */
 import {
   formatSexp,
@@ -31,7 +32,7 @@ const mapObjects = (value: unknown, convert: (item: JsonObject) => unknown) =>
 const below = (path: string, fields: FieldAliases): FieldAliases =>
   Object.fromEntries(Object.entries(fields).map(([name, source]) => [`${path}.${name}`, source]));
 
-// Operations as s-expressions
+// Aliases for keywords in operations that are written as s-expressions.
 
 const operationWords = new Map([
   ["rev", "revision"],
@@ -60,7 +61,7 @@ function renameOperationWords(text: string): string {
   }
 }
 
-// Records printed by `inspect`
+// Aliases for fields of the records that `inspect` prints.
 
 const memberFields: FieldAliases = {
   "members.places": ({ memberInfo }) =>
@@ -120,7 +121,7 @@ export const aliasTable: readonly Alias[] = [
     sexprFields: { "error.request": "requestId" },
   },
 
-  // client
+  // Aliases for the `client` commands.
   { commands: ["client put"], flags: { "if-rev": "if-revision" } },
   { commands: ["client get"], flags: { rev: "revision" }, fields: { rev: "revision" } },
   { commands: ["client txn"], values: { expression: renameOperationWords } },
@@ -203,7 +204,7 @@ export const aliasTable: readonly Alias[] = [
     sexprFields: { request: "requestId" },
   },
 
-  // cluster and node
+  // Aliases for the `cluster` and `node` commands.
   {
     commands: ["cluster"],
     subcommands: { watch: async () => (await import("./commands.ts")).watchStatusCommand },
@@ -271,7 +272,7 @@ export const aliasTable: readonly Alias[] = [
     },
   },
 
-  // inspect
+  // Aliases for the `inspect` command.
   {
     commands: ["inspect"],
     variant: async () => (await import("./repair-copy.ts")).repairCopyCommand,
@@ -283,7 +284,8 @@ export const aliasTable: readonly Alias[] = [
       "records.mark": "batch-header",
       "problem.because": because,
       "problem.why": "description",
-      // `--at` prints each key as a separate result, so `rev` is a top-level field.
+      // `inspect --at` prints each key as a separate result, so the legacy `rev` field is needed at
+      // the top level of those results.
       rev: ({ kind, key, revision }) =>
         kind === undefined && key !== undefined ? revision : undefined,
     },

@@ -304,8 +304,9 @@ export const valueType: ValueType<Uint8Array> = {
 export const keyType: ValueType<string> = { ...text("key"), parse: parseKeyArgument };
 
 /**
- * The value type for the end of a key range. It rejects the empty string, which the store treats as
- * an unbounded end. Otherwise `--to "$UNSET"` would select all keys.
+ * The value type for the end of a key range. It rejects the empty string, because the store treats
+ * an empty end as unbounded. Without this check, an unset shell variable in `--to "$UNSET"` would
+ * select all keys.
  */
 export const rangeEndType: ValueType<string> = {
   ...keyType,

@@ -103,8 +103,8 @@ type ParsedCommand = NamedCommand & {
 type OldFlag = {
   readonly oldName: string;
   /**
-   * The current name of the flag. It equals `oldName` if the flag has no replacement and only the
-   * command's legacy variant accepts it.
+   * The current name of the flag. Some old flags have no replacement and are accepted only by the
+   * command's legacy variant. For those flags, `name` equals `oldName`.
    */
   readonly name: string;
   readonly definition: ArgDef;
@@ -156,8 +156,8 @@ function selectVariant(
   if (variant === null || old === undefined || flags.get("help") === "true") return command;
   const other = [...commandLineFlags.keys()].find((name) => !has(variant.args, name));
   if (other === undefined) return named(command.name, variant);
-  // The old flag came from the environment, so the conflicting flag on the command line takes
-  // precedence.
+  // An old flag and a current flag conflict. If the old flag was set by an environment variable,
+  // the flag on the command line wins, so the current command runs.
   if (!commandLineFlags.has(old)) return command;
   throw conflictingFlags([`--${old}`, `--${other}`]);
 }
@@ -258,9 +258,11 @@ export const environmentVariable = (flag: string): string =>
   `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
 
 /**
- * Returns whether a flag can be set through an environment variable. This is false for flags such
- * as `--help` that keep the command from running. It is also false for flags marked
- * `hasVariable: false`, for example because the variable's name is used by another command.
+ * Returns whether a flag can be set through an environment variable. Two kinds of flag cannot:
+ *
+ * - Flags that keep the command from running, such as `--help`.
+ * - Flags marked `hasVariable: false`, for example because another command already uses the
+ *   variable's name.
  */
 export const hasEnvironmentVariable = (flag: string, definition: ArgDef): boolean =>
   !["help", "version", "completion"].includes(flag) && !("hasVariable" in definition);
@@ -330,8 +332,8 @@ function checkArguments(
  * Returns the option that the user chose from a mutually exclusive set, or null if the user chose
  * none. `names` may contain flags (`--stale`) and arguments (`VALUE`).
  *
- * Throws if two options are both on the command line or both in the environment. Otherwise the
- * command line takes precedence.
+ * Options on the command line take precedence over options from environment variables. Throws if
+ * the choice is still ambiguous, for example because two options are on the command line.
  */
 export function pickExclusive<const Name extends string>(
   call: {

@@ -68,13 +68,13 @@ export type Target = FoundCluster & {
   readonly keys: RoleKeys;
   readonly timeoutMs?: number | undefined;
   /**
-   * The transport to use instead of UDP. Set only if the nodes are reached through gateways or
+   * The transport to use instead of UDP. It is set when the client connects through gateways, or
    * through the socket in an embedded node's data folder.
    */
   readonly machine?: ClientMachine;
   /**
-   * The path of the node's log file, if the node is embedded in the application that has the data
-   * folder open.
+   * The path of the node's log file. Set only for an embedded node, which runs inside the
+   * application that has the data folder open.
    */
   readonly embeddedLog?: string;
   /** Returns whether the embedded node is still starting up. */

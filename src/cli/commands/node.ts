@@ -103,8 +103,9 @@ export const tuningArgs = {
 } as const satisfies ArgsDef;
 
 /**
- * Converts the tuning flags to node settings. `processes` gives the number of nodes and gateways on
- * this machine. The default memory limit is the node's share of the machine's memory.
+ * Converts the tuning flags to node settings. The default memory limit is the node's share of the
+ * machine's memory. That share is computed from `processes`, the number of nodes and gateways on
+ * this machine.
  */
 export const parseTuning = (
   args: ArgValues<typeof tuningArgs>,
@@ -122,8 +123,9 @@ export const parseTuning = (
 });
 
 /**
- * The `--accept-copied-data` flag. It performs a one-time action and exits. If it were a permanent
- * setting, a node would silently start from any outdated backup of its files.
+ * The `--accept-copied-data` flag. With this flag, the command accepts the copied files once and
+ * then exits. It is deliberately not a permanent setting, because a node would then silently start
+ * from any outdated backup of its files.
  */
 export const acceptCopyFlag = flag(
   "Accept data files that were copied or moved here while the node was stopped, then exit",
@@ -288,8 +290,9 @@ function clientUrlsOf(args: NodeFlags, { host: nodeHost }: Address): readonly st
 }
 
 /**
- * Throws unless exactly one of a secret and `--insecure` is provided. This keeps a node from
- * running without a secret by accident, for example because the secret file was lost.
+ * Throws unless the node has either a secret or the `--insecure` flag, but not both. Requiring the
+ * flag keeps a node from running without a secret by accident, for example because the secret file
+ * was lost.
  */
 function checkInsecureFlag(
   { insecure = false }: NodeFlags,

@@ -123,8 +123,8 @@ const isRetryable = ({ exitCode }: OperatorErrorDetails): boolean =>
 
 /**
  * Expands a suggestion to run `cluster replace` into two alternatives, because that command works
- * only under `cluster up`. The first is the equivalent `node` command for nodes without a
- * supervisor, and the second is the original suggestion.
+ * only for clusters started with `cluster up`. The first alternative is the equivalent `node`
+ * command, for all other clusters. The second is the original suggestion.
  */
 function withPlainNodes(suggestion: Suggestion): readonly Suggestion[] {
   if (typeof suggestion === "string" || "commandLine" in suggestion) return [suggestion];

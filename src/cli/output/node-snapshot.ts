@@ -40,8 +40,8 @@ const detailFields: readonly string[] = (
 ).split(" ");
 
 /**
- * The maximum line width. Longer lines of fields would be hard to read, and the followers would not
- * line up as a table.
+ * The maximum line width. On wider lines, the fields would be hard to read, and the list of
+ * followers would not line up as a table.
  */
 const snapshotColumnsMax = 100;
 
@@ -126,8 +126,9 @@ export function changedFields(before: SexpList, after: SexpList): readonly Sexp[
   const ended = before.items
     .flatMap((field) => headSymbol(field) ?? [])
     .filter((name) => !names.includes(name) && !mainFields.includes(name));
-  // An unreachable node reports no fields, which does not mean that its conditions have cleared.
-  // When the node comes back, its whole state is printed, so `(no unreachable)` would be redundant.
+  // Conditions such as `(disk full)` are not reported as cleared for an unreachable node, because
+  // their fields are missing only for lack of a response. `(no unreachable)` is never reported
+  // either, because the node's whole state is printed when it comes back.
   const conditions = isAbsent(after) ? [] : ended.filter((name) => name !== "unreachable");
   return conditions.length === 0 ? changed : [...changed, tagged("no", ...conditions.map(symbol))];
 }

@@ -142,9 +142,9 @@ function readWord(line: string, from: number, budget: SearchBudget): Word | Prom
     at = part.end;
     wasQuoted = part.isQuoted;
   }
-  // Quotes inside brackets usually indicate malformed JSON, so removing them is an error. The
-  // exception is a word like `{'"port"':80}`, which becomes valid JSON once its outer quotes are
-  // removed.
+  // Unquoting text inside brackets usually means that the word is malformed JSON, so it is reported
+  // as an error. The exception is a word like `{'"port"':80}`, which becomes valid JSON once the
+  // single quotes are removed.
   if (losesQuotes && !(text?.includes('"') && parseJson(text) !== undefined)) return notJson(from);
   return { text, end: at };
 }
@@ -158,9 +158,9 @@ const notJson = (at: number): PromptLine =>
   );
 
 /**
- * Reads the JSON object or array that starts at `at`, or returns null if there is none. JSON
- * without any quoted string must make up a whole word. For example, the `[1, 2]` in `a[1, 2]` is
- * not treated as JSON.
+ * Reads the JSON object or array that starts at `at`, or returns null if there is none. If the JSON
+ * contains no quoted string, it is recognized only when it forms a whole word. For example, the
+ * `[1, 2]` in `a[1, 2]` is not treated as JSON.
  */
 function readJson(
   line: string,
@@ -186,8 +186,8 @@ function readJson(
 }
 
 /**
- * Matches the leading brackets and the first quoted string of possible JSON. `jsonStart` is tested
- * only against this prefix.
+ * Matches the start of text that may be JSON: the opening brackets and the first quoted string. The
+ * `jsonStart` pattern is tested against this match rather than the whole line.
  */
 const untilFirstName = /^[{[\s]*(?:"[^"\\]*(?:"\s*[:,]?)?)?/;
 

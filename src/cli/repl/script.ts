@@ -36,8 +36,8 @@ export async function runScript(
 
 /**
  * Joins a line that ends in a lone `{` or `[` with the next line, if the next line looks like JSON.
- * This is unambiguous because no command starts like JSON. If a command follows instead, the
- * bracket is an ordinary word, so `put k {` writes the value `{`.
+ * A command never looks like JSON, so the two cannot be confused. If the next line is a command,
+ * the bracket is an ordinary word. For example, `put k {` then writes the value `{`.
  */
 async function* joinBrackets(lines: AsyncIterable<string>): AsyncGenerator<string> {
   let held: string | null = null;

@@ -32,8 +32,9 @@ import { execute } from "./run-operation.ts";
 const benchLimits = {
   clientsMax: 16_384,
   /**
-   * The maximum number of clients that share a connection. A session allows only a limited number
-   * of unacknowledged writes, so more clients need more connections.
+   * The maximum number of benchmark clients that share one connection. A connection's session
+   * allows only a limited number of unacknowledged writes, so the benchmark opens more connections
+   * for additional clients.
    */
   clientsPerConnection: storeLimits.sessionWindow / 2,
   connectionsMax: 1024,

@@ -49,8 +49,8 @@ export type ClientContext = {
    */
   readonly members?: CommandConnection["members"];
   /**
-   * Opens standard input. Null if the prompt is reading its commands from standard input, which
-   * leaves it unavailable to the command.
+   * Opens standard input. Null if standard input is unavailable because the prompt is reading its
+   * commands from it.
    */
   readonly stdin: (() => AsyncIterable<Uint8Array>) | null;
   /**

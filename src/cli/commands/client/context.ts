@@ -67,8 +67,8 @@ export type OperationRequest = {
   readonly onBehalfOf?: string;
   readonly pin?: StorePin;
   /**
-   * If true, this read waits until any restore in progress has finished, as writes always do.
-   * Otherwise it may see a partially restored store.
+   * If true, the read waits for any restore in progress to finish, just as a write does. If false,
+   * the read may see a partially restored store.
    */
   readonly needsWholeStore?: boolean;
   /** The request ID of the earlier write that this request retries. */
@@ -163,7 +163,7 @@ async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   const endpoint = await endpointOf(target);
   const client = await Client.open(endpoint);
   // For a local cluster, cluster.json already lists all members, so a short-lived command does not
-  // need to ask for them.
+  // need to request the member list from the nodes.
   const members = new Members(client, { asksImmediately: !target.isLocalCluster });
   const signals = new Signals();
   const { interrupt, interrupted, interruptedBy } = createInterruption();

@@ -162,8 +162,9 @@ export const importArgs = {
 } as const;
 
 /**
- * `client import`: writes the keys in batches of one log entry each. A failed import can safely be
- * run again, because rewriting a key changes only its revision.
+ * `client import`: writes the keys in batches, with one log entry per batch. A failed import can
+ * safely be run again, because writing the same value to a key a second time changes only the key's
+ * revision.
  */
 export const importCommand = command({
   description: "Import the keys from an export. Other keys are not changed.",
@@ -197,8 +198,8 @@ class ImportPass {
   }
 
   /**
-   * The revision of the store that was exported. An implausibly high revision is trusted only if
-   * the checksum confirms it. Otherwise this is 0.
+   * The revision of the exported store, according to the input. An implausibly high revision may be
+   * corrupt, so this returns 0 for such a revision unless the export's checksum has been verified.
    */
   get knownRevision(): number {
     const { knownRevision } = this.parser;
@@ -370,8 +371,8 @@ async function importAll(
       ...details,
       message: `the import is incomplete: ${details.message}`,
       reason: `${details.reason}; ${progress()}, possibly more`,
-      // A pipe's path, such as `/dev/fd/63`, is valid only in this process. For a pipe, the
-      // suggested command therefore reads standard input.
+      // If the input is a pipe, the suggested command reads standard input (`-`) instead, because a
+      // path such as `/dev/fd/63` is valid only in this process.
       suggestions: [
         { command: "client import", args: [isRegularFile(file) ? file : "-"] },
         ...details.suggestions,

@@ -7,8 +7,8 @@
  * measured from the due time, so it includes the time spent waiting during a stall. This avoids
  * coordinated omission.
  *
- * A request that belongs to the measurement period counts toward the results even if it completes
- * after the period ends.
+ * A request from the measurement period counts toward the results even if its response arrives
+ * after the period has ended.
  */
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import { assert, unreachable } from "../../../base/assert.ts";

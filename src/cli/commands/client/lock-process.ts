@@ -74,8 +74,9 @@ export function runWithLock(
       runner.stop();
       removeListeners();
       if (result.kind !== "unanswered") return resolve({ result, isReleased, startError });
-      // The error message needs the state of each node. Forcing the pending request to time out
-      // stores those states in `enqueueFailure`.
+      // The error message reports the state of each node, but only a failed request provides those
+      // states. Forcing the pending request to time out makes it fail, which fills in
+      // `enqueueFailure`.
       cluster.client.timeOutAll();
       resolve({ result: { ...result, result: enqueueFailure }, isReleased, startError });
     },
@@ -90,8 +91,8 @@ export function runWithLock(
     name,
     () => {
       command.onSignal(name, systemClock.now());
-      // The connection also handles this signal, by timing out all pending requests. `step` is
-      // deferred until after that handler, so that the requests it sends are not timed out too.
+      // The connection has its own handler for this signal, which times out all pending requests.
+      // `step` must run after that handler, or the requests sent by `step` would be timed out too.
       queueMicrotask(step);
     },
   ]);
@@ -106,7 +107,8 @@ export function runWithLock(
     process.kill(process.pid, "SIGSTOP");
   };
   listeners.push(["SIGCONT", onContinue]);
-  // If the child shares our process group, the terminal suspends it directly.
+  // Suspension (Ctrl-Z) needs handling only if the child has its own process group. A child in our
+  // process group is suspended directly by the terminal.
   if (group === "own-group") listeners.push(["SIGTSTP", onStop]);
   for (const [name, listener] of listeners) process.on(name, listener);
   const removeListeners = (): void => {

@@ -161,8 +161,8 @@ function holdLeadership(
 }
 
 /**
- * The result kinds for which the "could not be released" message is omitted. Each of them is
- * reported with an error of its own, which makes that message redundant.
+ * The result kinds for which the message that the lock "could not be released" is omitted. These
+ * results are already reported as errors, so the message would be redundant.
  */
 const resultsWithOwnError: readonly string[] = ["lost", "unanswered", "refused"];
 

@@ -3,9 +3,9 @@
  * forwards signals to it, and stops it if the lock is lost. This code is deterministic, because
  * lock-process.ts supplies the time and performs all process operations.
  *
- * If the lease cannot be renewed, the holder stops trusting it after two thirds of the TTL and
- * sends the command SIGTERM. SIGKILL follows after five sixths of the TTL, which is still before
- * another client can acquire the lock (see client/locks/lease-renewer.ts).
+ * If the lock's lease cannot be renewed, the lock is considered lost after two thirds of the TTL,
+ * and the command receives SIGTERM. SIGKILL follows after five sixths of the TTL. Both signals are
+ * sent before another client can acquire the lock (see client/locks/lease-renewer.ts).
  */
 import { must } from "../../../base/assert.ts";
 import { addMs, type Millis, minTime, noDeadline } from "../../../base/ids.ts";
@@ -147,9 +147,10 @@ export class LockedCommand {
 
   /**
    * Stops the command because the lock was lost. The command receives SIGTERM, followed by SIGKILL
-   * at `stopBy` or after the grace period, whichever comes first. The grace period applies even if
-   * the cluster has already expired or revoked the lease, although another client may then hold the
-   * lock.
+   * at `stopBy` or after the grace period, whichever comes first.
+   *
+   * The command gets the grace period even if the cluster has already expired or revoked the lease.
+   * In that case, another client may acquire the lock while the command is still running.
    */
   #stop(stopBy: Millis, now: Millis): void {
     this.#wasStopped = true;

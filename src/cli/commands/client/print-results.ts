@@ -35,8 +35,8 @@ import { describeExpiry, formatItem, KeyLines } from "./key-lines.ts";
 import { failedWithoutElse } from "./request-errors.ts";
 
 /**
- * Prints a successful reply. Returns false without printing anything if the reply does not indicate
- * that this operation succeeded.
+ * Prints the reply to a successful operation. If the reply is anything else, prints nothing and
+ * returns false.
  */
 export async function printReply(
   scope: OperationScope,
@@ -100,15 +100,15 @@ type Effect = {
   readonly data: object;
   /**
    * Set if the description is based on the store's reply rather than on the operation that was
-   * sent. Only the reply is reliable for a retry, because the original request with the same ID may
-   * have contained a different operation.
+   * sent. This matters for a retry. The store answers a retry with its reply to the original
+   * request, and the original request may have contained a different operation.
    */
   readonly isKnownFromReply?: true;
 };
 
 /**
- * Describes the effect of an operation. Returns null if the reply does not indicate that this
- * operation succeeded.
+ * Describes the effect of an operation. Returns null unless `reply` shows that `operation`
+ * succeeded.
  */
 function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | null {
   const isKnownFromReply = true;
@@ -255,8 +255,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
     }
     case "sweep":
     case "queue-query": {
-      // Replies to sweeps and queue queries are printed as raw s-expressions. For readable output,
-      // users have the `client queue` commands.
+      // Replies to `sweep` and `queue-query` operations are printed as raw s-expressions. Users who
+      // want readable output can run the `client queue` commands instead.
       const result = reply.kind === "transacted" ? reply.replies[0] : reply;
       const kinds = ["swept", "listed", "groups-listed", "queues-measured"];
       if (result === undefined || !kinds.includes(result.kind)) return null;
@@ -384,8 +384,8 @@ export type ListResult = {
   readonly truncatedBy: "by-limit" | "by-page";
   readonly ageMs: AgeMs;
   /**
-   * Set if the client's credential (a named key) may read only part of the requested range, so the
-   * list is limited to that part.
+   * Set if the list is incomplete because the client's credential (a named key) grants read access
+   * to only part of the requested range.
    */
   readonly partial?: true | undefined;
 };

@@ -109,7 +109,7 @@ export function requestError(request: FailedRequest, failed: Failed): OperatorEr
 const suggestWaiting = ({ timeoutMs }: OperationScope): string =>
   `wait longer: --timeout ${formatDuration(Math.max(1000, timeoutMs * 2))}`;
 
-/** Returns the error fields that come from the shared error table. */
+/** Converts a `Failure` to the code, exit code and reason of a command-line error. */
 const detailsOf = ({ commandLine, exitCode, reason }: Failure) => ({
   code: commandLine,
   exitCode,
@@ -162,8 +162,8 @@ function notAcceptedError(
 }
 
 /**
- * Returns a suggestion for dealing with nodes that are down. For a cluster on this machine, it
- * suggests restarting the first such node. Otherwise it suggests `client status`.
+ * Returns a suggestion for dealing with nodes that are down. For a cluster on this machine, the
+ * suggestion is to restart one of those nodes. For any other cluster, it is to run `client status`.
  */
 function suggestRestart(connection: CommandConnection, nodes: readonly NodeReport[]): Suggestion {
   const firstThat = (kind: "refused" | "silent"): NodeReport | undefined =>

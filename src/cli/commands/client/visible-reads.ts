@@ -61,8 +61,9 @@ export class VisibleReads {
       results.push(result);
       return result.reply;
     }, this.#readable)(operation);
-    // All readable ranges are read at the revision of the first response, so the staleness reported
-    // in that response applies to the combined reply.
+    // The list or count was split into one request per readable range. All of those requests read
+    // at the revision of the first response, so the first response's staleness also applies to the
+    // combined reply.
     return { ...results[0]!, reply };
   };
 

@@ -385,11 +385,11 @@ const repliesWithoutChange: readonly Reply["kind"][] = [
  * `client outcome ID`: determines what happened to a request that received no response.
  *
  * The command sends a no-op with the same request ID. If the original request was applied, the
- * cluster returns the cached reply to that request. Otherwise the no-op uses up the ID, which
- * cancels the original request so that it can never be applied. Either way, the result is final.
+ * cluster returns its cached reply. Otherwise the no-op uses up the ID, so the original request can
+ * never be applied later. Either way, the result is final.
  *
- * The result is also "not applied" if the ID was never used, or if the original request was itself
- * a no-op.
+ * The command also reports "not applied" if the ID was never used, or if the original request was
+ * itself a no-op.
  */
 export const outcomeCommand = command({
   description:
@@ -408,7 +408,8 @@ export const outcomeCommand = command({
       const { kind } = reply;
       const isApplied = isAppliedReply(reply);
       const isCancelled = kind === "done";
-      // Any other kind of reply does not reveal the outcome of a write.
+      // A reply of any unexpected kind is an error, because it does not reveal whether the write
+      // was applied.
       if (!isApplied && !isCancelled && !repliesWithoutChange.includes(kind))
         throw replyError({ ...request, ...scope }, id, reply);
       const revision = "revision" in reply ? reply.revision : undefined;

@@ -35,9 +35,9 @@ export const clientUrlsType: ValueType<readonly string[]> = {
 /**
  * Returns the URLs that a node's etcd server advertises if `--etcd-advertise` is not set.
  *
- * If the server listens on a wildcard address, the URL uses the node's host instead. The exception
- * is a node whose own host is a loopback or wildcard address. In that case the URL keeps the
- * wildcard, and the server fills in a host for each client (see gateway/etcd/members.ts).
+ * If the server listens on a wildcard address such as `0.0.0.0`, the URL uses `nodeHost` instead.
+ * If `nodeHost` is itself a loopback or wildcard address, the URL keeps the wildcard. The server
+ * then fills in a host separately for each client (see gateway/etcd/members.ts).
  *
  * `certificate` is in PEM format, or null if TLS is off.
  */
@@ -70,7 +70,7 @@ function pickCertifiedHost(host: string, pem: string): string {
       (isIP(name) === 0 ? certificate.checkHost(name) : certificate.checkIP(name)) !== undefined;
     return names.find(isNamed) ?? host;
   } catch {
-    // The server will report the invalid certificate file itself.
+    // The certificate cannot be parsed. The server reports that error when it loads the file.
     return host;
   }
 }

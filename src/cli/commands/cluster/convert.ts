@@ -66,8 +66,8 @@ function formatResult(folder: string, result: ConversionResult): readonly string
 }
 
 /**
- * Returns the exit code to use when no log is found in a data folder. If the folder itself is
- * missing, this is the exit code for environment errors, as for any missing file.
+ * Returns the exit code for a data folder in which no log was found. If the folder does not exist
+ * at all, the code indicates an environment error, as it does for any missing file.
  */
 export const exitCodeWithoutLog = (folder: string): ExitCode =>
   existsSync(folder) ? exitCodes.negative : exitCodes.environment;

@@ -146,7 +146,8 @@ function checkStoppedNodes(
   messages: readonly FeedMessage[],
 ): readonly StoppedNode[] {
   const responding = messages.filter(({ activity }) => activity !== null).map(({ node }) => node);
-  // Membership must be checked because a removed node's files stay in the data folder.
+  // A removed node's files stay in the data folder, so finding a node's files does not prove that
+  // the node is still a member.
   const isMember = (id: NodeId): boolean =>
     responding.length === 0 || messages.some(({ node }) => node === id);
   return nodesWithJournal(dataFolder)

@@ -62,8 +62,8 @@ export const gatewayCommand = command({
       const { http: listen } = args;
       const tls = readHttpCertificate(args);
       const { nodes, datagramBytesMax, machine } = await resolveEndpoint(target);
-      // An embedded node without a secret has no key that the user could paste into the web UI, so
-      // the gateway generates a token.
+      // If an embedded node has no secret, there is no access key with which the user could sign in
+      // to the web UI. The gateway generates a sign-in token instead.
       const ownToken =
         target.embeddedLog !== undefined && target.secretFile === null
           ? randomBytes(24).toString("base64url")
@@ -126,9 +126,8 @@ export const etcdCommand = command({
         nodes: endpoint.nodes,
         timeoutMs: observeMs,
       });
-      // This process shares the machine with a node, so it assumes that half of the memory is
-      // available. The limit is kept generous because a higher limit means less time spent on
-      // garbage collection.
+      // This process shares the machine with a node, so its memory limit is half of the available
+      // memory. A lower limit would make it spend more time on garbage collection.
       garbageCollector.setMemoryMax(memoryLimitBytes() / 2);
       // The etcd server is loaded lazily because the HTTP server's process does not need it.
       const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
@@ -272,9 +271,9 @@ async function serveUntilStopped(
   if (!hasParent || process.connected)
     await Promise.race([signals.next(), ...(hasParent ? [parentEnded] : [])]);
   clearInterval(timer);
-  // In a standalone gateway, a second signal exits the process immediately. A gateway with a parent
-  // process ignores the second signal because it may be a duplicate: a service manager can signal
-  // both processes, and the parent then forwards its signal too.
+  // A standalone gateway exits immediately on a second signal. A gateway with a parent process
+  // ignores a second signal, because it may be a duplicate. For example, a service manager may
+  // signal both processes, and the parent then forwards its own signal to the gateway.
   if (!hasParent) void signals.next().then((name) => process.exit(signalExitCode(name)));
   await server.drain();
   signals.close();

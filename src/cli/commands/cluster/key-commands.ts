@@ -158,8 +158,8 @@ const printKey = ({ context }: OperationScope, name: string, secret: string): Pr
   context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
 
 /**
- * The timeout for the first attempt to ask the nodes which cluster secrets they accept. It can be
- * short because a response from any one node is enough.
+ * The initial timeout for asking the nodes which cluster secrets they accept. It can be short
+ * because a response from any one node is enough.
  */
 const firstAttemptMs = 500;
 

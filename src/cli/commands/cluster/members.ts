@@ -183,9 +183,10 @@ const outcomeTexts = {
 } as const;
 
 /**
- * Describes the progress of a joining node. Returns null if the membership is unknown. Also returns
- * null once the node has reached the requested state, even before that change is committed, because
- * `printOutcome` reports the final state.
+ * Describes the progress of a joining node. Returns null if the membership is unknown.
+ *
+ * `isDone` means that the node has reached the requested state, although that change may not be
+ * committed yet. The result is then null too, because `printOutcome` reports the final state.
  */
 export function formatJoinProgress(
   { leader, members, nodes }: ClusterStatus,
@@ -269,9 +270,9 @@ async function waitForMember(
 }
 
 /**
- * Returns whether the node started on this machine considers itself a member. Finding its ID in the
- * leader's member list is not enough, because the ID could belong to an existing member. The
- * cluster would then reject the new node.
+ * Returns whether the newly started node reports itself as a member. It is not enough to find the
+ * node's ID in the leader's member list. An existing member may already have that ID, in which case
+ * the cluster rejects the new node.
  */
 const isAdmitted = ({ nodes }: ClusterStatus, node: NodeId): boolean =>
   nodes.some(({ id, pid, status }) => {
@@ -349,8 +350,8 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
   const { args, context, patience } = call;
   const target = await resolveTarget(args);
   const { clusterId, keys } = target;
-  // The request is addressed to all discovered nodes, because the user may have specified only the
-  // node that is about to be removed.
+  // The request is sent to all nodes that were discovered, not just to those that the user
+  // specified. The user may have specified only the node that is about to be removed.
   const { nodes, leader } = await waitForLeader(call);
   const leaderFirst = nodes.toSorted((a, b) => Number(b.id === leader) - Number(a.id === leader));
   let reported: AdminPendingReason | null = null;
@@ -425,9 +426,9 @@ async function checkIsMember(call: MemberCall, node: NodeId): Promise<void> {
 }
 
 /**
- * Asks the supervisor, if there is one, to stop the removed node's process. If `--nodes` selected a
- * cluster other than the supervisor's, the local node with the same ID is unrelated and is left
- * running.
+ * Asks the supervisor, if there is one, to stop the removed node's process. `--nodes` may have
+ * selected a cluster that the supervisor does not manage. In that case, a local node with the same
+ * ID is unrelated and is left running.
  */
 async function removeFromSupervisor(call: MemberCall, node: NodeId): Promise<void> {
   const { args, patience } = call;

@@ -159,7 +159,7 @@ async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan)
   const planJournal = (disk: Disk): PlannedJournal => {
     if (isFormat1(disk, from)) {
       const converted = planRecoveredFormat1Journal(disk, from, { cluster, configuration });
-      // In format 1, a revision is a log index.
+      // In data format 1, revisions are log indexes, so the snapshot's index is also its revision.
       return withJump(converted, { snapshotRevision: converted.base.index });
     }
     const result = salvageForRecovery(disk, from, restoreStore);

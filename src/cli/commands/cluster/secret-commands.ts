@@ -144,8 +144,8 @@ const pipedSecretError = (path: string): OperatorError =>
   });
 
 /**
- * The timeout for listing the named keys, as a multiple of the timeout for one status query. The
- * listing needs more round trips.
+ * The timeout for listing the named keys, as a multiple of the timeout for one status query. It is
+ * longer because listing the keys takes more round trips.
  */
 const listAttempts = 2.5;
 
@@ -217,8 +217,9 @@ export const secretFileOf = async (args: TargetFlags): Promise<string> =>
 const idOf = (secret: Secret): string => keysOf(secret).of("peer").map(formatKeyId).join();
 
 /**
- * Returns whether the nodes still accept an older secret in addition to the newest one. This
- * happens if an earlier run was interrupted after removing the old secret from the file.
+ * Returns whether the nodes still accept an older secret in addition to the newest one. This can
+ * happen if an earlier `rotate-secret` was interrupted after it removed the old secret from the
+ * secret file.
  */
 async function isOldSecretAccepted(rotation: Rotation, newest: Secret): Promise<boolean> {
   const { nodes } = await queryAnyNode(rotation);

@@ -90,8 +90,9 @@ export const statusCommand = command({
 });
 
 /**
- * Throws a permission error if no node returned a status and at least one rejected the client's
- * key. Such nodes must not be reported as unreachable, because retrying would not help.
+ * Throws a permission error if no node returned a status and at least one node rejected the
+ * client's key. Reporting the nodes as unreachable would be misleading, because retrying would not
+ * help.
  */
 export function throwIfDenied({ nodes }: ClusterStatus): void {
   const denied = nodes.find(hasDenied);
@@ -245,8 +246,8 @@ const lostCommitsOf = ({ nodes }: ClusterStatus): readonly LostCommits[] =>
   combineLostCommits(nodes.flatMap(({ status }) => status ?? []));
 
 /**
- * Returns a warning line and an advice line for each node with lost commits, meaning committed
- * entries that are missing from the leader's log.
+ * Returns a warning line and an advice line for each node that reports lost commits. A lost commit
+ * is a committed entry that is missing from the leader's log.
  */
 export const lostCommitLines = (reports: readonly LostCommits[]): readonly string[] =>
   reports.flatMap((lost) => [
@@ -362,8 +363,8 @@ function statusText(view: StatusView): string {
 }
 
 /**
- * Builds the table of nodes. If the table is too wide, the release and feature level columns are
- * replaced by a footer, provided that their values are the same for all nodes.
+ * Builds the table of nodes. If the table is too wide and all nodes have the same release and
+ * feature level, those two columns are moved to a footer.
  */
 function statusTable(
   { nodes, members }: ClusterStatus,

@@ -186,8 +186,8 @@ function checkConfigs(plan: ClusterPlan, args: UpFlags): void {
 
 /**
  * Plans the cluster from the flags. Planning fails if the data folder's contents do not match the
- * flags. If another process is using the folder, this reports the folder as in use instead, because
- * the advice in the planning error would be misleading.
+ * flags. If it fails while another process is using the folder, this function throws a "folder in
+ * use" error instead, because the planning error would give misleading advice.
  */
 async function planUnlessInUse(args: UpFlags): Promise<ClusterPlan> {
   const options = parseUpFlags(args);
@@ -277,11 +277,11 @@ const scriptVariable = "npm_lifecycle_script";
 const parentCheckMs = 200;
 
 /**
- * Watches the shell that runs the `npm start` script and calls `onEnded` when the shell exits, so
- * that this process can exit too. Returns a function that stops watching.
+ * If this process was launched by `npm start`, watches the parent shell and calls `onEnded` when
+ * that shell exits. Returns a function that stops watching.
  *
- * This is needed because npm forwards SIGTERM only to the shell. The script cannot avoid the shell
- * by using `exec`, which Windows shells do not support.
+ * npm forwards SIGTERM only to the shell, so this process would otherwise keep running. The start
+ * script cannot use `exec` to replace the shell, because Windows shells do not support `exec`.
  */
 function watchStartScript(onEnded: () => void): () => void {
   if (process.env[scriptVariable] !== packageJson.scripts.start) return () => {};

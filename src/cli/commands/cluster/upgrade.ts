@@ -43,8 +43,8 @@ export const upgradeCommand = command({
 });
 
 /**
- * Returns whether the status is conclusive, meaning that no response from a silent node could
- * change the outcome.
+ * Returns whether the status is conclusive, so that there is no need to wait for the nodes that
+ * have not responded yet.
  */
 function isDecided(status: ClusterStatus): boolean {
   if (status.quorum !== "yes") return status.quorum === "no";

@@ -26,8 +26,8 @@ export async function pathsOfStore(
   store: StoreId | undefined,
 ): Promise<readonly string[]> {
   const folders = [...new Set(paths.map((path) => dirname(path)))];
-  // Some backup files have no store ID. The whole folder is listed because the other files can
-  // reveal which store these files belong to.
+  // Some backup files have no store ID, and their store has to be inferred from the other files in
+  // the folder. That is why the whole folder is listed, not just `paths`.
   const listings = folders.map((folder) =>
     folderStorage(folder)
       .list({})

@@ -1,6 +1,7 @@
 /**
  * Summarizes a log entry for the brief views of `inspect`. The summary shows the entry's command
- * without session details, and describes the lock or queue action behind it, if any.
+ * without session details. If the command is part of a lock or queue action, the summary describes
+ * that action too.
  */
 
 import { formatBytes } from "../../../base/byte-size.ts";

@@ -100,9 +100,9 @@ export class BriefPrinter {
       if (held !== undefined) held.outcome = outcome;
       this.#undecided.delete(entry);
     }
-    // Printing stops at the first entry whose outcome is still unknown. If the last held line is a
-    // new term, it is held back too, because the node's vote may follow and belongs on the same
-    // line.
+    // Printing stops at the first entry whose outcome is still unknown. A line that announces a new
+    // term is also held back while it is the last line. The next record may be the node's vote,
+    // which is printed on that same line.
     const count = this.#held.findIndex((line, at) =>
       line.kind === "entry"
         ? line.outcome === null
@@ -203,7 +203,7 @@ export class BriefPrinter {
     const brief = briefEntry(entry);
     const outcome = held.outcome ?? { kind: "unknown" };
     const { columns } = this.#screen;
-    // If the whole line is tinted, its parts are not colored individually.
+    // If the whole line is printed in one color (`tint`), its parts are not colored individually.
     const tint = tintOf(outcome, brief.isRoutine);
     const screen = tint === null ? this.#screen : { columns, colors: noColors };
     const { colors } = screen;
@@ -234,8 +234,8 @@ type EntryParts = {
  * Lays out an entry on one line if possible, abbreviating its command as needed. Otherwise the
  * command is indented on the following lines.
  *
- * Transactions and lock or queue actions are not abbreviated to fit on one line, unless they are
- * routine housekeeping.
+ * A transaction, lock action or queue action is spread over several lines rather than abbreviated
+ * to fit on one. Routine housekeeping entries can always be abbreviated.
  */
 function layOutEntry(
   { start, command, end, comment, purpose, isRoutine }: EntryParts,
@@ -272,8 +272,8 @@ function describeOutcome(outcome: EntryOutcome, isAnnounced: boolean): readonly 
 const formatDate = (unixMs: number): string => new Date(unixMs).toISOString().split("T")[0]!;
 
 /**
- * Formats an entry's wall-clock time. If the wall-clock time is unknown, this falls back to the
- * cluster time, such as `+1.200s`. Routine entries fall back to an empty string instead.
+ * Formats an entry's wall-clock time. If the wall-clock time is unknown, returns an empty string
+ * for a routine housekeeping entry, and the cluster time (such as `+1.200s`) for any other entry.
  */
 function formatEntryTime({ entry, unixMs }: HeldEntry, isRoutine: boolean): string {
   if (unixMs !== undefined) return formatTimeOfDay(new Date(unixMs));

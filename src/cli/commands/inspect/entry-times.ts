@@ -64,8 +64,8 @@ export function* withTimes(records: Iterable<LogRecord>, times: EntryTimes): Gen
 
 /**
  * Reads the offset between cluster time and Unix time from the node's newest snapshot. The snapshot
- * is located by listing the folder, because the log record that names it is near the end of the
- * log.
+ * is found by listing the folder. The log also records the snapshot's name, but only near its end,
+ * so getting the name from there would mean reading the whole log first.
  */
 function readSnapshotClockOffset(log: LogFiles): ClockOffset | null {
   const header = firstHeaderOf(log);

@@ -61,8 +61,8 @@ export const notJournalError = (path: string, size: number): OperatorError =>
   });
 
 /**
- * Creates the error for a file that contains only a tail that a node truncated from its log. The
- * tail cannot be read on its own, so the error suggests joining it with the rest of the log.
+ * Creates the error for a file that holds only the bytes that a node cut off the end of its log.
+ * Such a file cannot be read on its own, so the error suggests joining it with the rest of the log.
  */
 export const truncatedTailError = (
   path: string,

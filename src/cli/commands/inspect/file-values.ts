@@ -11,14 +11,14 @@ import type { ByteSource } from "../../../storage/record-reader.ts";
 import type { ExternalValues } from "../../../store/keys/version-layout.ts";
 
 /**
- * A chunk of bytes read from a file. `handle` is the position of its first byte in the
- * concatenation of all sources.
+ * A chunk of bytes read from a file. `handle` is the offset of the chunk's first byte, counted as
+ * if all registered files were concatenated.
  */
 type Origin = { readonly bytes: Uint8Array; readonly handle: number };
 
 /**
- * A source and the handle of its first byte. A handle is an offset into the concatenation of all
- * sources.
+ * A registered byte source, such as a file. `begin` is the offset of its first byte, counted as if
+ * all registered sources were concatenated. Such an offset is called a handle.
  */
 type PlacedSource = { readonly source: ByteSource; readonly begin: number };
 
@@ -32,14 +32,14 @@ export class FileValues implements ExternalValues {
   readonly #sources: PlacedSource[] = [];
   #applied: Origin | null = null;
   /**
-   * The most recently read value. It is remembered because an update may write back the value that
-   * it has just read.
+   * The most recently read value and its position. An update may write back the value that it has
+   * just read, and can then reuse the position instead of copying the value into memory.
    */
   #lastRead: Origin | null = null;
 
   /**
-   * Declares that the next values to be added probably lie within `bytes`, which is located at
-   * `offset` in `source`.
+   * Records that the chunk `bytes` is located at `offset` in `source`. If a value passed to `add`
+   * lies within this chunk, it is stored as a file position instead of being copied.
    */
   setOrigin(source: ByteSource, offset: number, bytes: Uint8Array): void {
     this.#applied = { bytes, handle: this.#place(source) + offset };

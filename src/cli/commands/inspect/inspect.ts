@@ -201,12 +201,12 @@ function chooseView(call: CommandInput<typeof inspectArgs>): ListView {
 }
 
 /**
- * Decides whether to read only the given files or the whole log that they belong to. A listing that
- * is unfiltered, or filtered only by `--kind`, reads just the given files. All other modes read the
- * whole log.
+ * Decides whether to read only the given files, or the whole log that they belong to. Just the
+ * given files are read when listing records with no filter other than `--kind`. All other modes
+ * read the whole log.
  *
- * The brief view of several files always reads whole logs, because a pattern such as `node*.log`
- * also matches closed segments, which must not be shown as separate logs.
+ * The brief view of several files always reads whole logs. A pattern such as `node*.log` also
+ * matches closed segments, and those segments must not be shown as separate logs.
  */
 function searchScopeOf(plan: InspectPlan, paths: readonly string[]): SearchScope {
   if (plan.kind !== "list" && plan.kind !== "follow") return "log";

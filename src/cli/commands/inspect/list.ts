@@ -208,9 +208,9 @@ class RecordPrinter implements LogPrinter {
 const pollMs = 100;
 
 /**
- * The number of polls without new records after which the log is considered idle. This is long
- * enough for a node to write its commit index, so any entry still shown as uncommitted is really
- * waiting for a majority.
+ * The number of polls without new records after which the log is considered idle. By then the node
+ * has had time to write its commit index to the log. Any entry that still appears uncommitted is
+ * therefore really waiting for a majority.
  */
 const idlePolls = 10;
 
@@ -268,16 +268,17 @@ class LogFollower {
   }
 
   /**
-   * Closes the active file if this follower opened it after a rotation. The file that was passed to
-   * the constructor is closed by the caller.
+   * Closes the active file if this object opened it after a rotation. The caller is responsible for
+   * closing the file that it passed to the constructor.
    */
   close(): void {
     if (this.#active !== this.#first) this.#active.close();
   }
 
   *newRecords(): Generator<LogRecord> {
-    // The inode is looked up before the file is read. If it reveals a rotation, the old file is
-    // already complete, so the read below cannot miss any of its records.
+    // The path's inode is looked up before the open file is read. If the inode has changed, the log
+    // has been rotated and the open file is already complete, so the read below cannot miss any of
+    // its records.
     const inode = statOrNull(this.#path)?.ino;
     yield* this.#read(createLogFile(this.#path, this.#active.source()), this.#reader.end.position);
     if (inode === this.#active.inode || statOrNull(this.#path) === null) return;

@@ -40,12 +40,14 @@ export type LogFiles = {
   readonly node: NodeId | null;
   readonly files: readonly LogFile[];
   /**
-   * The last file if it is the active segment, which a node may still append to. Otherwise null.
+   * The active segment, which a running node may still append to. It is always the last of the
+   * files. Null if the files do not include it.
    */
   readonly active: OpenFile | null;
   /**
-   * The position up to which the log is known to be synced to disk. It comes from the node's
-   * location file, which is stored next to the log. Null if that file is missing or was not read.
+   * The position up to which the log is known to be synced to disk. The node records this position
+   * in a separate file next to the log, called the location file. Null if that file is missing or
+   * was not read.
    */
   readonly durableEnd: JournalEnd | null;
   readonly close: () => void;
@@ -269,8 +271,8 @@ function checkPath(path: string): void {
 }
 
 /**
- * Creates the error for a missing file. A missing active file next to existing closed segments
- * means that the log is damaged. In that case this returns the error that a node would report at
+ * Creates the error for a missing file. If a node's active file is missing but its closed segments
+ * exist, the log is damaged. In that case, the error is the one that the node would report at
  * startup.
  */
 function missingFileError(path: string): OperatorError {
@@ -297,8 +299,8 @@ const magic = fromBinaryString("RUSTBOAT");
 
 /**
  * Throws if a file does not start with the log's magic number. This check is used only for files
- * with unrecognized names. A file that is named like a log is instead scanned, and reported as
- * damaged if the magic number is missing.
+ * with unrecognized names. If a file is named like a log, a missing magic number is reported as
+ * damage when the file is scanned.
  */
 function checkMagic({ path, source }: LogFile): void {
   if (!bytesEqual(source.read(frameBytes, magic.length), magic))

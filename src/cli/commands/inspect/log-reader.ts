@@ -298,8 +298,9 @@ export type LoggedEntry = {
 };
 
 /**
- * Determines whether each log entry was committed or replaced. An entry stays pending until a later
- * entry replaces it or a later batch header records a commit index that includes it.
+ * Determines whether each log entry was committed or replaced. An entry stays pending until one of
+ * two things happens: a later entry replaces it, or the commit index in a later batch header
+ * reaches it.
  */
 export class EntryTracker {
   /**
@@ -326,8 +327,8 @@ export class EntryTracker {
       case "snapshot": {
         const { index } = journalRecord.id.last;
         if (journalRecord.log === "kept") return this.#advanceCommit(index);
-        // The log starts over after this snapshot, so the pending entries are dropped. The snapshot
-        // already includes either those entries or the entries that replaced them.
+        // This snapshot replaces the log written so far, so the pending entries are dropped. The
+        // snapshot already includes either those entries or the entries that replaced them.
         this.#commitIndex = index;
         this.#pending = [];
         return [];

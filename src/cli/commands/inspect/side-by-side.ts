@@ -44,8 +44,8 @@ class LogColumn {
   /** Entries that have been read but not yet returned by `take`, keyed by index. */
   readonly #ahead = new Map<number, LoggedEntry[]>();
   /**
-   * The index of the next entry that was not replaced. Any replaced entries at that index come
-   * earlier in the file, so they have already been read.
+   * The next index at which the log has a final entry, meaning an entry that was never replaced.
+   * Any replaced entries at that index come earlier in the file, so they have already been read.
    */
   #next: number = Infinity;
   /** The last index passed to `take`. */
@@ -101,7 +101,8 @@ class LogColumn {
 type CellKind = EntryOutcome["kind"] | "absent" | "compacted";
 
 /**
- * How each kind of cell is displayed. If the log has the entry, `mark` is printed after its term.
+ * The display style for each kind of table cell. If the log contains the entry, the cell shows the
+ * entry's term followed by `mark`, as in `t1?`. Otherwise the cell shows only `mark`.
  */
 const cellKinds: Readonly<Record<CellKind, { mark: string; color: keyof Colors; legend: string }>> =
   {

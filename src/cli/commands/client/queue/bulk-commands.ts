@@ -148,8 +148,8 @@ async function changeSelected(
 ): Promise<number> {
   const { call, selector } = change;
   const keys = keysOfQueue(args.name);
-  // Scripts written for earlier releases run `discard --all` without `--yes`, possibly from a
-  // terminal, so this form must not ask for confirmation.
+  // `discard --all` must not ask for confirmation. Scripts written for earlier releases run it
+  // without `--yes`, and may do so from a terminal.
   const isReleasedForm = call === "discard" && Object.keys(selector).join() === "all";
   if (call !== "retry" && args.yes !== true && !isReleasedForm) {
     const count = await countSelected(root, keys, change);

@@ -80,8 +80,8 @@ export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): 
   });
 
 /**
- * Formats jobs as a table. The time column shows the job's finish time, falling back to its start
- * time and then to its due time.
+ * Formats jobs as a table. The time column shows when the job finished. For an unfinished job, it
+ * shows the start time, or the due time if the job has not started.
  */
 export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
   table(
