@@ -85,8 +85,9 @@ export function useLoaded<Value>(
         render({});
       }
       const pauseMs = timing.pausePerReading * (performance.now() - startedAt);
-      // Normally, a slower poll leads to a longer delay. If this poll failed or had to wait for a
-      // leader, its duration says nothing about the load it caused, so use the minimum delay.
+      // Normally, the longer a poll takes, the longer the delay before the next one, which limits
+      // the load on the cluster. A poll that failed or waited for a leader may have been slow
+      // without causing any load, so it is followed by the minimum delay.
       const pauseMsMax =
         last.current.error === null && source.value?.isStale !== true
           ? timing.pauseMsMax

@@ -11,8 +11,8 @@ export const speed = signal(1);
 
 const frameMs = 50;
 /**
- * Upper limit on the elapsed time that one frame adds to the playback. It keeps the simulation from
- * racing to catch up after the browser was suspended.
+ * The maximum elapsed time that is counted for a single frame. Without this cap, the simulation
+ * would race to catch up after the browser was suspended.
  */
 const advanceMsMax = 200;
 

@@ -54,8 +54,8 @@ export function App(props: {
 }
 
 /**
- * Age of the earlier status messages that the diagnosis compares with the current ones. The
- * comparison shows whether a disk is slow right now or was only slow in the past.
+ * How far back the diagnosis looks for earlier status messages to compare with the current ones.
+ * The comparison shows whether a disk is slow right now or was only slow in the past.
  */
 const comparedMs = 5000;
 

@@ -191,8 +191,8 @@ const showOnClick = (plot: uPlot): void =>
   plot.over.addEventListener("click", () => {
     const { left } = plot.cursor;
     if (left === undefined || left < 0) return;
-    // Shortly after the recording starts, the axis extends into the future, so clamp the clicked
-    // time to the last sample.
+    // While the recording is still very short, the time axis extends into the future. Clamp the
+    // clicked time to the last sample.
     chosenTime.value = Math.min(plot.posToVal(left, "x"), plot.data[0].at(-1) ?? 0);
   });
 

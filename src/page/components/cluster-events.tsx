@@ -129,8 +129,9 @@ type ClusterEventItem = {
 };
 
 /**
- * Codes of the node reports that appear in the event list. The remaining reports either repeat what
- * an election's row already shows or are not relevant to the cluster as a whole.
+ * Codes of the node reports that appear in the event list. All other reports are omitted, either
+ * because an election's row already shows the same information or because they do not affect the
+ * cluster as a whole.
  */
 const shownReports: readonly string[] = [
   "stepped-down",
@@ -175,8 +176,8 @@ const plain = (kind: ClusterEventItem["kind"], at: number, text: string): Cluste
 });
 
 /**
- * Time window for attributing a node's stop or return to a preceding user action on that node.
- * Within this window, the event list shows only the action and omits the node's reaction.
+ * If a node stops or resumes responding within this time after a user action on that node, the
+ * change is attributed to the action. The event list then shows only the action.
  */
 const reactionMsMax = 5000;
 

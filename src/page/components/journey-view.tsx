@@ -12,9 +12,9 @@ import { currentSource, selectedIndex, view } from "../state.ts";
 import { Name } from "./stored-text.tsx";
 
 /**
- * Returns the log index whose timeline is shown by default, which is the newest put that a majority
- * of nodes has applied. Under load, nodes record timings for only a sample of entries, so this
- * returns the newest sampled index instead.
+ * Returns the log index of the entry whose timeline is shown by default. Normally this is the
+ * newest `put` that a majority of nodes has applied. Under load, nodes record timings for only a
+ * sample of the entries, so the newest sampled entry is chosen instead.
  */
 function newestComplete(recording: Recording): number {
   const { nodes, at } = view.value;

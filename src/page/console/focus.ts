@@ -31,9 +31,9 @@ export function keepFocus(page: HTMLElement): void {
 }
 
 /**
- * Focuses the innermost section in `path` that is still in the document, or that section's primary
- * button if it has one. Simply focusing the next button would be risky, because it could be a
- * delete button.
+ * Moves focus to the innermost section in `path` that is still in the document. If that section has
+ * a primary button, the button is focused instead. Simply focusing the next button would be risky,
+ * because it could be a delete button.
  */
 function focusNear(path: readonly HTMLElement[]): void {
   const area = path.find((element) => element.isConnected && element.matches("section, main"));

@@ -271,8 +271,8 @@ const versionsMax = 10;
 
 type HistoryPage = {
   /**
-   * Versions of the key, newest first. If `hasMore` is true, the last item is not displayed and
-   * only serves as the base for the previous item's diff.
+   * Versions of the key, newest first. If `hasMore` is true, the oldest version is not displayed.
+   * It is included only to compute the diff for the second-oldest version.
    */
   readonly items: readonly HistoryItem[];
   readonly hasMore: boolean;
@@ -285,8 +285,8 @@ async function readVersions(read: Read, key: string, before: Revision): Promise<
     "history",
   );
   if (page.items.length !== 1 || !page.hasMore) return page;
-  // With large values, a reply may hold only one version. The diff also needs the previous version,
-  // so fetch it with a second request.
+  // If the values are large, a reply may hold only one version. Showing a diff also requires the
+  // version before it, so fetch that version with a second request.
   const next = expectReply(
     await read({ kind: "history", key, before: page.items[0]!.revision, limit: 1 }),
     "history",

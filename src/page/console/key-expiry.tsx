@@ -91,9 +91,10 @@ export function TtlForm(props: {
 }
 
 /**
- * Returns the expiry to use when restoring an old version of a key. This is normally the version's
- * original lease or deadline. If the version would already have expired, asks the user whether to
- * restore it without an expiry. Returns null for no expiry, or "cancelled" if the user declines.
+ * Returns the expiry to use when restoring an old version of a key, or null for no expiry. Normally
+ * the version keeps its original lease or deadline. If that lease or deadline has expired, the user
+ * is asked whether to restore the version without an expiry. Returns "cancelled" if the user
+ * declines.
  */
 export async function expiryToRestore(
   version: KeyMetadata,

@@ -37,7 +37,7 @@ const isNarrow = (): boolean => matchMedia("(max-width: 899px)").matches;
 
 /**
  * Returns the key prefix to list, which is the current folder followed by the search text. If the
- * search text already starts with the folder, it is used as is.
+ * search text already starts with the folder's name, the search text alone is the prefix.
  */
 const prefixOf = ({ folder, find }: Route): string =>
   find.startsWith(folder) ? find : folder + find;

@@ -72,8 +72,8 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
 
 const shownMax = 8;
 /**
- * Sizes refresh automatically for prefixes with up to this many keys. Larger prefixes are measured
- * again only when the user asks.
+ * The storage sizes under a prefix are refreshed automatically if it has at most this many keys. A
+ * larger prefix is measured again only when the user asks.
  */
 const followedKeysMax = 10_000;
 

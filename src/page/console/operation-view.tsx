@@ -149,7 +149,7 @@ function MemberCells(props: {
         {lag < lagEntriesMin ? "up to date" : `${formatNumber(lag)} entries behind`}
       </td>
       <td data-title="Memory capacity">{room(memoryBytes, false)}</td>
-      {/* A node caps its reported disk capacity at its memory capacity. */}
+      {/* A node never reports more disk capacity than memory capacity, so a disk capacity that reaches this cap is only a lower bound. */}
       <td data-title="Disk capacity">{room(diskBytes, diskBytes >= memoryBytes)}</td>
     </>
   );

@@ -9,8 +9,8 @@ import { Pager } from "./controls.tsx";
 
 type Place = Part & {
   /**
-   * Start offsets of the parts of the text that precede the displayed part. Editing the displayed
-   * part does not change these offsets.
+   * The start offsets of all parts before the displayed part. Editing the displayed part does not
+   * change these offsets.
    */
   readonly earlier: readonly number[];
   /** Range to select when this part is displayed, as offsets into the whole text. */

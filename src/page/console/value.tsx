@@ -128,8 +128,8 @@ export function Difference({
 }
 
 /**
- * If the line at `at` is part of a one-for-one line replacement, returns the text of the other line
- * in the pair. Otherwise returns null.
+ * If the diff replaces a single line with another single line and `at` points to one of the two,
+ * returns the text of the other. Otherwise returns null.
  */
 function counterpartOf(lines: readonly DifferenceLine[], at: number): string | null {
   const first = lines[at]!.kind === "removed" ? at : at - 1;

@@ -33,13 +33,13 @@ type Listeners = {
 
 const reconnectMs = 1000;
 /**
- * Polling interval and response timeout for querying the nodes directly, which the UI does when the
- * user signs in with a named key.
+ * Polling interval and response timeout for querying the nodes directly. The UI polls the nodes
+ * this way when the user has signed in with a named key.
  */
 const observing = { pauseMs: 500, responseMs: 2000 } as const;
 /**
  * How long a read waits for the leader. After a timeout, the UI falls back to stale reads from any
- * node for the next `staleMs`.
+ * node, and tries the leader again after `staleMs` milliseconds.
  */
 const leaderMs = 2000;
 const staleMs = 3000;
@@ -65,8 +65,8 @@ export class LiveCluster implements ClusterSource {
   readonly #linkKey: string | null;
   readonly #onUpdate: () => void;
   /**
-   * Estimated offset from `performance.now()` to the server's clock. It is based on the message
-   * with the lowest network delay so far.
+   * Estimated offset from `performance.now()` to the server's clock. The estimate comes from the
+   * server message that arrived with the lowest network delay so far.
    */
   #clockOffsetMs = Number.NEGATIVE_INFINITY;
   /** History of the network links that were cut from this browser tab. */

@@ -16,8 +16,8 @@ const limits = {
 
 /**
  * Returns the line diff between two values. A null value means that the key does not exist. JSON
- * values are pretty-printed before the comparison. If that would hide the only difference, the
- * original texts are compared instead.
+ * values are pretty-printed before the comparison. If they differ only in formatting, the original
+ * texts are compared instead.
  */
 export function differenceOf(
   before: Uint8Array | null,

@@ -20,7 +20,9 @@ export const folderLimits = {
    * is probably another large subfolder.
    */
   probeNames: 8,
-  /** A slash beyond this many bytes into a key is not treated as a folder separator. */
+  /**
+   * Only slashes within this many bytes from the start of a key are treated as folder separators.
+   */
   folderBytesMax: 1000,
   /**
    * Budget for the value bytes downloaded in one refresh of a page. The next refresh fetches the

@@ -129,8 +129,8 @@ export function inCausalOrder(
 }
 
 /**
- * Returns the first event later than `after` in which `step` reached `index`. Searches backward,
- * because recent entries are viewed most often.
+ * Returns the first event after the time `after` in which the node's progress for `step` is at
+ * least `index`. Searches backward, because recent entries are viewed most often.
  */
 function firstReaching(
   progress: readonly ProgressEvent[],
@@ -140,7 +140,7 @@ function firstReaching(
   let first = progress.length;
   while (first > 0 && progress[first - 1]!.at > after && progress[first - 1]![step] >= index)
     first -= 1;
-  // If even the oldest recorded event has reached `index`, the step may have happened before the
-  // recording began, so its time is unknown.
+  // If even the oldest recorded event is already at or past `index`, the step may have happened
+  // before the recording began, so its time is unknown.
   return first === 0 ? null : (progress[first] ?? null);
 }

@@ -9,13 +9,13 @@ import { listPage, type Read } from "./reader.ts";
 
 export const searchLimits = {
   /**
-   * Number of names to scan in the first step, which starts as the user types. Each further step
-   * that the user requests scans `furtherNames`.
+   * Number of key names to scan in the first search step, which starts as the user types. The user
+   * can then request more steps, each of which scans up to `furtherNames` names.
    */
   firstNames: 5000,
   furtherNames: 100_000,
   /**
-   * A search step ends early once it has found `matchesMax` matches, or once it has read
+   * A search step ends early after finding `matchesMax` matches. It also ends early after reading
    * `bytesPerName * namesMax` bytes, where `namesMax` is the number of names that the step may
    * scan.
    */

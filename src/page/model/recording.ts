@@ -15,8 +15,8 @@ export type ReportEvent = Extract<ActivityEvent, { kind: "report" }>;
 type Timed = { readonly at: number };
 
 /**
- * A change in a node's reachability. From time `at` onward, the node is responding if `error` is
- * null.
+ * A change in a node's reachability at time `at`. `error` is the reason why the node stopped
+ * responding, or null if it started responding.
  */
 export type Availability = Timed & { readonly error: string | null };
 
@@ -54,8 +54,8 @@ export class NodeTrack {
   /** The entries that have occupied each log index, oldest first. */
   readonly entries = new Map<number, EntryVersion[]>();
   /**
-   * For each term in the node's current log, the first and last index known to have that term.
-   * Every entry between those two indexes has the same term.
+   * The known index range of each term in the node's current log. All entries from `from` through
+   * `to` belong to `term`.
    */
   readonly #terms: { readonly term: number; readonly from: number; to: number }[] = [];
 
@@ -142,8 +142,8 @@ const countBefore = (events: readonly Timed[], time: number): number =>
   countWhile(events, ({ at }) => at < time);
 
 /**
- * Counts the leading events that satisfy `isEarly`, using binary search. `isEarly` must be false
- * for all events after those.
+ * Uses binary search to count the events at the start of the list that satisfy `isEarly`. All
+ * matching events must come before all non-matching events.
  */
 function countWhile(events: readonly Timed[], isEarly: (event: Timed) => boolean): number {
   let from = 0;

@@ -74,8 +74,8 @@ function LimitsForm(props: {
   readonly onClose: () => void;
 }) {
   const { queue, onClose } = props;
-  // Keep the limits from the first render. The queue summary refreshes while the form is open, and
-  // that must not overwrite the user's input.
+  // Keep the limits from the first render. `props.limits` is refreshed while the form is open, and
+  // a refresh must not overwrite the user's input.
   const [{ rate, ...counts }] = useState(props.limits);
   const initial = { ...counts, jobs: rate?.jobs };
   const { isBusy, run } = useAction();
