@@ -149,7 +149,7 @@ function MemberCells(props: {
         {lag < lagEntriesMin ? "up to date" : `${formatNumber(lag)} entries behind`}
       </td>
       <td data-title="Memory capacity">{room(memoryBytes, false)}</td>
-      {/* Nodes cap the reported disk capacity at the memory capacity, so the disk may be larger. */}
+      {/* Reported disk capacity is capped at the memory capacity, so the disk may be larger. */}
       <td data-title="Disk capacity">{room(diskBytes, diskBytes >= memoryBytes)}</td>
     </>
   );
