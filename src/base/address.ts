@@ -3,9 +3,10 @@ export type Address = {
   readonly host: string;
   readonly port: number;
   /**
-   * Identifies the credential that the client authenticated with (protocol/secure-channels.ts). Set
-   * only on servers, for client addresses. A message sent to this address never reaches a client
-   * with a different credential, even if that client later reuses or spoofs the port.
+   * Identifies the credential that a client authenticated with (protocol/secure-channels.ts). Only
+   * servers set this field, and only in client addresses. A message sent to such an address can
+   * only reach a client with the same credential, even if another client later reuses or spoofs the
+   * port.
    */
   readonly holder?: string;
 };

@@ -13,8 +13,8 @@ import { type ByteRange, copyRange } from "./bytes.ts";
 export const crc32 = (bytes: Uint8Array, seed = 0): number => computeCrc32(bytes, seed);
 
 /**
- * Reusable arrays for short ranges, indexed by length. Copying into one takes half as long as
- * creating a view, and does not allocate.
+ * Reusable arrays for checksumming short byte ranges, indexed by length. Copying a short range into
+ * such an array takes half as long as creating a view of the range, and does not allocate.
  */
 const scratchArrays: Uint8Array[] = [];
 const scratchBytesMax = 256;

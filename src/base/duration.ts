@@ -22,8 +22,8 @@ const units: readonly (readonly [names: RegExp, ns: number])[] = [
 ];
 
 /**
- * Maximum number of decimal places. The parser scales numbers by this many digits and uses integer
- * arithmetic, because floating-point products can be inexact.
+ * Maximum number of decimal places in a duration. The parser multiplies each number by
+ * `10 ** placesMax` and uses integer arithmetic, because floating-point products can be inexact.
  */
 const placesMax = 12;
 const part = /(?=\.?\d)(\d*)(?:\.(\d{1,12}))?\s*([a-zµμ]+)\s*/gy;

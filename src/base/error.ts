@@ -40,7 +40,10 @@ export type SuggestedCommand = {
   readonly command: string;
   /** Arguments that may need shell quoting, such as paths and keys. */
   readonly args?: readonly string[];
-  /** Names of files in the data folder. They are placed before the other arguments. */
+  /**
+   * Names of files in the data folder to pass as arguments. They come before `args` on the command
+   * line.
+   */
   readonly dataFiles?: readonly string[];
   readonly flags?: readonly string[];
 };

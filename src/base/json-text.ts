@@ -34,8 +34,8 @@ export class JsonNesting {
 const structure = /[ \t\r\n\d{}[\]",:+\-.Eaeflnrstu]/;
 
 /**
- * The result of `jsonAt`. `end` is the offset at which scanning stopped. The kind is `open` if the
- * text ends before the closing bracket and not inside a string.
+ * The result of `jsonAt`. `end` is the offset at which scanning stopped. The kind `open` means that
+ * the text ended before the closing bracket. It is not used if the text ends inside a string.
  */
 type JsonSpan = { readonly kind: "json" | "open" | "invalid"; readonly end: number };
 

@@ -55,8 +55,9 @@ export interface Network {
   /** Sends datagrams on a best-effort basis. They may be lost, and errors are not reported. */
   readonly send: (datagrams: readonly OutgoingDatagram[]) => void;
   /**
-   * Tests whether a process is listening at the address, whose host must be an IP address. The only
-   * possible response is a "port closed" error, which is reported to the socket's owner.
+   * Sends a probe to test whether a process is listening at the address. The host must be an IP
+   * address. An open port does not respond. A closed port causes a "port closed" error, which is
+   * reported to the code that opened this socket.
    */
   readonly probePort?: (to: Address) => void;
   /**

@@ -9,8 +9,8 @@
 
 export type Audience = {
   /**
-   * Translates a CLI flag into the name under which this audience knows the setting. For example,
-   * `flag` is `--memory-max SIZE` and `name` is `memory-max`.
+   * Translates a CLI flag into the name that this audience uses for the same setting. The arguments
+   * are the flag as written (such as `--memory-max SIZE`) and its bare name (`memory-max`).
    */
   readonly formatFlag?: (flag: string, name: string) => string;
   /**

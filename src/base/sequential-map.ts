@@ -1,7 +1,7 @@
 /**
  * A map for short-lived entries with sequential integer keys, such as log indexes. Each key maps to
- * a slot in a ring buffer, which is ten times faster than a `Map` and creates no garbage. If a new
- * key needs a slot that is still in use, the old value is moved to an overflow `Map`.
+ * a slot in a ring buffer. This is ten times faster than a `Map` and creates no garbage. If a new
+ * key's slot is still in use, the old value is moved to an overflow `Map`.
  */
 const slotsMin = 2;
 const slotsMax = 1024;

@@ -298,9 +298,9 @@ function skip(cursor: Cursor, pattern: RegExp): void {
   cursor.at = pattern.lastIndex;
 }
 
-// The parser scans with regular expressions because they are much faster than loops in code that
-// the JIT has not optimized. That is the usual case: every client parses a node status, but only
-// once a second.
+// The parser scans with regular expressions, because they are much faster than loops until the JIT
+// has optimized the code. The parser usually stays unoptimized, because a client runs it only once
+// a second, to read a node's status.
 const whitespacePattern = /[ \n\t\r]*/y;
 const restOfLinePattern = /[^\n]*/y;
 const tokenPattern = /[^ \n\t\r()";]*/y;

@@ -26,8 +26,9 @@ const atTime = (timeMs: number): Time | Refusal =>
   timeMs >= 0 && timeMs <= timeMsMax ? { kind: "time", timeMs } : invalid();
 
 /**
- * Parses an absolute or relative time into Unix milliseconds. Pass null for `present` if the text
- * comes from a file, whose meaning must not depend on when or where it is read.
+ * Parses an absolute or relative time into Unix milliseconds. `present` supplies the current time
+ * and the local time zone. Pass null if the text comes from a file, because a file must mean the
+ * same no matter when or where it is read.
  */
 export function parseTimestamp(text: string, present: TimeContext | null): Time | Refusal {
   const word = text.trim();
@@ -166,8 +167,8 @@ const offsetAdvice = "specify the offset, like +01:00";
 
 /**
  * Converts a local time to Unix milliseconds. `wallMs` is the local date and time, interpreted as
- * if it were UTC. `note` is the trailing text in parentheses or brackets, which is used as the time
- * zone if `zone` is empty.
+ * if it were UTC. `note` is any text in parentheses or brackets at the end of the input. If `zone`
+ * is empty, `note` is used as the time zone.
  */
 function toUtc(
   wallMs: number,
@@ -215,8 +216,9 @@ function inNamedZone(wallMs: number, zone: string, present: TimeContext | null):
 }
 
 /**
- * Returns the Unix times at which clocks in the zone show `wallMs`. There is normally one, but
- * there can be two or none around a daylight saving change. Returns null if the zone is unknown.
+ * Returns the Unix times at which clocks in the zone show the local time `wallMs`. There is
+ * normally exactly one result, but there can be zero or two around a daylight saving change.
+ * Returns null if the zone is unknown.
  */
 function timesShownAs(wallMs: number, timeZone: string | undefined): readonly number[] | null {
   let format: Intl.DateTimeFormat;
