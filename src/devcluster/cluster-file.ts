@@ -1,9 +1,9 @@
 /**
  * Reads and writes `cluster.json`, the file in a local cluster's data folder that lists the IDs and
- * addresses of the nodes. The supervisor writes it, and all other commands read it.
+ * addresses of the nodes. The supervisor writes the file, and all other commands read it.
  *
- * The file is kept when the cluster stops, because the cluster ID must not change. Only its owner
- * can read it, because it contains the control channel's token.
+ * The file is kept when the cluster stops, because it stores the cluster ID, which must not change.
+ * The file also contains the control channel's token, so only its owner may read it.
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

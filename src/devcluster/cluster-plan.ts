@@ -64,12 +64,12 @@ export function planCluster(options: UpOptions): ClusterPlan {
 }
 
 /**
- * Reconstructs the node list when `cluster.json` is missing and some node IDs are too high for an
- * initial member.
+ * Reconstructs the node list when `cluster.json` is missing and the highest node ID exceeds the
+ * maximum cluster size.
  *
- * Such a cluster has had membership changes, so its log records the members and their addresses.
- * Every node is listed as having joined as a learner, because a learner does not request another
- * membership change when it starts.
+ * Such a high ID means that the membership has changed, so the log already records the members and
+ * their addresses. Every node is listed as having joined as a learner. That keeps the nodes from
+ * requesting another membership change when they start.
  */
 const joinedMembers = (
   ids: readonly NodeId[],
@@ -175,9 +175,10 @@ function portRangeError(basePort: number, count: number): OperatorError {
 }
 
 /**
- * Creates the error for a folder that has node data but no `cluster.json`. The suggested
- * `cluster up N` starts nodes 1 to N, so N must be the highest ID rather than the member count. The
- * error does not suggest `--fresh`, because the data may belong to an application.
+ * Creates the error for a folder that has node data but no `cluster.json`. The error suggests
+ * `cluster up N`, which starts nodes 1 to N, so N must be the highest node ID rather than the
+ * member count. The error does not suggest `--fresh`, because that would delete data that may
+ * belong to an application.
  */
 function missingClusterFileError(dataFolder: string, highestId: number): OperatorError {
   return new OperatorError({
@@ -248,7 +249,10 @@ export function assertTcpPortFree(flag: "--http" | "--etcd", address: Address): 
   }
 }
 
-/** Returns `address` if its TCP port is free, or else the same host with a free port. */
+/**
+ * Returns `address` if its TCP port is free. Otherwise returns an address with the same host and a
+ * free port.
+ */
 export function findFreeTcpAddress(address: Address): Address {
   try {
     return listenBriefly(address);

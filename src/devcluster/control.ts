@@ -2,8 +2,9 @@
  * The supervisor's control channel, which receives commands from other terminals. It uses HTTP on
  * the loopback interface, on a port chosen by the operating system.
  *
- * Requests must carry the token from `cluster.json`. The token proves that the peer is this same
- * program, run by the same user, so requests and replies are not validated.
+ * Requests must carry the token from `cluster.json`. The token proves that the sender is another
+ * instance of this program, run by the same user. The contents of requests and replies are
+ * therefore trusted without validation.
  */
 
 import { request as httpRequest } from "node:http";
@@ -31,8 +32,8 @@ export type ControlRequest =
   | { readonly kind: NodeAction | "remove"; readonly node: NodeId }
   | { readonly kind: "partition"; readonly partition: Partition }
   /**
-   * Starts a new node, which then joins the cluster. If `replaces` is set, that node is removed
-   * when the new one becomes a voter.
+   * Starts a new node, which then joins the cluster. If `replaces` is set, the node with that ID is
+   * removed once the new node has become a voter.
    */
   | {
       readonly kind: "add";

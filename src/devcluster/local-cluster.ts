@@ -79,9 +79,9 @@ export type NodeStartOptions = {
 };
 
 /**
- * A node, together with the ID of the node that it replaces. `replaces` is not saved in
- * `cluster.json`. If the supervisor restarts before the node has joined, the node therefore joins
- * without replacing another node.
+ * A node, together with the ID of the old node that it replaces. `replaces` is not saved in
+ * `cluster.json`, so it is lost when the supervisor restarts. A node that has not joined by then
+ * will join without replacing the old node.
  */
 type ClusterMember = ClusterNode & { readonly replaces: NodeId | null };
 
@@ -127,8 +127,8 @@ export class LocalCluster {
   }
 
   /**
-   * Resolves with "down" when `cluster down` is run. Resolves with an error if too many nodes fail
-   * during startup for a leader to be elected.
+   * Resolves with "down" when the user runs `cluster down`. Resolves with an error if so many nodes
+   * fail during startup that no leader can be elected.
    */
   get stopRequested(): Promise<"down" | OperatorError> {
     return this.#stopRequested.promise;
@@ -177,8 +177,8 @@ export class LocalCluster {
 
   #announcePage(http: Address): void {
     if (this.#page !== null) return;
-    // The key goes in the URL fragment, which browsers do not send to servers. The web UI removes
-    // it from the address bar.
+    // The access key goes in the URL fragment, because browsers do not send fragments to servers.
+    // The web UI removes the key from the address bar.
     this.#page = `http://${formatAddress(http)}/#key=${this.#token}`;
     if (this.#readyInfo === null) return;
     this.#readyInfo = { ...this.#readyInfo, page: this.#page };
@@ -367,8 +367,8 @@ export class LocalCluster {
   }
 
   /**
-   * Waits until a restarted node answers status requests. This can be long after its process has
-   * started, because reading a large journal is slow on a busy machine.
+   * Waits until a restarted node answers status requests. The first answer can come long after the
+   * process has started, because reading a large journal is slow on a busy machine.
    */
   async #waitUntilResponding(node: NodeId): Promise<void> {
     const deadline = performance.now() + timing.restartMs;

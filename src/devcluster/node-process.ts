@@ -2,9 +2,9 @@
  * Runs a node as a child process of the supervisor, and reads its output. Node 1 logs to
  * `node1.txt`, and so on.
  *
- * Each node runs in its own process session, so that Ctrl-C reaches only the supervisor. A node
- * stops when its IPC channel to the supervisor closes. A paused node cannot notice that, so an
- * orphan reaper kills it if the supervisor exits.
+ * Each node runs in its own process session, so that Ctrl-C reaches only the supervisor. If the
+ * supervisor exits, each node sees its IPC channel close and stops. A paused node cannot react to
+ * the closed channel, so an orphan reaper kills it instead.
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
@@ -83,8 +83,9 @@ const cannotPauseError = (): OperatorError =>
   });
 
 /**
- * Returns the exit code to report when a child process has exited unexpectedly. That is `code`
- * itself if it is one of our failure codes, and `exitCodes.environment` otherwise.
+ * Returns the exit code to report when a child process has exited unexpectedly. If the child's
+ * `code` is one of our own failure codes, it is passed through. Otherwise the result is
+ * `exitCodes.environment`.
  */
 export const failureExitCode = (code: number | null): ExitCode =>
   Object.values(exitCodes).find((known) => known === code && code !== 0) ?? exitCodes.environment;

@@ -212,7 +212,10 @@ export class Supervisor {
     return done;
   }
 
-  /** Sends the current gateway problems to the nodes, which report them in their status. */
+  /**
+   * Tells the nodes about any problems that currently keep clients from using the gateways. The
+   * nodes include these problems in their status.
+   */
   setGatewayProblems(problems: readonly string[]): void {
     if (Bun.deepEquals(problems, this.#gatewayProblems)) return;
     this.#gatewayProblems = problems;
@@ -302,7 +305,10 @@ function findPartitionProblem(
   return isOneWay && groupCount !== 2 ? "--one-way needs exactly two groups" : null;
 }
 
-/** If there is only one group, adds a second group with all other nodes. */
+/**
+ * If the partition lists only one group of nodes, adds a second group that contains all the other
+ * nodes.
+ */
 function withImplicitGroup(
   nodes: readonly NodeId[],
   groups: Partition["groups"],
