@@ -1,12 +1,12 @@
 /**
  * Starts and signals child processes. `spawnProgram` starts another instance of this program.
- * `startChildProcess` runs a command that inherits our standard streams, and an orphan reaper stops
- * that command if this process is killed.
+ * `startChildProcess` runs a command that inherits our standard streams. If this process is killed,
+ * an orphan reaper stops the command.
  *
  * If stdin is a terminal, the command shares our process group so that it can use the terminal, and
  * the terminal sends Ctrl-C to both processes. To stop such a command, we look up its descendants
- * in the process table. Otherwise the command runs in its own session, and we signal its process
- * group.
+ * in the process table. If stdin is not a terminal, the command runs in its own session, and we
+ * signal its process group.
  *
  * A shell exits immediately on SIGTERM, but its children may take longer. A command that was
  * terminated by a signal therefore counts as running until its descendants have exited too.
@@ -53,8 +53,8 @@ export type ProcessGroup = "own-group" | "shared-group";
 /** The terminal sends these signals to its whole foreground process group. */
 const terminalSignals: readonly string[] = ["SIGINT", "SIGQUIT"];
 /**
- * Signals whose meaning is defined by the application. They are sent only to the command itself,
- * because by default they would terminate its descendants.
+ * Signals whose meaning is defined by the application. They are sent to the command but not to its
+ * descendants, because they terminate any process that has no handler for them.
  */
 const applicationSignals: readonly string[] = ["SIGUSR1", "SIGUSR2"];
 /** Signals that are sent to the command's descendants as well as to the command. */
@@ -97,8 +97,8 @@ export function startChildProcess(options: ChildProcessOptions): ChildProcess {
       if (enforcedSignals.includes(name)) for (const pid of descendants) send(pid, name);
       return;
     }
-    // Suspend the command first, so that it cannot spawn new processes between listing its
-    // descendants and signaling them.
+    // Suspend the command first, so that it cannot spawn new processes while we list its
+    // descendants and signal them.
     if (!hasOwnGroup && name === "SIGKILL" && !hasEnded) send(child.pid, "SIGSTOP");
     if (treeSignals.includes(name)) for (const pid of tree.listDescendants()) send(pid, name);
     // Do not signal a command that has exited, because its PID may have been reused. Also skip
@@ -190,8 +190,8 @@ type ProcessRow = { readonly pid: number; readonly parent: number; readonly star
 class ProcessTree {
   readonly #root: number;
   /**
-   * Start times of the descendants found so far, by PID. They must be remembered because once a
-   * process's parent has exited, the process table no longer shows its ancestry.
+   * Start times of the descendants found so far, by PID. We remember the descendants because the
+   * process table no longer shows a process's ancestry once its parent has exited.
    */
   readonly #known = new Map<number, string>();
 
@@ -270,9 +270,9 @@ export const describeExit = ({ code, signal }: ProcessExit): string =>
   signal ?? `exit ${code ?? "unknown"}`;
 
 /**
- * Environment variable that tells a child process to read forwarded inputs from stdin. These are
- * the files that the parent read from pipes, which cannot be read a second time (see
- * input-file.ts).
+ * Environment variable that tells a child process to read forwarded input files from stdin. The
+ * parent forwards the files that it has read from pipes, because a pipe cannot be read a second
+ * time (see input-file.ts).
  */
 const keptInputsVariable = "RUSTY_BOAT_INPUTS_ON_STDIN";
 

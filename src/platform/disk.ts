@@ -104,8 +104,8 @@ export class FileDisk implements Disk {
   }
 
   /**
-   * Returns true if `name` still refers to the file that `append` writes to, meaning that it has
-   * not been deleted or replaced. As a side effect, the file is opened and kept open.
+   * Returns true if the file that `append` writes to is still in the folder under `name`, and false
+   * if it has been deleted or replaced. As a side effect, this opens the file and keeps it open.
    */
   isInPlace(name: string): boolean {
     try {
@@ -116,14 +116,15 @@ export class FileDisk implements Disk {
       if (known === undefined) this.#inodes.set(name, { path, dev, ino });
       return known === undefined || (known.dev === dev && known.ino === ino);
     } catch (error) {
-      // Only a "missing" error proves that the file is gone.
+      // Only a "missing" error proves that the file is gone. After any other error, assume that the
+      // file is still there.
       return toDiskErrorCode(errorCode(error) ?? "") !== "missing";
     }
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
-    // Report the read to the garbage collector so that it can check memory now. Its timer cannot
-    // run while a starting node reads all of its files synchronously.
+    // Report the read to the garbage collector so that it can check memory use now. The collector's
+    // timer cannot fire while a node is reading all of its files synchronously at startup.
     garbageCollector.onTraffic(length);
     return withDiskErrors("read", name, () => readBytes(this.#path(name), offset, length));
   }
@@ -198,8 +199,9 @@ export class FileDisk implements Disk {
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
-    // Only sync on the event loop if the disk is otherwise idle. A sync can be held up by other
-    // file system activity, such as writing a snapshot or deleting an old one, which takes 40 ms.
+    // Only sync on the event loop if the disk is otherwise idle. Other file system activity can
+    // hold up a sync, such as writing a snapshot or deleting an old one. Such a deletion takes
+    // 40 ms.
     const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
     if (this.#fsyncPolicy.isAlwaysInline)
       return onDone(this.#flushNow(descriptor, syncNow(descriptor)));
@@ -381,12 +383,14 @@ function withFile<T>(path: string, flags: number, use: (descriptor: number) => T
 /**
  * Returns true if the creation time reported for this file is reliable enough to identify the file.
  *
- * Without `statx`, the runtimes report the change time (ctime) as the creation time, so differing
- * values prove that the creation time is real. Equal values are inconclusive, because they also
- * occur for a new file. In that case we check the parent folders on the same file system.
+ * Without the `statx` system call, the runtimes report the change time (ctime) in place of the
+ * creation time. So if the two times differ, the creation time is real. Equal times are
+ * inconclusive, because they also occur for a new file. In that case we apply the same test to the
+ * parent folders on the same file system.
  *
  * On Windows the result is always false, because a new file inherits the creation time of an
- * earlier file with the same name. The file ID is enough there, because it is not reused.
+ * earlier file with the same name. Windows does not reuse file IDs, so there the ID alone
+ * identifies a file.
  */
 function hasReliableBirthTime(path: string, file: BigIntStats): boolean {
   if (process.platform === "win32") return false;
@@ -497,9 +501,9 @@ export const fsyncLimits = {
   /** A sync of more than this many bytes runs in the thread pool, however fast the disk is. */
   bytesMax: 1 << 18,
   /**
-   * Syncs run inline only if at least the fraction `fastShareMin` of them finish within `fastMs`.
-   * This fraction is low on purpose. On a busy CPU, most syncs are slow even on a fast disk, and
-   * using the thread pool would only add to the load.
+   * Syncs run on the event loop only if the fraction that finishes within `fastMs` is at least
+   * `fastShareMin`. This threshold is low on purpose. When the CPU is busy, most syncs are slow
+   * even on a fast disk, and using the thread pool would only add to the load.
    */
   fastMs: 1,
   fastShareMin: 1 / 8,
@@ -528,21 +532,22 @@ export const fsyncLimits = {
  * Decides whether fdatasync runs on the event loop (`inline`) or in the thread pool.
  *
  * On a fast disk, fdatasync takes about as long as switching to a worker thread and back, and the
- * node has little else to do while it waits. On a slow disk it must not block the event loop, which
- * has to keep sending heartbeats. So syncs run inline only after a series of fast ones, and only if
- * they are small. A single slow sync switches back to the thread pool. A disk that stalls can
- * therefore block the event loop once, and to the other nodes this looks like a paused process.
+ * node has little else to do while it waits. On a slow disk, fdatasync must not block the event
+ * loop, which has to keep sending heartbeats. So syncs run inline only after a series of fast ones,
+ * and only if they are small. After a single slow sync, the policy switches back to the thread
+ * pool. A disk that stalls can therefore block the event loop once, and to the other nodes this
+ * looks like a paused process.
  *
  * There are four special cases:
  *
- * - A container that has used up its CPU quota is paused, often in the middle of a sync. That says
- *   nothing about the disk, and the thread pool would use up the quota even sooner. So a slow sync
- *   is ignored if the process has been paused since the previous slow one.
+ * - The kernel pauses a container that has used up its CPU quota, often in the middle of a sync.
+ *   Such a delay says nothing about the disk, and the thread pool would use up the quota even
+ *   sooner. So a slow sync is ignored if the process has been paused since the previous slow sync.
  * - On macOS, each sync is followed by a slow flush of the drive's cache (drive-flush.ts), so syncs
  *   use the thread pool.
  * - An embedded node shares the thread pool with its application, which can keep the pool busy for
- *   seconds, so its journal syncs always run inline.
- * - A sync that nothing waits for, such as the location file's, never runs inline.
+ *   seconds. An embedded node therefore always syncs its journal inline.
+ * - If nothing waits for a sync, it never runs inline. Syncing the location file is an example.
  */
 export class FsyncPolicy {
   readonly isAlwaysInline: boolean;
@@ -620,9 +625,11 @@ export function createDataFolder(folder: string): void {
 }
 
 /**
- * Syncs the parent of an existing data folder, in case the process that created the folder died
- * before syncing it. A parent that cannot be synced is assumed to be durable. This happens if it is
- * not readable or is on a file system without sync support, such as a read-only root.
+ * Syncs the parent of an existing data folder, in case the process that created the data folder
+ * died before doing so.
+ *
+ * Some parent folders cannot be synced, because they are not readable or their file system does not
+ * support syncing (a read-only root, for example). Such a folder is assumed to be durable.
  */
 function syncParentIfPossible(path: string): void {
   try {

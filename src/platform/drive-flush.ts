@@ -40,8 +40,11 @@ const darwinCall: FlushCall = {
 const unsupportedCodes = ["ENOTSUP", "EINVAL", "ENOTTY"];
 
 /**
- * Returns a function that flushes a descriptor and returns `errno`, or 0 on success. `openCall` is
- * passed to the worker as source text, so it must not refer to anything outside its own body.
+ * Returns a function that flushes a descriptor. That function returns `errno` on failure and 0 on
+ * success.
+ *
+ * The source text of `openCall` is sent to the worker thread, so it must not refer to anything
+ * outside its own body.
  */
 function openCall(
   ffi: Ffi,
@@ -112,8 +115,8 @@ export class FcntlFlush implements DriveFlush {
 }
 
 /**
- * The drive flush for this platform, or null if fsync already flushes the drive's cache. Node.js's
- * fsync does so even on macOS.
+ * Flushes the drive's write cache on this platform. Null if a separate flush is unnecessary because
+ * fsync already includes one. On Node.js, that is the case even on macOS.
  */
 export const systemDriveFlush: DriveFlush | null =
   process.platform === "darwin" && loadFfi() !== null ? new FcntlFlush(darwinCall) : null;

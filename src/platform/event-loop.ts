@@ -57,10 +57,10 @@ export class EventLoop {
   }
 
   /**
-   * Cancels the timer if it would fire before `time`. Call this from within a turn, which must then
-   * return `time` so that the timer is set again.
+   * Cancels the timer if it would fire before `time`. Call this only from the `turn` callback. The
+   * callback must then return `time`, so that the timer is set again.
    *
-   * This is useful for a deadline that moves back with every input. When inputs are rare, the
+   * This is useful for a deadline that is postponed by every input. When inputs are rare, the
    * outdated timer would cause a useless wake-up after each input. When inputs are frequent, the
    * cost stays low because the timer is reset at most once per `timerMsMin`.
    */

@@ -1,9 +1,9 @@
 /**
  * Sets the owner of files that this program creates while running as root.
  *
- * Our files are private (mode 0600), so a file that root creates in an application's folder would
- * lock the application out. Root therefore gives each new file, folder and socket to the owner of
- * the enclosing folder. For other users, and on Windows, ownership is left alone.
+ * Our files are private (mode 0600), so an application could not open a file that root created in
+ * its folder. When running as root, we therefore make each new file, folder and socket belong to
+ * the owner of the enclosing folder. For other users, and on Windows, ownership is left alone.
  */
 import { existsSync, lchownSync, lstatSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
@@ -20,12 +20,12 @@ const modes = { sticky: 0o1000, writableByOthers: 0o022, anyForOthers: 0o077 } a
 const entriesMax = 32;
 
 /**
- * When running as root, changes the owner of `path` to the owner of its folder. If the file
- * `replaced` exists, that file's owner is used instead. Call this right after creating `path`, and
- * before renaming it into place.
+ * When running as root, changes the owner of `path` to the owner of the enclosing folder. If `path`
+ * is going to replace an existing file, pass that file as `replaced` to use its owner instead. Call
+ * this right after creating `path`, and before renaming it into place.
  *
- * System errors are ignored, because some file systems have no owners and a container can forbid
- * root to change them.
+ * System errors are ignored, because some file systems have no file ownership, and a container can
+ * prevent root from changing owners.
  */
 export function inheritOwner(
   path: string,

@@ -1,7 +1,7 @@
 /**
- * Triggers garbage collections to limit how much garbage this process accumulates. Left alone, the
+ * Triggers garbage collections to limit how much garbage this process accumulates. By default, the
  * runtime lets the heap grow to twice its live size before collecting, which would double the
- * memory used by a large store. It also does not collect while the process is idle.
+ * memory used by a large store. The runtime also never collects while the process is idle.
  */
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
@@ -20,20 +20,21 @@ export const garbageLimits = {
    */
   overheadShare: 1 / 16,
   /**
-   * If memory use is still above the limit after a collection, it must grow by this much more to
-   * trigger the next collection.
+   * Minimum growth in memory use between two collections. It prevents back-to-back collections when
+   * memory use is still high after a collection.
    */
   growthBytesMin: 8 << 20,
   /**
-   * Relaxes the thresholds when plenty of memory is free. `growthBytesMin`, `uncheckedBytesMax` and
-   * `uncheckedWorkBytesMax` are tuned for a process near its memory limit, so they are multiplied
-   * by `unused memory / unitBytes`, clamped between 1 and `factorMax`. Without this, a busy node
-   * would always spend the full `timeShareMax` on collections.
+   * Relaxes the collection thresholds when plenty of memory is free. The thresholds
+   * `growthBytesMin`, `uncheckedBytesMax` and `uncheckedWorkBytesMax` are tuned for a process near
+   * its memory limit. Each is multiplied by `clamp(unused memory / unitBytes, 1, factorMax)`.
+   * Without this factor, a busy node would always spend the maximum allowed time (`timeShareMax`)
+   * on collections.
    */
   slack: { unitBytes: 128 << 20, factorMax: 4 },
   /**
-   * Maximum fraction of time spent on collections. It does not apply if memory use exceeds the
-   * limit by more than `urgentBytes`.
+   * Maximum fraction of time spent on garbage collection. This cap is ignored once memory use is
+   * more than `urgentBytes` above the level that triggers a collection.
    */
   timeShareMax: 1 / 10,
   urgentBytes: 24 << 20,
@@ -48,40 +49,41 @@ export const garbageLimits = {
    */
   idleBytes: { change: 256 << 10, traffic: 16 << 10 },
   /**
-   * On a machine with plenty of memory, a node may grow to this size before growth triggers a
-   * collection. With a small store, collecting any earlier would cost a leader 8% of its time.
+   * On a machine with plenty of memory, growth does not trigger a collection until the process
+   * reaches this size. A lower threshold would cost the leader of a small store 8% of its time.
    */
   ampleBytes: 256 << 20,
   /**
-   * Interval at which garbage is collected in a large process even if it has not grown, because
-   * objects can become garbage without any new allocations.
+   * Interval between periodic garbage collections in a large process. They run even if memory use
+   * has not grown, because objects can become garbage without any new allocations.
    */
   intervalMs: 15_000,
   /**
-   * Bytes of network or disk traffic after which memory is checked without waiting for the timer. A
-   * large write is copied several times, so garbage can pile up between two timer checks.
+   * Memory use is checked after this many bytes of network or disk traffic, without waiting for the
+   * timer. A large write is copied several times, so garbage can pile up between two timer checks.
    */
   uncheckedBytesMax: 1 << 20,
   /**
-   * Bytes encoded or decoded within one replica turn after which memory is checked. The limit is
-   * low because small keys produce a lot of garbage per byte, and the timer cannot run while a node
-   * applies a long log.
+   * Memory use is checked after this many bytes have been encoded or decoded, even in the middle of
+   * a replica turn. The threshold is low because small keys produce a lot of garbage per byte, and
+   * the timer cannot fire while a node applies a long log.
    */
   uncheckedWorkBytesMax: 64 << 10,
   /**
-   * Bytes of network or disk traffic after which the young generation is collected. This is cheap,
-   * and lets later copies reuse the memory. A full collection would instead return the memory to
-   * the operating system, and reusing it would then cost a page fault per page.
+   * The young generation is collected after this many bytes of network or disk traffic. Such a
+   * collection is cheap, and later allocations can reuse the freed memory. A full collection would
+   * instead return the memory to the operating system, and getting it back would cost one page
+   * fault per page.
    */
   youngBytesMax: 8 << 20,
   /**
-   * Live size below which we do not collect the young generation, because the runtime already does
-   * so often enough.
+   * We collect the young generation only if the live objects take up at least this many bytes. With
+   * a smaller heap, the runtime collects it often enough on its own.
    */
   youngLiveBytesMin: 128 << 20,
   /**
-   * A worker thread collects garbage once the bytes it has transferred over the network or to and
-   * from disk reach this fraction of its memory limit.
+   * Determines how often a worker thread collects garbage. It does so after every
+   * `threadTrafficShare * memory limit` bytes of network or disk traffic.
    */
   threadTrafficShare: 1 / 64,
   /**
@@ -91,13 +93,14 @@ export const garbageLimits = {
    */
   threadGrowthShare: 1 / 64,
   /**
-   * How often a worker thread measures its heap: each time the bytes it has transferred, encoded or
-   * decoded add up to this fraction of its memory limit.
+   * Determines how often a worker thread measures its heap. It does so after transferring, encoding
+   * or decoding a total of `threadCheckShare * memory limit` bytes.
    */
   threadCheckShare: 1 / 16_384,
   /**
-   * Each replica turn is counted as if it had processed this many bytes. Some turns produce garbage
-   * without any I/O, for example by scanning for watchers or counting keys.
+   * Number of bytes that each turn of the replica is assumed to process, for the purpose of
+   * estimating garbage. A fixed amount is needed because some turns produce garbage without any
+   * I/O, for example by scanning for watchers or counting keys.
    */
   turnBytes: 2048,
 } as const;
@@ -105,8 +108,9 @@ export const garbageLimits = {
 export type Heap = {
   readonly now: () => number;
   /**
-   * Returns the resident set size. Null in a worker thread of an application, where the size of the
-   * whole process says nothing about the thread.
+   * Returns the process's resident set size. This field is null when the node runs in an
+   * application's worker thread, because the size of the whole process says nothing about that
+   * thread.
    */
   readonly residentBytes: (() => number) | null;
   /**
@@ -122,11 +126,11 @@ export type Heap = {
 export class GarbageCollector {
   readonly #heap: Heap;
   #liveBytes = 0;
-  /** Resident size up to which growth does not trigger a collection. */
+  /** Growth does not trigger a collection while the resident size is at or below this value. */
   #allowedBytes = 0;
   /**
-   * Lowest resident size since the last collection. It can drop some time after the collection,
-   * because freed memory is returned to the operating system with a delay.
+   * Lowest resident size since the last collection. The size can keep falling for a while after a
+   * collection, because freed memory is returned to the operating system with a delay.
    */
   #lowestBytes = 0;
   #trafficBytes = 0;
@@ -179,8 +183,8 @@ export class GarbageCollector {
   }
 
   /**
-   * Records bytes that were encoded or decoded. This produces garbage even without any I/O,
-   * especially when a node starts, catches up or writes a snapshot.
+   * Records the number of bytes that were encoded or decoded. Encoding and decoding produce garbage
+   * even without any I/O, especially when a node starts, catches up or writes a snapshot.
    */
   onWork(bytes: number): void {
     const { uncheckedWorkBytesMax, threadCheckShare, threadGrowthShare } = garbageLimits;
@@ -198,8 +202,8 @@ export class GarbageCollector {
   }
 
   /**
-   * Records the end of a replica turn. On the main thread, memory is not checked here but by the
-   * timer, because reading the resident size costs as much as a whole put.
+   * Records the end of a replica turn. On the main thread, checking memory use is left to the
+   * timer, because reading the resident size is as expensive as handling a put request.
    */
   onTurn(): void {
     if (this.#heap.residentBytes === null) return this.onWork(garbageLimits.turnBytes);

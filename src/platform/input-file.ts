@@ -18,9 +18,9 @@ type KeptInput = {
   readonly inode: number | null;
   readonly bytes: Uint8Array;
   /**
-   * True if the contents cannot change. False if the path is a descriptor that refers to a regular
-   * file. Such a file is reread on every use, and its contents are kept only for passing to child
-   * processes.
+   * True if the contents cannot change. False for a path such as /dev/fd/9 whose descriptor refers
+   * to a regular file. That file is reread on every use, and its contents are kept in memory only
+   * so that they can be passed to child processes.
    */
   readonly isFinal: boolean;
 };
@@ -53,8 +53,9 @@ function descriptorOf(path: string): number | null {
 const exportedPrefix = "pipe:";
 
 /**
- * Returns a name for the input that can be stored or sent to other processes. If `path` refers to a
- * descriptor, the name is not a valid path, and only this process and its children can resolve it.
+ * Returns a name for the input file that can be stored or sent to other processes. An ordinary path
+ * is returned unchanged. A descriptor path such as /dev/fd/9 gets the prefix `pipe:`, and only this
+ * process and its children can resolve the resulting name.
  */
 export function exportedName(path: string): string {
   if (descriptorOf(path) === null) return path;
@@ -68,8 +69,8 @@ const pathOf = (name: string): string =>
   isExportedPipe(name) ? name.slice(exportedPrefix.length) : resolve(name);
 
 /**
- * Returns true if `name` was created by `exportedName` for a pipe in an unrelated process. This
- * process cannot read such a pipe.
+ * Returns true if `name` refers to a pipe of an unrelated process, which this process cannot read.
+ * Such names come from `exportedName`.
  */
 export const isForeignPipe = (name: string): boolean =>
   isExportedPipe(name) && !kept.has(pathOf(name));
@@ -78,8 +79,8 @@ export const isForeignPipe = (name: string): boolean =>
 export const isFinalInput = (name: string): boolean => finalBytesOf(pathOf(name)) !== null;
 
 /**
- * Returns true if the input comes from a pipe or a descriptor, so it cannot be updated by replacing
- * a file.
+ * Returns true if the input comes from a pipe or a descriptor. Such an input cannot be updated by
+ * replacing a file.
  */
 export const isPipedInput = (name: string): boolean =>
   isFinalInput(name) || descriptorOf(pathOf(name)) !== null;
@@ -93,8 +94,9 @@ function finalBytesOf(path: string): Uint8Array | null {
 }
 
 /**
- * Returns the input's size and mode. Returns null if its permissions are irrelevant, because its
- * contents are already in memory or it has no name in the file system.
+ * Returns the size and mode of an input file. Returns null if there is no need to check its
+ * permissions. That is the case for an input that is already in memory or has no name in the file
+ * system.
  */
 export function statInputFile(
   name: string,
@@ -124,9 +126,11 @@ export function readInputFile(name: string): Uint8Array {
 }
 
 /**
- * Reads a pipe to its end, given its descriptor or path. A descriptor is read directly instead of
- * through its path. The path cannot be opened if it refers to a socket (which Node.js passes to
- * child processes) or to another user's pipe (as in a container).
+ * Reads a pipe to its end, given its descriptor or path.
+ *
+ * A descriptor is read directly, because reopening it through a path such as /dev/fd/9 can fail.
+ * That happens with sockets, which Node.js passes to its child processes. It also happens with
+ * another user's pipe, as in a container.
  */
 export function readPipe(source: number | string): Uint8Array {
   const descriptor = typeof source === "number" ? source : openSync(source, "r");
@@ -169,9 +173,9 @@ export function streamInputFile(path: string): AsyncIterable<Uint8Array> {
 }
 
 /**
- * Returns the in-memory inputs to pass to a child process or thread. A child process treats all of
- * them as unchangeable. A thread shares our descriptors, so it can still reread those that refer to
- * regular files.
+ * Returns the input files that are kept in memory, for passing to a child process or thread. A
+ * child process treats all of their contents as final. A thread shares our file descriptors, so it
+ * can still reread an input whose descriptor refers to a regular file.
  */
 export const exportKeptInputs = (receiver: "process" | "thread"): KeptInputs =>
   Array.from(kept, ([path, { bytes, isFinal }]) => ({

@@ -1,8 +1,8 @@
 /**
- * Tunes the thresholds at which a node's JIT compiler compiles a function. A put calls about 800
- * functions a few times each, so the lower tiers pay off early, while the top tier pays off only
- * under sustained load (see docs/performance.md). Bun reads these options only at startup, and only
- * from environment variables.
+ * Tunes the thresholds at which the JIT compiler in a node compiles a function. Handling one put
+ * request calls about 800 functions a few times each. The lower JIT tiers therefore pay off early,
+ * while the top tier pays off only under sustained load (see docs/performance.md). Bun reads the
+ * JIT options only at startup, and only from environment variables.
  */
 import { readdirSync, readFileSync, readlinkSync, statSync } from "node:fs";
 import { type Ffi, loadFfi } from "./bun-modules.ts";
@@ -26,13 +26,14 @@ const executedPathEntry = 31;
 const pointerBytes = 8;
 
 /**
- * On Linux, re-executes this program with any JIT options that are missing from its environment.
- * Call it before opening any file. If it returns, the process continues with its current options.
+ * On Linux, re-executes this program in order to add any JIT options that are missing from its
+ * environment. Call this function before opening any file. If it returns, the program was not
+ * re-executed and keeps its current options.
  */
 export function restartWithJitOptions(): void {
   const missing = Object.entries(jitEnvironment).filter(([name]) => !(name in process.env));
-  // Do not re-execute if there is an IPC channel to a parent process, because it would not be
-  // reopened.
+  // Do not re-execute if there is an IPC channel to a parent process, because the re-executed
+  // program would not reopen the channel.
   if (missing.length === 0 || !Bun.isStandaloneExecutable || process.send !== undefined) return;
   const libc = linuxExec();
   const ffi = loadFfi();

@@ -26,10 +26,13 @@ export type OrphanReaper = {
  * The reaper's shell script. Its arguments are the grace period in seconds and the environment
  * variable that marks the command.
  *
- * The script reads two lines from a pipe: first the target, then a notice that the target has
- * exited. If the pipe closes before the second line, this process was killed, so the script stops
- * the target. If it closes before the first line, this process was killed while starting the
- * command. On Linux, the script then finds the command by its environment variable.
+ * The script reads two lines from a pipe. The first names the target (the process or process group
+ * to stop), and the second reports that the target has exited. The pipe closes early if we are
+ * killed:
+ *
+ * - If it closes after the first line, the script stops the target.
+ * - If it closes before the first line, we were killed while starting the command. On Linux, the
+ *   script then finds the command by its environment variable.
  *
  * `find_descendants` looks up the target's descendants in the process table, including any that
  * have left the process group. It stores them in `all` as "pid:start time" pairs, so that a reused
@@ -122,8 +125,8 @@ export function startOrphanReaper(gracePeriodMs: number): OrphanReaper | null {
     });
     shell.unref();
     const pipe = shell.stdio[3];
-    // The write is synchronous because the command is unprotected until the reaper knows its
-    // target.
+    // The write is synchronous because the reaper should learn the command's PID as early as
+    // possible, in case this process is killed.
     const writeLine = (line: string): void => {
       try {
         if (typeof pipe === "number") writeSync(pipe, `${line}\n`);

@@ -1,12 +1,12 @@
 /**
- * Timers and a clock that keep running when a test runner fakes the global ones. The nodes are not
- * affected by fake timers, and a client with a frozen clock would never retry a request or renew
- * its locks.
+ * Timers and a clock that keep running when a test runner fakes the global ones. The client needs
+ * them because the nodes are not affected by fake timers. With a frozen clock, the client would
+ * never retry a request or renew its locks.
  *
  * Most test runners replace the global functions, so it is usually enough to save the originals.
- * That does not work if they were replaced before this module was loaded, or on Bun, which fakes
- * them in place. In those cases the timers use `Atomics.waitAsync`, which no runner fakes, and the
- * clock advances by counting these waits.
+ * That fails in two cases: when the functions were replaced before this module was loaded, and on
+ * Bun, which changes the behavior of the original functions. The timers then use
+ * `Atomics.waitAsync`, which no test runner fakes, and the clock advances by counting these waits.
  */
 
 const clockStepMs = 10;
@@ -52,8 +52,9 @@ export class RealTime {
   }
 
   /**
-   * Runs `callback` with `setImmediate`. All pending callbacks share one immediate, so they all run
-   * before the continuation of any promise that they resolve.
+   * Runs `callback` with `setImmediate`. All pending callbacks share a single `setImmediate` call.
+   * If one callback resolves a promise, the code that awaits that promise therefore resumes only
+   * after all the callbacks have run.
    *
    * This matters because Bun's `expect().rejects` waits in a nested event loop, which does not run
    * the outer loop's remaining immediates. If another client were waiting for one of those

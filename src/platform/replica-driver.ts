@@ -34,10 +34,10 @@ type ReplicaDriverOptions = {
 };
 
 /**
- * Bytes of queued input that trigger a replica turn immediately. The runtime normally keeps reading
- * a socket until it is empty. Without this limit, the receiver of a snapshot would read a whole
- * send window before processing any of it, so sender and receiver would take turns instead of
- * working concurrently.
+ * Once this many bytes of input are queued, the replica processes them immediately. The runtime
+ * normally keeps reading a socket until it is empty. Without this limit, the receiver of a snapshot
+ * would read a whole send window before processing any of it, so sender and receiver would
+ * alternate instead of working concurrently.
  */
 const inboxBytesMax = 1 << 20;
 /**
@@ -79,8 +79,9 @@ export class ReplicaDriver {
   }
 
   /**
-   * Tells the replica to finish its writes, and runs a turn immediately. If everything is already
-   * durable, that turn writes the journal's trailer.
+   * Tells the replica to finish its writes before stopping, and runs one turn of the replica
+   * immediately. If all writes are already durable, the journal's trailer is written during that
+   * turn.
    */
   prepareStop(): void {
     this.#inbox.push({ kind: "prepare-stop" });
@@ -117,16 +118,16 @@ export class ReplicaDriver {
     this.#performDiskEffects(now, effects.disk);
     this.#options.afterTurn?.();
     if (this.#inbox.length > 0) {
-      // A disk operation completed synchronously, so run a second turn right away. But if this turn
-      // sent datagrams, go through the event loop first so that the next turn also sees the
-      // replies.
+      // A disk operation completed synchronously, so run the replica a second time right away. The
+      // exception is when the replica has just sent datagrams. In that case, go through the event
+      // loop first, so that the replica can handle the replies together with the disk result.
       if (!isSecond && effects.datagrams.length === 0)
         return this.#turn(this.#options.clock.now(), true);
       this.#loop.schedule();
     }
-    // A `wakeAt` that has already passed means that the replica has postponed work, such as
-    // applying entries, so the next turn is scheduled immediately. If this turn had no inputs, the
-    // timer is used instead, so that empty turns cannot form a busy loop.
+    // A `wakeAt` in the past means that the replica has more to do, such as applying entries, so
+    // its next turn is scheduled immediately. But after a turn without inputs we use the timer
+    // instead, so that such turns cannot form a busy loop.
     if (effects.wakeAt > now || inputs.length === 0) {
       this.#loop.dropEarlyTimer(now, effects.wakeAt);
       return effects.wakeAt;

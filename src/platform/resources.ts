@@ -32,8 +32,9 @@ export function countCpuThrottles(root = "/"): number {
 type CgroupFolder = { readonly folder: string; readonly isVersion2: boolean };
 
 /**
- * Returns the folders of the process's cgroup and of all its ancestors. The root is included
- * because in a container, the process's own cgroup may be mounted there regardless of its path.
+ * Returns the folders of the process's cgroup and of all its ancestors, including the root cgroup.
+ * The root matters in a container, where the process's own cgroup may be mounted at the root even
+ * though /proc reports a longer path.
  */
 function cgroupFolders(controller: "memory" | "cpu", root: string): readonly CgroupFolder[] {
   return readOrEmpty(join(root, "proc/self/cgroup"))
@@ -65,9 +66,11 @@ export type FolderSpace = {
 };
 
 /**
- * Returns the free bytes from a `statfs` result, or Infinity if it reports no size. Linux counts
- * blocks in units of `frsize`, which on FUSE can be smaller than `bsize`, but only newer runtimes
- * report `frsize`.
+ * Returns the free bytes from a `statfs` result, or Infinity if the file system does not report its
+ * size.
+ *
+ * Linux counts blocks in units of `frsize`, which on FUSE can be smaller than `bsize`. Older
+ * runtimes do not report `frsize`, so `bsize` is the fallback.
  */
 export const freeBytesOf = (
   space: Pick<StatsFs, "bavail" | "bsize" | "blocks"> & { readonly frsize?: number },
@@ -90,11 +93,12 @@ export function measureFreeBytes(folder: string): number {
 const fileSystemTypes = { ext4: 0xef53, xfs: 0x58465342, overlay: 0x794c7630 } as const;
 
 /**
- * Returns true if the `statfs` result describes a file system that overwrites data in place.
+ * Returns true if the `statfs` result describes a file system that overwrites data in place, as
+ * opposed to a copy-on-write file system.
  *
- * overlayfs reports its own type, but takes the other fields from the underlying file system. That
- * is enough to recognize the copy-on-write ones: Btrfs reports zero inodes, and ZFS reports its
- * record size (128 KiB by default) as the block size.
+ * overlayfs reports its own type, but takes the other fields from the underlying file system. Those
+ * fields are enough to recognize the copy-on-write file systems: Btrfs reports zero inodes, and ZFS
+ * reports its record size (128 KiB by default) as the block size.
  */
 function isInPlaceFileSystem({
   type,

@@ -60,8 +60,8 @@ export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"
 type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "streams"> &
   Pick<SocketEvents, "onConnectionRefused"> & {
     /**
-     * Called for each received datagram. `now` is its arrival time, which is only passed if the
-     * socket has already read the clock.
+     * Called for each received datagram. `now` is the arrival time. It is omitted if the socket had
+     * no other reason to read the clock.
      */
     readonly onDatagram: (datagram: ReceivedDatagram, now?: Millis) => void;
     /** The datagram size that the network is assumed to support, in bytes. */
@@ -156,7 +156,8 @@ function withDirectRoute<Socket extends Network>(
 }
 
 /**
- * The datagram size that fits a standard Ethernet MTU. Sockets that cannot disable IP fragmentation
- * are limited to this size, because all of their MTU probes would appear to succeed.
+ * The datagram size that fits a standard Ethernet MTU. A socket that cannot disable IP
+ * fragmentation is limited to this size. Such a socket cannot discover the real MTU, because
+ * oversized probes would be fragmented and appear to succeed.
  */
 const ethernetBytes = 1452;

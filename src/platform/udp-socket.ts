@@ -26,8 +26,8 @@ export type UdpSocket = Network & {
 };
 
 /**
- * Maximum number of retries before a datagram is dropped. A send is retried if it fails with an
- * ECONNREFUSED that an earlier datagram caused.
+ * Maximum number of times to retry sending a datagram before dropping it. Retries are needed
+ * because a send can fail with an ECONNREFUSED error that belongs to an earlier datagram.
  */
 const pendingErrorsMax = 8;
 
@@ -45,7 +45,8 @@ export type SocketEvents = {
   readonly keepsBytes?: boolean;
   /**
    * Called when the kernel reports that nothing is listening at one of our destinations. `address`
-   * is known only if the refusal was for a `probePort` probe.
+   * is set only if the error was caused by a probe from `probePort`. For other datagrams, the
+   * destination is unknown.
    */
   readonly onConnectionRefused?: (address?: Address) => void;
 };
@@ -182,9 +183,9 @@ function sendWithOffload(
 }
 
 /**
- * Sends the datagrams and returns how many the kernel rejected. A single system call for many
- * datagrams takes a third less time than one call each. That call stops at the first datagram that
- * fails, which is then retried with `sendOne`.
+ * Sends the datagrams and returns how many the kernel rejected. They are sent in a single system
+ * call, which takes a third less time than one call per datagram. The system call stops at the
+ * first datagram that fails, and that datagram is then retried with `sendOne`.
  */
 function sendAll(udp: BunUdpSocket, datagrams: readonly OutgoingDatagram[]): number {
   let rejected = 0;
@@ -218,9 +219,9 @@ function sendMany(
 }
 
 /**
- * Sends one datagram and returns true on success. When an earlier datagram causes ECONNREFUSED or
- * EMSGSIZE, the kernel reports the error by failing the next send, even to a different peer. A send
- * that fails with one of these errors is therefore retried.
+ * Sends one datagram and returns true on success. The send is retried if it fails with ECONNREFUSED
+ * or EMSGSIZE, because these errors may belong to an earlier datagram. The kernel reports them by
+ * failing the next send, even one to a different peer.
  */
 function sendOne(udp: BunUdpSocket, { to, bytes }: OutgoingDatagram): boolean {
   for (let attempt = 0; attempt <= pendingErrorsMax; attempt++) {

@@ -29,8 +29,8 @@ const limits = {
   /** Default timeout for connecting and receiving the gateway's greeting. */
   greetingMs: 5000,
   /**
-   * Initial timeout for a connection to open, or for its datagrams to get a response. It doubles up
-   * to `silentMsMax`.
+   * Initial timeout for opening a connection, and for receiving a response to the datagrams sent on
+   * it. After failures, the timeout doubles up to `silentMsMax`.
    */
   silentMsMin: 1500,
   silentMsMax: 6000,
@@ -198,12 +198,15 @@ export async function readGreeting(
 
 export class WebSocketNetwork implements Network {
   readonly address: Address = { host: "websocket", port: 0 };
-  /** The URLs to try in turn: first each gateway's most likely URL, then the alternatives. */
+  /**
+   * The URLs in the order in which they are tried: first each gateway's most likely URL, then the
+   * alternatives.
+   */
   readonly #urls: readonly string[];
   readonly #events: SocketEvents;
   readonly #runtime: WebSocketRuntime;
   #link: Link;
-  /** Number of connections opened so far. It selects the next URL to try. */
+  /** Number of connections opened so far. This count determines which URL to try next. */
   #linkCount = 0;
   /** Number of failed connections since the last datagram arrived. */
   #failures = 0;

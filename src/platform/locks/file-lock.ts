@@ -3,15 +3,15 @@
  * folder.
  *
  * A journal is protected by a socket lock, which embedded nodes also use (journal-lock.ts). Earlier
- * releases recognize only an exclusive SQLite transaction on `node1.lock.sqlite`, so the executable
- * holds that as well. The kernel releases both locks when the process exits, even after a crash, so
- * a stale lock cannot block a node.
+ * releases do not know the socket lock, and lock a journal with an exclusive SQLite transaction on
+ * `node1.lock.sqlite`. The executable therefore takes both locks. The kernel releases them when the
+ * process exits, even after a crash, so a stale lock cannot block a node.
  *
  * The hidden file `.node1.pid` contains the holder's PID for error messages. Earlier releases write
  * the PID to `node1.lock`, so we use that file instead if it exists.
  *
- * Lock files are never removed, because two processes could then lock different files with the same
- * name.
+ * Lock files are never removed. If they were, two processes could end up locking different files
+ * with the same name.
  */
 import { Database, SQLiteError } from "bun:sqlite";
 import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "node:fs";
@@ -61,8 +61,9 @@ export async function lockJournal(folder: string, node: NodeId): Promise<FileLoc
 }
 
 /**
- * Takes the journal's SQLite lock, which keeps earlier releases out. Returns null if the journal is
- * sealed (see journal-lock.ts), because the seal already keeps them out.
+ * Takes the journal's SQLite lock, which keeps earlier releases from opening the journal. Returns
+ * null if an embedded node has sealed the journal (see journal-lock.ts). Earlier releases cannot
+ * open a sealed journal, so no SQLite lock is needed.
  */
 function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
   try {
@@ -78,9 +79,10 @@ function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
 /**
  * Takes the journal's socket lock.
  *
- * `hasDatabase` is true if we already hold the SQLite lock. In that case no node on another machine
- * can be using the journal: an executable would hold the SQLite lock itself, and an embedded node
- * would have sealed the journal.
+ * `hasDatabase` is true if we already hold the SQLite lock. Holding it proves that no node on
+ * another machine is using the journal. If such a node ran in the executable, it would hold the
+ * SQLite lock itself. If it were embedded, it would have sealed the journal, which makes the SQLite
+ * lock impossible to take.
  */
 async function lockSocket(
   folder: string,
@@ -109,11 +111,11 @@ export const lockSupervisor = (folder: string): FileLock =>
 const exclusiveWithoutWaiting = 2 | 4;
 
 /**
- * Locks the given nodes' journals against the first release, which recognizes only an `flock` on
- * `node1.lock`. Never creates a file.
+ * Locks the given nodes' journals so that the first release of rusty-boat cannot open them. That
+ * release recognizes only an `flock` on `node1.lock`. This function never creates a file.
  *
- * Does nothing if the C library is unavailable, because the first release then falls back to the
- * SQLite lock as well.
+ * Does nothing if the C library is unavailable. In that case the first release falls back to the
+ * SQLite lock, which we take anyway.
  */
 export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLock {
   const descriptors: number[] = [];

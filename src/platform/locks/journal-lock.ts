@@ -1,10 +1,11 @@
 /**
  * The journal lock that is shared by embedded nodes and the executable (see socket-lock.ts), and
- * the seal that keeps earlier releases out of a journal.
+ * the seal that keeps earlier releases from opening a journal.
  *
- * Earlier releases lock `node1.lock.sqlite` with SQLite and do not see any other lock. The
- * executable takes that lock too (file-lock.ts), but an embedded node cannot. Instead it seals the
- * journal by replacing that database with a text file, which SQLite refuses to open.
+ * Earlier releases lock the database `node1.lock.sqlite` with SQLite and do not see any other lock.
+ * The executable takes that lock too (file-lock.ts), but an embedded node cannot. Instead, an
+ * embedded node "seals" the journal: it replaces the database with a text file, which SQLite
+ * refuses to open.
  */
 import { linkSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -26,17 +27,20 @@ const sealText =
   "An embedded node has used this journal. This file keeps out releases that do not see its lock.\n";
 
 /**
- * Returns true if the lock database has been replaced by the seal. The size is enough to tell,
- * because a real lock database is always empty. The file must not be opened, because closing it
- * would release this process's locks on it.
+ * Returns true if the journal is sealed, meaning that its SQLite lock database has been replaced
+ * with a text file. Checking the size is enough, because a real lock database is always empty. We
+ * must not open the file, because closing it again would release this process's locks on it.
  */
 export const isSealed = (folder: string, node: NodeId): boolean =>
   statSync(databasePath(folder, node), { throwIfNoEntry: false })?.size === sealText.length;
 
 /**
- * Seals the journal. The caller must hold the socket lock. If the lock database exists and
- * `replaces` is false, returns false without sealing, because an earlier release may have locked
- * it. Throws system errors.
+ * Seals the journal by putting a text file in place of its SQLite lock database. The caller must
+ * hold the socket lock.
+ *
+ * An earlier release may have locked an existing database, so the database is overwritten only if
+ * `replaces` is true. Returns false if an existing database prevented sealing. Throws system
+ * errors.
  */
 export function seal(
   folder: string,
@@ -52,8 +56,8 @@ export function seal(
     writeFileSync(temporary, sealText, { mode: 0o600, flush: true });
     inheritOwner(temporary);
     if (replaces) {
-      // If a killed process left a rollback journal behind, SQLite would apply it and empty the
-      // seal.
+      // Remove any SQLite rollback journal that a killed process left behind. Otherwise SQLite
+      // would apply it and truncate our text file to zero bytes.
       rmSync(`${path}-journal`, { force: true });
       renameSync(temporary, path);
     } else linkSync(temporary, path);
@@ -104,9 +108,9 @@ export function nodeLockedError(
 export const useOtherFolder = "use another folder: --data FOLDER";
 
 /**
- * Returns the error for a journal that is locked by an application's embedded node, which we can
- * tell from the seal. The error does not suggest killing the lock holder, because another process
- * of the application would take over.
+ * Returns the error for a journal that is locked by an application's embedded node. We recognize
+ * this case because the journal is sealed. The error does not suggest killing the lock holder,
+ * because another process of the application would take over.
  */
 export function applicationLockedError(
   folder: string,

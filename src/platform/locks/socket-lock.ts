@@ -7,17 +7,18 @@
  *
  * To acquire the lock, a process listens on a socket in a private folder, then renames that folder
  * to the lock's name. The rename succeeds only if the lock folder is empty or missing, so only one
- * contender wins. Any process may remove a socket that refuses connections: socket names are never
- * reused, so it cannot belong to a later holder. The PID in a socket's name is used only for error
- * messages.
+ * contender wins. Any process may remove a socket that refuses connections. This is safe because
+ * socket names are never reused, so the name cannot belong to a later holder. The PID in a socket's
+ * name is used only for error messages.
  *
- * Scripts copy the executable's data folders, and tools such as `fs.cp` fail on sockets. So a
- * holder that also has the SQLite lock creates a regular file instead of a socket. The file
- * identifies its process (process-identity.ts). Between two such holders, the SQLite lock decides.
+ * Users copy the executable's data folders with scripts, and tools such as `fs.cp` fail on sockets.
+ * So a holder that also has the SQLite lock creates a regular file instead of a socket. The file
+ * identifies the holder's process (process-identity.ts). The SQLite lock ensures that there is only
+ * one such holder at a time.
  *
- * macOS also refuses connections when the accept queue of a suspended holder is full. A holder on
- * macOS therefore also opens the lock folder with `O_EXLOCK`, which the kernel likewise releases on
- * exit.
+ * On macOS, a refused connection does not prove that the holder has exited, because a suspended
+ * holder with a full accept queue also refuses connections. A holder on macOS therefore also opens
+ * the lock folder with `O_EXLOCK`. The kernel releases that lock, too, when the holder exits.
  *
  * On Windows the lock is a named pipe, because only one process can own a given pipe name.
  */
@@ -169,8 +170,9 @@ export async function connectToHolder(
     return await withShortPath(folder, join(name, socket), (path) => connectTo(path, signal));
   } catch (error) {
     const code = errorCode(error) ?? "";
-    // A Windows named pipe has four instances waiting for connections. If all are in use, libuv
-    // waits 30 s for one, and other runtimes fail immediately.
+    // On Windows, the holder's named pipe can have four connections pending. When that limit is
+    // reached, libuv waits up to 30 s for the pipe to become available, and other runtimes fail
+    // immediately.
     if (["EAGAIN", "EBUSY", "ETIMEDOUT"].includes(code)) return "busy";
     if (["ENOENT", "ECONNREFUSED", "ECONNRESET", "EPIPE"].includes(code)) return "free";
     throw error;
@@ -276,7 +278,8 @@ async function isListening(path: string): Promise<boolean> {
   } catch (error) {
     const code = errorCode(error);
     // A suspended holder still has the lock, but its accept queue fills up. Bun reports a full
-    // queue as ECONNREFUSED, so that error needs a second check.
+    // queue as ECONNREFUSED, the same as for a holder that has exited. After that error, we
+    // therefore check whether the socket is still bound.
     if (code === "EAGAIN" || code === "ECONNRESET") return true;
     if (code === "ECONNREFUSED") return isUnixSocketBound(path) ?? false;
     if (code === "ENOENT" || code === "ENOTSOCK") return false;
@@ -308,8 +311,8 @@ async function withShortPath<T>(
 }
 
 /**
- * Returns the start of the kernel's boot ID, or "0" if it is unavailable. The ID is the same in all
- * containers on a machine, and changes on reboot.
+ * Returns the first characters of the kernel's boot ID, or "0" if it is unavailable. The ID is the
+ * same in all containers on a machine, and changes on reboot.
  */
 function bootId(): string {
   try {

@@ -1,7 +1,8 @@
 /**
- * When several processes share a data folder, the takeover lock picks the one that starts the next
- * node. This saves the others from loading a node that they could not run. The lock is only an
- * optimization, since the journal lock alone decides which process runs the node.
+ * When several processes share a data folder, the takeover lock selects which of them starts the
+ * next node. The other processes then do not waste time loading a node that they could not run.
+ * This lock is only an optimization, since the journal lock alone guarantees that a single process
+ * runs the node.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { acquireSocketLock, type FileLock, findHolder, type LockHolder } from "./socket-lock.ts";
@@ -11,8 +12,8 @@ const options = { isShared: false } as const;
 const noLock: FileLock = { release: () => {} };
 
 /**
- * Takes the takeover lock. Returns null if another process holds it. If locking does not work at
- * all, every caller succeeds.
+ * Takes the takeover lock. Returns null if another process holds it. If locking fails for any other
+ * reason, returns a no-op lock so that the caller can proceed.
  */
 export async function lockTakeover(folder: string, node: NodeId): Promise<FileLock | null> {
   const result = await acquireSocketLock(folder, nameOf(node), options).catch(() => null);

@@ -1,7 +1,7 @@
 /**
- * The npm package's implementation of the `#udp-socket` import. On Bun it avoids `node:dgram`,
- * which loses the next datagram after a send to a closed port. A single dead node would otherwise
- * cut off communication with the other nodes.
+ * The npm package's implementation of the `#udp-socket` import. It avoids `node:dgram` on Bun,
+ * because there each send to a closed port causes the next datagram to be lost. With that bug, a
+ * single dead node would cut off communication with the other nodes.
  */
 import { openUdpSocket as openOnBun } from "../udp-socket.ts";
 

@@ -1,8 +1,10 @@
 /**
- * Checks whether a process is listening on a remote UDP port, by sending a datagram and waiting for
- * the remote kernel to refuse it. Only a connected socket reveals which address refused a datagram,
- * and on Node.js and macOS only a connected socket reports the refusal at all. So each probed
- * address gets its own short-lived socket.
+ * Checks whether a process is listening on a remote UDP port. It sends a datagram and waits for a
+ * "port closed" error from the remote kernel.
+ *
+ * Each probed address gets its own short-lived, connected socket. With an unconnected socket, we
+ * could not tell which address caused the error. On Node.js and on macOS, the error would not be
+ * reported at all.
  */
 import type { Socket } from "node:dgram";
 import { type Address, formatAddress } from "../../base/address.ts";
