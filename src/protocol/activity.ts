@@ -30,8 +30,8 @@ export const activityLimits = {
   /** Maximum number of events per response. The next request returns any that remain. */
   eventsMax: 512,
   /**
-   * Maximum number of log entries per response. The newest are chosen, and no more are added once
-   * their total size reaches `entryBytesMax`.
+   * Maximum number of log entries per response. Entries are selected starting from the newest,
+   * until either this count is reached or their total size reaches `entryBytesMax`.
    */
   entriesMax: 64,
   entryBytesMax: 256 << 10,

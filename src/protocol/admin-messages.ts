@@ -1,8 +1,8 @@
 /**
  * Messages for cluster administration: membership changes, leadership transfers and upgrades. A
- * request states the desired result, so it can be retried until that result is reached. It also
- * names the configuration or term that it expects (`expectedVersion`), so a delayed duplicate has
- * no effect.
+ * request states the desired result, so it can be retried until that result is reached. A request
+ * also specifies which configuration or term it applies to (`expectedVersion`), so a delayed
+ * duplicate has no effect.
  */
 
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
@@ -64,8 +64,8 @@ const adminCommand = union({
     {
       changes: array(change, 64).where(({ length }) => length > 0),
       /**
-       * Log index of the configuration to change. If it is null, the leader answers with a
-       * "version-conflict" that contains the current index.
+       * Log index of the configuration to change. A client that does not know the index passes
+       * null. The leader then answers with a "version-conflict" that contains the current index.
        */
       expectedVersion: nullable(index),
     },
@@ -76,8 +76,8 @@ const adminCommand = union({
       /** The node that should become leader, or null for the most up-to-date voter. */
       target: nullable(node),
       /**
-       * Term of the leader to replace. If it is null, the leader answers with a "version-conflict"
-       * that contains the current term.
+       * Term of the leader to replace. A client that does not know the term passes null. The leader
+       * then answers with a "version-conflict" that contains the current term.
        */
       expectedVersion: nullable(term),
     },

@@ -22,18 +22,20 @@ const backupQuery = union({
    */
   chunk: [1, { index, offset: uint }],
   /**
-   * Requests the changes in a range of revisions. The node returns as many as fit, starting at
-   * `from`. `skip` is the number of changes in that first revision that the client already has.
+   * Requests the changes in a range of revisions. The node returns as many changes as fit in one
+   * response, starting at revision `from`. The first `skip` changes of that revision are left out,
+   * because the client already has them.
    */
   changes: [2, { from: revision, to: revision, skip: uint }],
   /**
-   * Reports a backup's progress. The backup has stored everything up to `revision`, which includes
-   * every write older than `ageMs`.
+   * Reports a backup's progress to the node. The backup contains everything up to `revision`. That
+   * covers all writes made more than `ageMs` milliseconds ago.
    */
   stored: [3, { revision, ageMs: uint }],
   /**
-   * Requests the TTLs of leases, including ones that may have expired. The answer is a page of
-   * changes with no items. The node must support feature level 3.
+   * Requests the TTLs of the given leases, some of which may have expired. The answer has the same
+   * format as the answer to `changes`, but contains only the TTLs and no changes. The node must
+   * support feature level 3.
    */
   ttls: [4, { leases: array(uint, ttlQueryLeasesMax) }],
 });

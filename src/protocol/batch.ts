@@ -13,9 +13,9 @@ const batchLimits = { elementsMax: 4096 } as const;
  * most `bodyBytesMax` bytes. `trailer` is an optional, already encoded element that is appended to
  * every body.
  *
- * Elements that exceed `bodyBytesMax` are packed into bodies of up to `largeBodyBytes`, and even
- * larger elements each get their own body. The caller must send these large bodies through the
- * stream or in chunks.
+ * Elements that exceed `bodyBytesMax` are packed into separate bodies of up to `largeBodyBytes`. An
+ * element that exceeds even that size gets a body of its own. The caller must send these large
+ * bodies through the stream or in chunks.
  */
 export function packBatch<Element>(
   elements: readonly Element[],
@@ -48,9 +48,9 @@ export function packBatch<Element>(
 }
 
 /**
- * Called with the ID of each well-formed batch element that this release cannot decode. The element
- * is then left out of the batch. Without this callback, such an element makes the whole batch
- * malformed.
+ * Called with the ID of each batch element that is well-formed but unknown to this release. The
+ * element is then left out of the decoded batch. If no callback is given, such an element causes
+ * the whole batch to be rejected as malformed.
  */
 export type OnUnknown = (id: number) => void;
 

@@ -187,8 +187,9 @@ export type ReceivedDatagram = {
 export type DatagramToSend = {
   readonly to: Address;
   /**
-   * The node expected at `to`. The datagram is not sent if a different node is there. 0 for a
-   * client, or if any node will do.
+   * The ID of the node that is expected at address `to`. The datagram is not sent if a different
+   * node is at that address. The value is 0 if the receiver is a client, or if any node is
+   * acceptable.
    */
   readonly receiver: NodeId | 0;
   /** If set, the datagram is sent only if the receiving node belongs to this cluster. */
@@ -196,10 +197,12 @@ export type DatagramToSend = {
   readonly kind: DatagramKind;
   readonly body: Uint8Array;
   /**
-   * The time at which the message was sent, for messages that go through the channel's stream
-   * (stream/streams.ts). Setting this field selects the stream, and the message is dropped if the
-   * channel has none. `Route.pendingSince` later reports this time. A streamed message may be
-   * larger than a datagram, and its body must never be modified.
+   * Set this field to the current time to send the message through the channel's stream
+   * (stream/streams.ts). While the message is the oldest undelivered one, `Route.pendingSince`
+   * reports this time.
+   *
+   * If the channel has no stream, the message is dropped. A streamed message may be larger than a
+   * datagram, and its body must never be modified.
    */
   readonly streamedAt?: Millis | undefined;
 };
@@ -213,9 +216,9 @@ const initialBytes = 1 << 13;
 const bytesMax = 1 << 20;
 
 /**
- * A buffer for the datagrams produced in one event loop iteration. It is reused in the next
- * iteration, when they have all been sent. Without it, a busy leader would allocate megabytes per
- * second.
+ * A buffer for the datagrams produced in one event loop iteration. The next iteration reuses the
+ * buffer, because by then all of those datagrams have been sent. Without this reuse, a busy leader
+ * would allocate megabytes per second.
  */
 export class SendBuffer {
   #bytes = new Uint8Array(0);
@@ -231,7 +234,8 @@ export class SendBuffer {
     if (!this.#isInUse) this.#startTurn();
     const from = this.#used;
     this.#used += length;
-    // The buffer is full, so allocate separately. The next turn will get a larger buffer.
+    // The shared buffer is full, so allocate a separate array. The shared buffer will be enlarged
+    // for the next event loop iteration.
     if (this.#used > this.#bytes.length) return new Uint8Array(length);
     return this.#bytes.subarray(from, this.#used);
   }

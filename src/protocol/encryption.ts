@@ -86,8 +86,8 @@ export function deriveRoleKey(secret: Uint8Array, role: Role): Uint8Array {
 }
 
 /**
- * Derives a key with HMAC-SHA-256. The first part must be a label, for domain separation. No other
- * input used with the same key may start with that label.
+ * Derives a key with HMAC-SHA-256. The first of `parts` must be a label, for domain separation. For
+ * a given `key`, inputs that serve any other purpose must never start with the same label.
  */
 export function deriveSubkey(key: Uint8Array, ...parts: readonly Uint8Array[]): Uint8Array {
   const hmac = createHmac("sha256", key);
@@ -155,7 +155,7 @@ export type ChannelKeys = {
 
 /**
  * Derives a channel's ID and keys. `transcript` contains both processes' nonces and identities, so
- * any difference in those produces different keys.
+ * changing any nonce or identity produces different keys.
  */
 export function deriveChannelKeys(roleKey: Uint8Array, transcript: Uint8Array): ChannelKeys {
   const label = encodeUtf8("rusty-boat channel, version 1");

@@ -157,7 +157,10 @@ export type OpenProof = {
   readonly knowsTimes?: boolean;
 };
 
-/** Returns the initiator's features, for a channel that has a stream. */
+/**
+ * Returns the features that the initiator announced in its `open` message. Use this only for
+ * channels that have a stream.
+ */
 export const featuresOf = ({
   knowsTimes = false,
 }: Pick<OpenProof, "knowsTimes">): PeerFeatures => ({
@@ -201,8 +204,9 @@ export const ticketInOpen = (bytes: Uint8Array): Uint8Array | null =>
   bytes[3] === codes.openNamed ? bytes.subarray(openFieldsEnd, openFieldsEnd + ticketBytes) : null;
 
 /**
- * Authenticates an `open` message. Returns null if the sender does not have these channel keys, or
- * if its `KeyInfo` does not match the ticket from which the keys were derived.
+ * Authenticates an `open` message. Returns null if the sender does not have the given channel keys.
+ * For a named key, also returns null if the `KeyInfo` in the message does not match the message's
+ * ticket, from which the channel keys were derived.
  */
 export function verifyOpen(
   { id, toResponder }: ChannelKeys,

@@ -44,24 +44,26 @@ export function addSegments(
  * Returns the size of the first datagram in a received buffer. The size has to be inferred, because
  * the runtime does not pass on the value that the kernel reports.
  *
- * A stream datagram states its own length, and a handshake message has a fixed length. Any other
- * datagram ends where the next one begins. We recognize that point by the magic and version,
- * followed by either a known channel ID or a handshake code with the right length.
+ * A stream datagram states its own length, and a handshake message has a fixed length. For any
+ * other datagram, we search for the start of the next one. A datagram starts with the magic and
+ * version, followed by either a known channel ID or the code of a handshake message whose length
+ * matches.
  */
 export function joinedDatagramBytes(
   bytes: Uint8Array,
   isChannelId: (id: number) => boolean,
 ): number {
   if (bytes[3] === streamCodes.stream) return partLengthAt(bytes, 0) ?? bytes.length;
-  // Handshake messages must be split by their fixed length, because an `open` is followed by a
-  // datagram whose channel ID is not known yet.
+  // Handshake messages must be split by their fixed length. Searching for the next datagram would
+  // fail after an `open`, because the next datagram's channel ID is not known yet.
   const fixedBytes = handshakeBytesOf(bytes[3] ?? 0);
   if (fixedBytes !== undefined)
     return beginsDatagram(bytes, fixedBytes) ? fixedBytes : bytes.length;
   const first = datagramMagic & 0xff;
   for (let at = bytes.indexOf(first, unknownBytes); at > 0; at = bytes.indexOf(first, at + 1)) {
     if (!beginsDatagram(bytes, at)) continue;
-    // The kernel joins at most `countMax` datagrams, so the first one cannot be this short.
+    // Skip a match that is too close to the start. It would imply more than `countMax` datagrams in
+    // the buffer, and the kernel never joins that many.
     if (at * segmentLimits.countMax < bytes.length) continue;
     const isHandshake = handshakeBytesOf(bytes[at + 3]!) === Math.min(at, bytes.length - at);
     if (isHandshake || isChannelId(readU48(bytes, at + 4))) return at;

@@ -1,7 +1,7 @@
 /**
- * Reports that a node has committed entries that its leader does not have (see
- * replica/lost-commit-check.ts). This file defines the status field shown below, and the wording
- * shared by the node, `cluster status` and `cluster doctor`.
+ * Reports of lost commits: entries that a node has committed but that are missing from its leader's
+ * log (see replica/lost-commit-check.ts). This file defines the status field shown below, and the
+ * wording shared by the node, `cluster status` and `cluster doctor`.
  *
  *    (lost-commits (1 (leader 2) (commit 57)))
  */
@@ -45,8 +45,8 @@ export function lostCommitsOfSexp(status: Sexp): readonly LostCommits[] {
 }
 
 /**
- * Merges the reports from several statuses into one per affected node. Duplicates occur because
- * both that node and the leader can report the loss.
+ * Merges the lost-commit reports from several node statuses into one report per affected node.
+ * Duplicates occur because both the affected node and the leader can report the same loss.
  */
 export const combineLostCommits = (
   statuses: readonly { readonly lostCommits: readonly LostCommits[] }[],

@@ -1,12 +1,12 @@
 /**
  * Encodes and decodes message bodies as MessagePack. Most messages are declared with the schemas of
- * schema.ts. The frequent ones (puts, gets, appends, heartbeats) use `packer` and `unpacker`
+ * schema.ts. Frequent messages (puts, gets, appends, heartbeats) use `packer` and `unpacker`
  * directly.
  *
  * Only these types are accepted: nil, booleans, integers of up to 32 bits, float 64 (also used for
- * larger integers), strings, binary values and arrays. `msgpackr` handles only the rare ones,
- * strings and signed integers, and only after their length has been checked. As a result, decoding
- * never throws, and its allocations are proportional to the message size.
+ * larger integers), strings, binary values and arrays. Strings and signed integers are rare, so
+ * they are left to the `msgpackr` library, but only after their length has been checked. As a
+ * result, decoding never throws, and its allocations are proportional to the message size.
  */
 import { Packr, RESET_BUFFER_MODE } from "msgpackr/pack";
 import { assert } from "../base/assert.ts";
@@ -298,9 +298,9 @@ function readInteger(): number | null {
 }
 
 /**
- * Reads an integer that is encoded as float 64, which is the encoding for all integers from 2^32
- * up. Every put contains such an integer, its session ID. A fast path therefore decodes the bits
- * directly and skips the slow general check.
+ * Reads an integer that is encoded as float 64, as all integers from 2^32 up are. This case is
+ * common, because every put contains a session ID of that size. A fast path therefore decodes the
+ * bits directly, instead of reading a float and checking that it is an integer.
  */
 function readLargeInteger(): number | null {
   const high = readWord(offset);
@@ -419,9 +419,9 @@ function readWithLibrary(from: number, length: number): unknown {
 }
 
 /**
- * Converts a Buffer, as returned by sockets, to a plain Uint8Array. This matters because a Buffer's
- * `slice` returns a view instead of a copy, so decoded values would change when the buffer is
- * reused.
+ * Converts a Buffer, as returned by sockets, to a plain Uint8Array. A Buffer's `slice` returns a
+ * view instead of a copy. Without the conversion, decoded values would therefore change when the
+ * buffer is reused.
  */
 export function asUint8Array(bytes: Uint8Array): Uint8Array {
   if (bytes.constructor === Uint8Array) return bytes;

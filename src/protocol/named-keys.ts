@@ -9,9 +9,10 @@
  *    child key  MAC(named key, label, digest). The holder of the named key can compute it without
  *               contacting the cluster.
  *
- * The ID and digest are public. The log contains the ID, and a handshake contains both, as
- * its *ticket*. Neither reveals the seed. A node derives the key from the ticket, so a handshake
- * needs no replicated state. Rights are checked afterwards (replica/access-gate.ts).
+ * The ID and the digest are public, and neither reveals the seed. The log contains the ID. A
+ * handshake contains the ID and the digest, which together are called the key's *ticket*. A node
+ * derives the key from the ticket, so a handshake needs no replicated state. Rights are checked
+ * afterwards (replica/access-gate.ts).
  */
 import { concat, encodeUtf8, fromHex, toHex } from "../base/bytes.ts";
 import type { IssuedKey, KeyInfo } from "../machine/access.ts";

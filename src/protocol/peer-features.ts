@@ -1,7 +1,7 @@
 /**
- * The decoding capabilities that the process at the other end of a channel announced in its
- * handshake (handshake.ts). They are grouped in one object so that adding a feature does not affect
- * code that only passes them along.
+ * The features that the process at the other end of a channel announced in its handshake
+ * (handshake.ts). They tell us which messages that process can decode. They are grouped in one
+ * object, so code that only passes them along does not change when a feature is added.
  */
 
 export type PeerFeatures = {

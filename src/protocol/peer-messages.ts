@@ -59,9 +59,9 @@ const snapshot: Schema<SnapshotId> = struct({
 const chunk = bytes(Number.POSITIVE_INFINITY).where(({ length }) => length > 0);
 
 /**
- * The Raft messages that are encoded with a schema, which is all but the frequent ones. Their
- * bodies omit the kind, which is in the datagram header, and the sender and receiver, which are
- * known from the channel.
+ * The kinds of Raft messages that are encoded with a schema. Only the frequent messages are
+ * excluded. A message body omits the kind, because the datagram header contains it. The body also
+ * omits the sender and receiver, because the channel identifies them.
  */
 type DeclaredKind = Exclude<
   MessageKind,
@@ -254,9 +254,9 @@ const appendHeaderBytesMax =
 export const entriesBytesMax = (bodyBytes: number): number => bodyBytes - appendHeaderBytesMax;
 
 /**
- * Caches the most recently encoded append, because the leader usually sends the same one to every
- * follower. A leader's log only grows within a term, so comparing indexes is enough to know that
- * the entries are the same.
+ * Caches the most recently encoded append request, because the leader usually sends the same
+ * request to every follower. Within one term, a leader never changes existing log entries, so equal
+ * indexes imply equal entries.
  */
 export class AppendCache {
   #last: { readonly append: AppendRequest; readonly bytes: Uint8Array } | null = null;
@@ -325,9 +325,9 @@ function decodeEntries(
 // Identity exchange and divergence detection.
 
 /**
- * Messages of the identity handshake, in which a server asks its peers which incarnation they have
- * on record for it. A mismatch tells the server that its data folder was wiped or replaced (see
- * replica/identity-handshake.ts).
+ * Messages of the identity handshake. A server asks its peers which incarnation (the random ID of
+ * its data folder) they have recorded for it. If an answer differs from the server's current
+ * incarnation, its data folder was wiped or replaced (see replica/identity-handshake.ts).
  */
 export const identityMessageSchema = union({
   request: [0, {}],
@@ -358,8 +358,8 @@ export const levelMessageSchema = union({
   // Asks the leader to slow down writes. Sent from feature level 3 on
   // (replica/snapshots/backlog.ts).
   "slow-writes": [9, { step: uint }],
-  // Answers a link probe from a node that is not a member. Sent at every feature level
-  // (replica/failover/removal-monitor.ts).
+  // Sent in reply to a link probe, to tell the probing node that it is not a member. Used at every
+  // feature level (replica/failover/removal-monitor.ts).
   "not-a-member": [12, { index: integer<LogIndex>(0, idLimits.uint48Max) }],
   // Identifies the first entry of the leader's term. Sent before a snapshot, at every feature level
   // (replica/lost-commit-check.ts).
@@ -367,8 +367,8 @@ export const levelMessageSchema = union({
 });
 export type LevelMessage = ValueOf<typeof levelMessageSchema>;
 /**
- * The messages in which a member announces a fact about itself, such as its capacity or its clock.
- * See replica/fact-keeper.ts.
+ * The messages in which a member announces information about itself, such as its capacity or its
+ * wall-clock time. See replica/fact-keeper.ts.
  */
 export type Announcement = Exclude<
   LevelMessage,
@@ -421,8 +421,8 @@ export const repairRequestSchema = union({
       previous: struct({ index, term: nullable(term) }),
       to: index,
       /**
-       * The entries that the damaged log still has after the gap, in ascending order. They start at
-       * `to` or later.
+       * The entries that the damaged log still has after the missing ones, as ranges of indexes
+       * with the same term. The ranges are in ascending order and start at index `to` or later.
        */
       knownEntries: array(termRange, termRangesMax + 1),
     },
@@ -461,8 +461,8 @@ export const repairAnswer = union({
    */
   conflict: [2, { committedEntry: entryId.where(isEntry) }],
   /**
-   * The two logs have diverged. The responder's log contains one of the request's `knownEntries`,
-   * but its entry at the index of `previous` is different.
+   * The responder's log and the damaged log have diverged. They share one of the request's
+   * `knownEntries`, but have different entries at the earlier index `previous.index`.
    */
   diverged: [3, {}],
   "snapshot-chunk": [4, { offset: uint, chunk }],

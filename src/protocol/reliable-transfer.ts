@@ -1,16 +1,17 @@
 /**
  * Transfers messages that are larger than a datagram when no stream (stream/streams.ts) is
- * available, either because the other process runs a release without streams or because no channel
- * to it is open yet. A message is split into chunks, which are acknowledged and retransmitted
- * individually. Each endpoint has one ReliableTransfer per group (peer and client). The two groups
- * use different datagram kinds and are authenticated with different keys.
+ * available. That happens if the other process runs a release without streams, or if no channel to
+ * it is open yet. A message is split into chunks, which are acknowledged and retransmitted
+ * individually. Each endpoint has one ReliableTransfer for peer messages and one for client
+ * messages. These two groups use different datagram kinds and are authenticated with different
+ * keys.
  *
  * A message is delivered once and intact, or not at all, even if chunks are lost, duplicated or
  * reordered. Messages may overtake each other and other datagrams. The sender is not told whether a
- * message was processed, so the receiver must send a response if that matters. Transfer IDs start
+ * message was processed. If it needs to know, the receiver must send a response. Transfer IDs start
  * at a random number, so that a transfer from before a restart is not mistaken for a new one.
  *
- * To use it, pass every received datagram to `receive`. After every call, and whenever
+ * Pass every received datagram to `receive`. After calling any method, and whenever
  * `nextDeadline()` is reached, call `drainDatagrams()` and send the result.
  */
 
@@ -41,10 +42,16 @@ import { streamLimits } from "./stream/packets.ts";
 
 export const transferLimits = {
   messageBytesMax: streamLimits.messageBytesMax,
-  /** The largest message that the first releases accept. They drop longer ones. */
+  /**
+   * Size of the largest message that the earliest releases of rusty-boat accept. They drop longer
+   * messages.
+   */
   firstReleaseBytesMax: (1 << 20) + (1 << 17),
   chunksMax: 0xffff,
-  /** Maximum number of chunks beyond the first gap that one ack can list. */
+  /**
+   * Maximum number of chunks that one ack can list individually. These are the chunks that arrived
+   * after a missing chunk.
+   */
   selectiveAcksMax: 64,
 } as const;
 
@@ -61,8 +68,8 @@ export const senderLimits = {
   burstChunks: 64,
   burstBytes: 512 << 10,
   /**
-   * Maximum number of destinations with unfinished transfers. It is limited because every turn
-   * iterates over all of them.
+   * Maximum number of destinations with unfinished transfers. The number is limited because every
+   * `drainDatagrams` call iterates over all of them.
    */
   destinationsMax: 1024,
   /**
@@ -368,9 +375,9 @@ export class ReliableTransfer<Peer extends string | number> {
   }
 
   /**
-   * Starts reassembling a new message. If its sender is over the per-sender limits, that sender's
-   * stalest messages are discarded. Returns null if other senders' active messages occupy all of
-   * the memory.
+   * Starts reassembling a new message. If the sender has reached its limits, its least recently
+   * active messages are discarded to make space. Returns null if all of the memory is in use for
+   * messages that other senders are still transmitting.
    */
   #startMessage(key: string, from: Peer, chunk: Chunk, now: Millis): IncomingMessage<Peer> | null {
     const { messagesPerSenderMax, bytesPerSenderMax, messagesMax, bytesMax } = receiverLimits;
@@ -561,8 +568,8 @@ class OutgoingMessage {
       this.#progressAt = now;
       if (chunk.attempts === 1) this.#updateRoundTrip(now - chunk.sentAt);
     }
-    // If every chunk has been acknowledged but the whole message has not, the receiver must have
-    // restarted and lost the earlier chunks. Send them all again.
+    // Each chunk has been acknowledged at some point, yet the receiver still reports the message as
+    // incomplete. It must have restarted and lost the earlier chunks, so send all chunks again.
     if (this.#firstUnsent === this.#count && this.#inFlight.size === 0) this.#firstUnsent = 0;
     return false;
   }

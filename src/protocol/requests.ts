@@ -95,8 +95,9 @@ export const callerDenials = {
 const outcomeSchema = <Reply, Denial>(reply: Schema<Reply>, denial: Schema<Denial>) =>
   union({
     /**
-     * The write was committed, or the read was answered, at this log position. `reply` indicates
-     * whether a write had any effect.
+     * The write was committed, or the read was answered, at the log position given by `index` and
+     * `term`. A committed write does not necessarily change anything, so check `reply` for its
+     * effect.
      */
     replied: [0, { reply, index, term }],
     /**
@@ -118,9 +119,9 @@ const outcomeSchema = <Reply, Denial>(reply: Schema<Reply>, denial: Schema<Denia
     /** A later leader overwrote this attempt's log entry, so it will never commit. */
     replaced: [4, {}],
     /**
-     * The reply to a stale or bounded-staleness read. It reflects everything that was committed at
-     * least `ageMs` before the response. `ageMs` is null if the node has not completed a read index
-     * request since it started.
+     * The reply to a stale or bounded-staleness read. The data is at most `ageMs` milliseconds out
+     * of date: it includes every write that was committed before then. `ageMs` is null if the node
+     * has not completed a read index request since it started.
      */
     "stale-read": [5, { reply, index, term, ageMs: nullable(uint) }],
     /** The caller does not have permission for the request. This attempt had no effect. */
@@ -147,9 +148,9 @@ type RequestEncoding<Query, Reply, Denial> = {
    */
   readonly needsLeader?: (query: Query) => boolean;
   /**
-   * Compact encodings for frequent messages, which use `packer` and `unpacker` (messagepack.ts)
-   * directly. The caller of a read function has already read the leading fields and passes them as
-   * arguments. The function reads the remaining fields.
+   * Compact encodings for frequent messages. They use `packer` and `unpacker` (messagepack.ts)
+   * directly. The `read…` functions receive a message's leading fields as arguments, because the
+   * caller has already consumed them, and read only the remaining fields.
    */
   readonly shortForms?: {
     readRequest(id: number, code: number, fieldCount: number | null): RequestOf<Query> | null;

@@ -18,8 +18,8 @@ import {
 import { idleRoute, type Route, type StreamTo, smallBatchBytes } from "./stream/status.ts";
 
 /**
- * The approximate size that senders aim for when a message has to be sent in chunks. For flow
- * control, each chunked message is assumed to have this size.
+ * The preferred size of a message that has to be sent in chunks. Senders try to build messages of
+ * about this size, and flow control counts every chunked message as this many bytes.
  */
 export const splitMessageBytes = 1 << 18;
 
@@ -75,9 +75,11 @@ export class Routes<To, Key extends string | number> {
   }
 
   /**
-   * Sends a message. Returns false if it was dropped because too many are already queued. With
-   * `inOrder`, even a small message is queued behind earlier ones, provided that the route
-   * preserves order. `body` must never be modified afterwards.
+   * Sends a message. Returns false if the message was dropped because too many others are already
+   * queued. `body` must never be modified afterwards.
+   *
+   * A small message is normally sent immediately. With `inOrder`, it is queued behind earlier
+   * messages instead, provided that the route preserves order.
    */
   send(to: To, kind: DatagramKind, body: Uint8Array, inOrder = false): boolean {
     const options = this.#options;
@@ -96,9 +98,10 @@ export class Routes<To, Key extends string | number> {
   }
 
   /**
-   * Returns the batch size to use for small requests or responses. One batch in the stream is
-   * cheaper than several datagrams. But small messages must not wait behind large ones, so while
-   * the stream has a backlog, batches are limited to one datagram.
+   * Returns the batch size in bytes to use for small requests or responses. A batch is normally
+   * allowed to exceed one datagram, because one streamed batch is cheaper than several datagrams.
+   * While the stream has a backlog, batches are limited to one datagram. They then bypass the
+   * stream and do not wait behind large messages.
    */
   batchBytesTo(to: To): number {
     const { bodyBytesMax } = this.#options;

@@ -192,13 +192,14 @@ type Channel = {
   readonly remote: Sender;
   /**
    * The role key on which the channel is based. The channel is closed when this key is no longer
-   * accepted. If the initiator uses a named key, the responder stores the peer key from which the
-   * named key was derived.
+   * accepted. Named keys are derived from the peer role key, so for a client with a named key, the
+   * server stores the peer key here.
    */
   readonly roleKey: RoleKey;
   /**
    * Identifies the client's credential (see `Address.holder`). Set only on a server's channel to a
-   * client. `source` caches the client's latest address, tagged with this holder.
+   * client. The next field, `source`, caches the client's latest address with its `holder` set to
+   * this value.
    */
   readonly holder: string | null;
   source: Address | null;
@@ -242,7 +243,10 @@ type Channel = {
 /** A destination, and the channel that is currently used for sending to it. */
 type Link = {
   readonly to: Address;
-  /** The node expected at `to`. 0 for a client, or if any node will do. */
+  /**
+   * The ID of the node that is expected at address `to`. The value is 0 if the destination is a
+   * client, or if any node is acceptable.
+   */
   readonly receiver: NodeId | 0;
   channel: Channel | null;
   /** Nonce of the handshake in progress. */
@@ -421,8 +425,8 @@ export class SecureChannels {
   #checkKeys(): void {
     this.#keysCheckedAt = this.#now;
     const { keys, me } = this.#options;
-    // A client checks only its own role, because it has no other channels and each `keys.of` call
-    // may access the key file.
+    // A client checks only the keys for its own role, because all of its channels use that role.
+    // Skipping the other roles saves `keys.of` calls, each of which may access the key file.
     const kinds = me.node === 0 ? [this.#role] : keyKinds;
     const accepted = new Set(kinds.flatMap((role) => keys.of(role)).map(({ id }) => id));
     for (const channel of this.#channels.values()) {
@@ -487,9 +491,9 @@ export class SecureChannels {
     if (channel === null) return null;
     const isUnanswered =
       channel.openMessage !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
-    // Close a channel that has run out of datagram numbers. The remote process's next datagram is
-    // then answered with `unknown`, which makes that process start a new handshake. A server has no
-    // other way to get a new channel to a client, because it cannot initiate one.
+    // Close a channel that has run out of datagram numbers. We then answer the remote process's
+    // next datagram with `unknown`, which makes that process start a new handshake. A server cannot
+    // start a handshake with a client, so this is its only way to get a new channel.
     if (this.#isExhausted(channel)) this.#close(channel);
     if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
@@ -507,9 +511,9 @@ export class SecureChannels {
         ? channel.holder === null || channel.remote.role !== "named"
         : to.holder === channel.holder;
     if (!isForHolder) return this.#options.onDropped?.("unsent-other-key", to);
-    // Update the stream's destination. A delayed datagram may have reset it to an old address. If
-    // the remote process has since switched to a different channel, no incoming datagram would ever
-    // correct it.
+    // Update the stream's destination, because a delayed datagram may have reset it to an old
+    // address. We cannot rely on the next incoming datagram to correct the address. If the remote
+    // process has switched to a different channel, nothing more will arrive on this one.
     channel.address = to;
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
     if (streamedAt === undefined)
@@ -615,8 +619,8 @@ export class SecureChannels {
 
   /**
    * Returns true if an unauthenticated datagram from this host may be answered. Answers are
-   * rate-limited so that a flood cannot overload the process. A buffer that looks like several
-   * joined datagrams gets at most one answer.
+   * rate-limited so that a flood cannot overload the process. Each received buffer gets at most one
+   * answer, even if it contains several datagrams.
    */
   #mayAnswer({ host }: Address): boolean {
     if (this.#hasAnswered) return false;
@@ -717,10 +721,10 @@ export class SecureChannels {
   }
 
   /**
-   * Binds the channel to an address, and decides which channel to use for sending there. For a
-   * client, we use the channel of its most recent datagram. For a server, we use the newest
-   * channel, so that a delayed datagram from before the server's restart cannot bring back its old
-   * channel.
+   * Binds the channel to an address, and decides which channel to use for sending to that address.
+   * If a client is at the address, we use the channel on which its most recent datagram arrived. If
+   * a server is at the address, we use the newest channel. That way, a delayed datagram from before
+   * the server restarted cannot switch us back to its old channel.
    */
   #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.remote;
@@ -804,8 +808,8 @@ export class SecureChannels {
       .find((key) =>
         isSameMac(computeMac(key.bytes, bytes.subarray(0, macAt)), bytes.subarray(macAt)),
       );
-    // Releases that lack named keys also lack streams, so a challenge without streams identifies
-    // them.
+    // A challenge that does not announce streams comes from an old release. We use this to
+    // recognize the releases that do not support named keys, since none of them supports streams.
     const isOld = this.#options.streams !== undefined && bytes[3] === codes.challenge;
     if (roleKey === undefined)
       return isOld && this.#role === "named" ? "no-named-keys" : "wrong-key";
@@ -945,8 +949,8 @@ export class SecureChannels {
   }
 
   /**
-   * Reports how much of the channel limit is in use. Only channels that `#makeRoom` cannot evict
-   * are counted.
+   * Reports how close the number of channels is to `channelsMax`. Idle channels are not counted,
+   * because `#makeRoom` can evict them.
    */
   readonly limitUse = (now: Millis): MeasuredUse => {
     const busy = [...this.#channels.values()].filter(
@@ -979,8 +983,8 @@ export class SecureChannels {
   }
 
   /**
-   * Removes the link that uses a client's channel, so that a server never has more client links
-   * than channels.
+   * Removes the `Link` entry that points to this channel, if the channel belongs to a client. This
+   * ensures that a server never has more client links than channels.
    */
   #removeLink(channel: Channel): void {
     const { link } = channel;
@@ -1015,8 +1019,9 @@ const roleInHandshake = (kind: Secret["kind"]): (typeof roles)[number] =>
   kind === "named" ? "reader" : kind;
 
 /**
- * Returns the keys that the initiator might be using (`key`), each with the local role key that it
- * depends on (`roleKey`).
+ * Returns the keys that the initiator of a handshake might be using. In each result, `key` is the
+ * candidate key and `roleKey` is the local role key that it is derived from. The two differ only
+ * for a named key.
  */
 function acceptedKeys(
   keys: RoleKeys,
@@ -1032,9 +1037,9 @@ const resolveAlias = ({ alias }: Channel, source: Address): Address =>
   alias !== null && addressesEqual(alias.source, source) ? alias.asked : source;
 
 /**
- * Returns the sender's address, tagged with its credential if the sender is a client. The same
- * object is returned for as long as the address does not change, just as sockets reuse their
- * address objects.
+ * Returns the sender's address. If the sender is a client, the address's `holder` field identifies
+ * its credential. As with addresses from sockets, the same object is reused until the address
+ * changes.
  */
 function sourceOf(channel: Channel, from: Address): Address {
   const { holder, source } = channel;

@@ -1,7 +1,7 @@
 /**
- * Rate-limits the responses that a process sends to unauthenticated sources. Established channels
- * are not affected. A flood can therefore only delay new handshakes from the flood's own source
- * address, whether real or spoofed.
+ * Rate-limits the responses that a process sends to unauthenticated senders. Each source host is
+ * limited separately, and established channels are not affected. A flood can therefore only delay
+ * new handshakes from the address that the flood comes from, or claims to come from.
  */
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 

@@ -6,7 +6,10 @@
 const tuning = {
   /** The highest acceptable fraction of lost bursts. */
   lossMax: 0.05,
-  /** Before any loss is measured, one in this many datagrams is assumed to be lost. */
+  /**
+   * Sets the assumed loss rate until a real one has been measured: one lost datagram per
+   * `initialDatagrams` sent.
+   */
   initialDatagrams: 160,
   /**
    * When this many datagrams have been counted, the sent and lost counts are halved so that old

@@ -1,13 +1,13 @@
 /**
  * Congestion control for a stream, modeled on BBR (draft-ietf-ccwg-bbr). It measures the path's
  * highest recent delivery rate and shortest recent round-trip time. It then sends at that rate, and
- * keeps about twice the product of the two in flight. As a result, random loss does not slow it
- * down, and the queue at the bottleneck stays short.
+ * keeps about `2 * rate * round-trip time` bytes in flight. As a result, random loss does not slow
+ * the stream down, and the queue at the bottleneck stays short.
  *
  *    startup   doubles the rate every round trip, until the delivery rate stops growing
  *    drain     sends slowly, until the queue that built up during startup is empty
- *    cruise    sends at the measured rate, except that in every eight round trips it spends one
- *              probing a higher rate and one draining again
+ *    cruise    sends at the measured rate for six out of every eight round trips, probes a
+ *              higher rate for one, and drains the queue again for one
  */
 import { addMs, distantPast, type Millis, millis } from "../../base/ids.ts";
 
@@ -22,8 +22,8 @@ const tuning = {
    */
   plateau: { rounds: 3, growth: 1.25 },
   /**
-   * The highest delivery rate is remembered for one to two periods. A period lasts at least
-   * `rounds` round trips and `ms` milliseconds.
+   * The delivery rate estimate is the highest rate measured in the current and the previous period.
+   * Each period lasts at least `rounds` round trips and at least `ms` milliseconds.
    */
   ratePeriod: { rounds: 5, ms: 500 },
   /**
@@ -33,9 +33,9 @@ const tuning = {
   roundTripValidMs: 10_000,
   roundTripRefreshMs: 200,
   /**
-   * A shorter `roundTripValidMs` for the first sample after an idle period. That sample is accurate
-   * because the queue at the bottleneck is empty, so it replaces any minimum round-trip time that
-   * is at least this old.
+   * The first round-trip sample after an idle period replaces the stored minimum round-trip time if
+   * that minimum is at least this old. Such a sample is accurate, because the queue at the
+   * bottleneck is empty. This age limit is therefore shorter than `roundTripValidMs`.
    */
   idleRoundTripValidMs: 1000,
   roundTripMsMin: 0.05,
@@ -43,8 +43,9 @@ const tuning = {
   initialRoundTripMs: 10,
   /**
    * Allowance for scheduling delays, because timers fire a millisecond or more late and both
-   * processes have other work. The window is large enough to cover a pause of this length, and a
-   * late sender may catch up by this much.
+   * processes may be busy with other things. The congestion window is enlarged to cover a pause of
+   * this length. A sender that has fallen behind its pacing schedule may also make up this much
+   * lost time.
    */
   pauseMs: 4,
   windowBytesMin: 32 << 10,
@@ -63,8 +64,8 @@ const tuning = {
 } as const;
 
 /**
- * A snapshot of the delivery state at the time a packet was sent. When the packet is acknowledged,
- * it yields a sample of the delivery rate.
+ * A record of the delivery progress at the time a packet was sent. When the packet is acknowledged,
+ * this record is compared with the current progress to compute a sample of the delivery rate.
  */
 export type DeliveryMark = {
   readonly sentAt: Millis;
@@ -186,8 +187,8 @@ export class CongestionControl {
   }
 
   /**
-   * Records that packets totaling `bytes` were acknowledged. `newest` is the mark of the most
-   * recently sent one.
+   * Records that packets totaling `bytes` were acknowledged. `newest` is the `DeliveryMark` of the
+   * most recently sent packet among them.
    */
   onAcknowledged(now: Millis, bytes: number, newest: DeliveryMark): void {
     this.inFlightBytes -= bytes;

@@ -1,7 +1,8 @@
 /**
- * Path MTU discovery as in RFC 8899. It finds the largest datagram that the path can carry by
- * sending padded packets that must not be fragmented. It does not rely on ICMP, so it also handles
- * paths that silently drop large datagrams, even if they only start doing so later.
+ * Path MTU discovery as in RFC 8899. It finds the largest datagram size that the path can carry, by
+ * sending padded packets with fragmentation disabled. It does not rely on ICMP, so it also works on
+ * paths that silently drop large datagrams. It also detects when a path starts dropping a size that
+ * worked before.
  */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import { type Ack, isAcknowledged } from "./packets.ts";
@@ -23,7 +24,8 @@ export const probeSizes = [1352, 1452, 1472, 8952] as const;
 
 const tuning = {
   /**
-   * How many bytes the stream must carry before each search, so that probing adds little overhead.
+   * Number of bytes that the stream must carry before each search for a larger MTU. This keeps the
+   * overhead of probing small.
    */
   searchAfterBytes: 64 << 10,
   /**
@@ -32,8 +34,8 @@ const tuning = {
    */
   intervalMs: { min: 1000, max: 600_000, factor: 4 },
   /**
-   * After this many consecutive losses of packets with large datagrams, we assume that the path has
-   * changed and fall back to the base size.
+   * If this many consecutive packets are lost whose datagrams exceed the base size, we assume that
+   * the path has changed and fall back to the base size.
    */
   lossesMax: 8,
 } as const;
@@ -48,8 +50,9 @@ export class PathMtu {
   #searchAtOffset: number;
   #intervalMs: number = tuning.intervalMs.min;
   /**
-   * Number of consecutive lost packets with large datagrams. `#lostBytes` is the smallest datagram
-   * size among them, and a delivery of at least that size resets the count.
+   * Number of consecutive lost packets whose datagrams exceeded the base size. `#lostBytes` is the
+   * smallest datagram size among those packets. The count is reset when a datagram of at least
+   * `#lostBytes` is delivered.
    */
   #losses = 0;
   #lostBytes = 0;

@@ -28,7 +28,10 @@ export class StreamReceiver {
   receivedAt: Millis = distantPast;
   /** When the next acknowledgement is due. */
   ackAt: Millis = noDeadline;
-  /** Size of the message that is currently arriving, or of the last one if none is. */
+  /**
+   * Size in bytes of the message that is currently arriving. Between messages, this is the size of
+   * the previous message.
+   */
   currentBytes = 0;
   /** All bytes before this offset have arrived. */
   #offset = 0;
@@ -53,8 +56,8 @@ export class StreamReceiver {
   }
 
   /**
-   * The kind code of the message that is currently arriving, or of the last one. Null if a gap in
-   * the stream makes it unknown.
+   * The kind code of the message that is currently arriving. Between messages, this is the code of
+   * the previous message. Null if the code is unknown because some bytes of the stream are missing.
    */
   get currentCode(): number | null {
     return this.#early.length > 0 ? null : this.#header[0]!;

@@ -24,14 +24,15 @@ import { type DatagramSizes, PathMtu } from "./path-mtu.ts";
 
 const tuning = {
   /**
-   * Loss detection thresholds. A packet is declared lost once a packet at least `packets` numbers
-   * later is acknowledged, or once any later packet is acknowledged and `roundTrips` round trips
-   * have passed.
+   * Loss detection thresholds. An unacknowledged packet is declared lost in either of these cases:
+   *
+   * - A packet whose number is at least `packets` higher has been acknowledged.
+   * - Any later packet has been acknowledged, and `roundTrips` round trips have passed.
    */
   reordering: { packets: 3, roundTrips: 9 / 8 },
   /**
-   * Timeout before a probe is sent, excluding the receiver's acknowledgement delay. It doubles with
-   * each unanswered probe.
+   * Time to wait for an acknowledgement before sending a probe. The receiver's acknowledgement
+   * delay is added on top. The timeout doubles with each unanswered probe.
    */
   probeMs: { initial: 200, min: 5, max: 1000 },
   /**
@@ -104,8 +105,8 @@ export class StreamSender {
   #isSuspended = false;
   #bytesSinceAckRequest = 0;
   /**
-   * When the current wait for an acknowledgement began: at the last acknowledgement, or when data
-   * was queued after an idle period.
+   * The time at which the sender began waiting for an acknowledgement. It is reset by each
+   * acknowledgement, and when data is queued after an idle period.
    */
   #waitingSince: Millis = distantPast;
 

@@ -12,8 +12,8 @@ import { streamLimits } from "./packets.ts";
 export type Route = {
   readonly features: PeerFeatures;
   /**
-   * Whether messages arrive in order. If they do not, a message larger than `wholeBytesMax` can
-   * also arrive twice.
+   * Whether messages arrive in order. On a route that does not preserve order, a message larger
+   * than `wholeBytesMax` may also be delivered twice.
    */
   readonly keepsOrder: boolean;
   /** Size of the largest message that the other process accepts. */
@@ -44,16 +44,19 @@ export type Route = {
   readonly receivedAt: Millis;
   /** The time within which an acknowledgement normally arrives. */
   readonly timeoutMs: number;
-  /** Size of the message that is currently arriving, or of the last one if none is. */
+  /**
+   * Size in bytes of the message that is currently arriving. Between messages, this is the size of
+   * the previous message.
+   */
   readonly receivingBytes: number;
   /** Returns true if the most recently received bytes could belong to a message of this kind. */
   mayBeReceiving(kind: DatagramKind): boolean;
   /**
-   * Drops the messages that have not started sending, and pauses the rest. Sending resumes when the
-   * other process is heard from again or another message is queued for it.
+   * Drops the queued messages whose transmission has not started, and pauses the rest. Sending
+   * resumes when the other process is heard from again, or when another message is queued for it.
    *
-   * The pause avoids sending probes to a dead process. Those would cause ICMP errors, which a
-   * client cannot distinguish from errors for other nodes.
+   * Pausing avoids sending probes to a dead process. Such probes would cause ICMP errors, and a
+   * client cannot tell which node an ICMP error came from.
    */
   cancelUnsent(): void;
 };

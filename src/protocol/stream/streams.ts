@@ -16,8 +16,9 @@ import { idleRoute, type Route, smallBatchBytes } from "./status.ts";
 export const streamBudgets = {
   /**
    * The number of bytes that may be sent in the first round trip, before anything is known about
-   * the path. Channels between servers get a larger window. They are few and long-lived, and a
-   * large log entry holds up every write behind it.
+   * the path. Channels between servers get a larger window, because a large log entry delays all
+   * later writes until it has been sent. There are also only a few such channels, and they are
+   * long-lived.
    */
   initialWindowBytes: { peer: 512 << 10, client: 128 << 10 },
   /** Maximum undelivered bytes per stream. A message that would exceed the limit is dropped. */
@@ -33,8 +34,8 @@ export const streamBudgets = {
    */
   silenceMsMax: 10_000,
   /**
-   * The shorter silence timeout that applies to client streams once `clientBytesMax` has been
-   * reached.
+   * Replaces `silenceMsMax` for client streams once their memory limit (`clientBytesMax`) has been
+   * reached, so that stalled clients are disconnected sooner.
    */
   crowdedSilenceMsMax: 1000,
   crowdedCheckMs: 100,
@@ -56,9 +57,9 @@ export type StreamHost<Channel> = {
 };
 
 /**
- * The route state of peer and client streams that have not been used yet. The send window is only
- * half of `pendingBytesMax`. This leaves space for a last message that overshoots the window, and
- * for messages that are sent regardless of the window.
+ * The initial route state of peer and client streams, before their first use. The send window is
+ * only half of `pendingBytesMax`. The other half is headroom, because the last message sent may
+ * overshoot the window, and some messages ignore the window altogether.
  */
 export const unusedStreams = {
   peer: idleRoute(streamBudgets.pendingBytesMax.peer / 2),
@@ -194,7 +195,8 @@ export class Streams<Channel> {
     if (!isContinued && isClientStream && !this.#makeRoom(now, "held", stream)) return;
     const isValid = receiver.onPacket(now, header, packet, onMessage);
     // A packet that completes one message can also start a larger message, which increases memory
-    // use. Enforce a hard limit on that growth.
+    // use. Close a client's channel if this takes the client streams above twice their memory
+    // limit.
     const growth = receiver.heldBytes - stream.counted.heldBytes;
     const isExcessive =
       isClientStream && growth > 0 && this.#clientBytes.held + growth > 2 * this.#clientBytesMax;
@@ -203,8 +205,8 @@ export class Streams<Channel> {
   }
 
   /**
-   * Returns true if client streams are below their shared memory limit. At the limit, it first
-   * closes the channels of stalled clients.
+   * Returns true if the client streams are below their shared memory limit. If the limit has been
+   * reached, this method first tries to free memory by closing the channels of stalled clients.
    */
   #makeRoom(now: Millis, direction: "pending" | "held", except: Stream<Channel>): boolean {
     const hasRoom = (): boolean => this.#clientBytes[direction] < this.#clientBytesMax;
