@@ -149,8 +149,8 @@ export class SimClient {
     this.#clock = clock;
     this.address = address;
     const { sessionWindow, sessionIdleMs } = storeLimits;
-    // Use only a quarter of the session idle timeout as a safety margin, because simulated server
-    // clocks may run twice as fast as the client's.
+    // The client assumes that sessions expire after a quarter of the real idle timeout. This safety
+    // margin is needed because simulated server clocks may run twice as fast as the client's.
     const session = { sessionWindow, sessionIdleMsMax: sessionIdleMs / 4 };
     const streamTo: StreamTo = (to, receiver) => this.#socket.streamTo(to, receiver);
     const isOld = options.isOld === true;
@@ -236,8 +236,8 @@ export class SimClient {
   }
 
   /**
-   * Schedules a flush to run after the current simulation event. The delay lets watches that start
-   * during the same event share a subscription, as they do in a real client.
+   * Schedules a flush to run after the current simulation event. Thanks to the delay, watches that
+   * start during the same simulation event can share one subscription, as they do in a real client.
    */
   #flushSoon(): void {
     if (!this.#isClosed) this.#wakeAt(this.#clock.now());

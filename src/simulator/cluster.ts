@@ -19,7 +19,10 @@ import { SimClock } from "./clock.ts";
 import { dropOneWay, SimNetwork } from "./network.ts";
 import { SimServer, type SimServerSettings } from "./server.ts";
 
-/** The last log entry from before the simulation starts. Index 0 means a new cluster. */
+/**
+ * The last log entry that already exists when the simulation starts. An index of 0 means that the
+ * cluster is new.
+ */
 export type LogStart = EntryId & { readonly time: Millis };
 
 export const newLog: LogStart = { index: noIndex, term: noTerm, time: millis(0) };
@@ -40,7 +43,7 @@ export type SimClusterOptions = {
   /** The last entry in the initial members' logs. By default, the logs are empty. */
   readonly start?: LogStart;
   readonly settings?: Partial<SharedSettings>;
-  /** If true, every other client simulates an older release that does not support streams. */
+  /** If true, every second client simulates an older release that does not support streams. */
   readonly hasOldClients?: boolean;
 };
 
@@ -50,7 +53,8 @@ const firstClientPort = 20_000;
 const defaultSettings: SharedSettings = {
   timing: defaultRaftTiming,
   preVote: true,
-  // These values are small enough that most logs contain both packed and unpacked entries.
+  // Old log entries are packed into compact blocks in memory. These values are small enough that
+  // most simulated logs contain both packed and unpacked entries.
   packing: { entriesPerBlock: 4, recentCount: 3 },
   datagramBytesMax: 60_000,
   segmentBytesMax: 64 << 20,
@@ -201,7 +205,7 @@ export class SimCluster {
   }
 
   /**
-   * Returns the nodes that a new client is configured with, which are the initial members and the
+   * Returns the nodes that a new client is configured with: both the initial members and the
    * current members. The initial members alone are not enough, because all of them may have left
    * the cluster by the time the client starts.
    */

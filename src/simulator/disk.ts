@@ -5,15 +5,16 @@
  *
  * All synced bytes survive a power cut. Everything else is decided at random:
  *
- * - Unsynced bytes may be lost, kept, kept up to some offset, kept only in some sectors (the others
- *   then contain zeros, random bytes or old bytes), or replaced with zeros or random bytes. If they
- *   overwrote synced zeros, the file keeps its size.
- * - Of the creates, renames and removes since the last `syncFolder`, either a prefix or an
- *   arbitrary subset survives.
+ * - Unsynced bytes may be lost, kept, kept up to some offset, or replaced with zeros or random
+ *   bytes. They may also be kept only in some sectors, while the other sectors contain zeros,
+ *   random bytes or old bytes. If the unsynced bytes overwrote zero padding that was already
+ *   synced, the file keeps its size.
+ * - Directory changes (creates, renames and removes) since the last `syncFolder` may be lost. The
+ *   surviving changes are either the earliest ones or an arbitrary subset.
  *
- * The disk can also go beyond that contract. It can return wrong bytes from a read (`misreads`),
- * lose synced bytes at the end of a file (`loseEnd`), and be copied slowly while it is being
- * written to (`copySlowly`).
+ * The disk can also simulate problems that the contract does not cover. It can return wrong bytes
+ * from a read (`misreads`), lose synced bytes at the end of a file (`loseEnd`), and be copied
+ * slowly while it is being written to (`copySlowly`).
  *
  * Randomness and faults are injected, so runs are reproducible.
  */
@@ -311,7 +312,10 @@ export class SimDisk implements Disk {
     this.pendingSyncs = new Map();
   }
 
-  /** Swaps the files of this disk with those on `other`, renaming them on the way. */
+  /**
+   * Swaps the files of this disk with the files of `other`. The names of this disk's files are
+   * mapped with `rename.mine`, and the names of the other disk's files with `rename.theirs`.
+   */
   swapFiles(other: SimDisk, rename: { readonly mine: Rename; readonly theirs: Rename }): void {
     assert(
       this.pendingSyncs.size + other.pendingSyncs.size === 0,
@@ -412,8 +416,9 @@ export class SimDisk implements Disk {
   }
 
   /**
-   * Returns the partial-write fault to inject into an operation that writes data or directory
-   * entries, or null if there is none. Throws if the operation must not happen at all.
+   * Looks up the fault to inject into an operation that writes data or directory entries. Returns
+   * the fault if it is a partial write, or null if there is no fault. Throws if the fault prevents
+   * the operation entirely.
    */
   #writeFault(kind: DiskOperation, file: string): (DiskFault & { kind: "partial-write" }) | null {
     const fault = this.#nextFault(kind, file);
@@ -493,8 +498,8 @@ export class SimFile {
   /** The first offset at which the visible and durable content may differ. */
   #dirtyFrom = 0;
   /**
-   * The offset at which the data lost by a failed sync begins. Readers still see that data, but
-   * later syncs do not write it.
+   * The offset of the first byte that a failed sync did not write to disk. Readers still see the
+   * data from there on, but later syncs do not write it either.
    */
   #lostWriteFrom: number = Number.POSITIVE_INFINITY;
 
@@ -576,8 +581,9 @@ export class SimFile {
   }
 
   /**
-   * Rewrites the file from `offset` to the end, so that the next sync makes that part durable. If
-   * `bytes` differs from the current content, the file is corrupted by those bytes.
+   * Rewrites the file from `offset` to the end, so that the next sync makes that part durable.
+   * `bytes` is expected to equal the current content. If it differs, it is written anyway, which
+   * corrupts the file.
    */
   rewriteTail(offset: number, bytes: Uint8Array): void {
     assert(offset + bytes.length === this.size, "the bytes reach the end of the file");
@@ -622,7 +628,8 @@ export class SimFile {
 
   #tear(style: Exclude<TearStyle, "lost">, random: Random): void {
     const from = this.#dirtyFrom;
-    // Synced zero padding is unaffected, except where an append has overwritten it.
+    // A power cut does not damage zero padding that was already synced, except where an unsynced
+    // append has overwritten the padding.
     const end = this.size === this.#durableExtension ? this.#end : this.size;
     const unsynced = end - from;
     switch (style) {

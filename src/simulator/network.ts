@@ -69,8 +69,8 @@ export type DropRule = (
 const datagramBytesMax = 65_507;
 
 /**
- * Linux's rate limit for refusals (ICMP "port unreachable") sent to another machine: an initial
- * burst, then one per interval.
+ * The rate limit that Linux applies to ICMP "port unreachable" messages sent to another machine. It
+ * allows `burst` messages at once, and then one message per `intervalMs`.
  */
 const refusalLimit = { burst: 6, intervalMs: 1000 } as const;
 

@@ -67,7 +67,10 @@ export type SimServerSettings = Pick<
    * `JournalOpenOptions`).
    */
   readonly extensionBytes?: number;
-  /** Whether the server checks and updates a location file, as a real node does. Default: false. */
+  /**
+   * Whether the server checks and updates the location file in its data folder, as a real node
+   * does. Default: false.
+   */
   readonly hasLocationFile?: boolean;
   /** How long a disk sync takes, in milliseconds. */
   readonly syncMs: number;
@@ -133,7 +136,7 @@ type SimServerHooks = {
   /** Called after the datagrams of a step are sent and its disk operations are performed. */
   readonly afterEffects?: () => void;
   readonly onNodeEvent?: (event: NodeEvent) => void;
-  /** Called just before a power cut, while the disk still holds the content that the server saw. */
+  /** Called just before a power cut, while the disk still contains the unsynced data. */
   readonly beforeCrash?: () => void;
   /** Called once the journal has been repaired and the replica has started. */
   readonly onRepaired?: (recovered: RecoveredJournal) => void;
@@ -273,8 +276,8 @@ export class SimServer {
     const channels = new SecureChannels({
       me: identity,
       keys: this.#settings.keys,
-      // Each process gets its own seed. As in production, no two processes may generate the same
-      // encryption keys, even if the cluster is recreated.
+      // Each process gets its own random seed, so that no two processes generate the same
+      // encryption keys. As in production, this must hold even if the cluster is recreated.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
       // Releases that only support feature level 1 do not have streams.
