@@ -35,7 +35,8 @@ const structure = /[ \t\r\n\d{}[\]",:+\-.Eaeflnrstu]/;
 
 /**
  * The result of `jsonAt`. `end` is the offset at which scanning stopped. The kind `open` means that
- * the text ended before the closing bracket. It is not used if the text ends inside a string.
+ * the text ended before the closing bracket. Text that ends in the middle of a string counts as
+ * `invalid` instead.
  */
 type JsonSpan = { readonly kind: "json" | "open" | "invalid"; readonly end: number };
 
