@@ -322,9 +322,8 @@ export const durabilityMutants: readonly Mutant[] = [
     name: "repaired-journal-renamed-before-it-is-durable",
     why: "After a power cut, half a journal replaces the damaged one (I8).",
     file: "storage/install-repaired.ts",
-    before: `  // The complete file is synced before it is renamed.
-  disk.sync(file);`,
-    after: "",
+    before: "  disk.sync(file);\n}",
+    after: "}",
   },
   {
     name: "vote-forgotten-by-a-repair",

@@ -33,7 +33,7 @@ const states: readonly (readonly [string, () => RaftState])[] = [
   ["committed entries are in the log", () => ({ ...follower(), commitIndex: logIndex(3) })],
   ["durable entries are in the log", () => ({ ...follower(), durableIndex: logIndex(3) })],
   [
-    "a server is not following itself",
+    "a server does not follow itself",
     () => ({ ...follower(), role: { kind: "follower", leader: nodeId(1) } }),
   ],
   [
