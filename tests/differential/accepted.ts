@@ -1,4 +1,7 @@
-/** The differences that a release may have from earlier ones, each with the reason why the old result was wrong. */
+/**
+ * The differences that a release may have from earlier ones, each with the reason why the old
+ * result was wrong.
+ */
 import type { ReleaseName } from "../../scripts/shared/releases.ts";
 
 export type Accepted = {

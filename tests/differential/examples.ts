@@ -1,4 +1,7 @@
-/** Runs the examples of a release's manual on a simulated cluster. The outcome is what they print and store. */
+/**
+ * Runs the examples of a release's manual on a simulated cluster. The outcome is what they print
+ * and store.
+ */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { TestCluster } from "../../src/testing.ts";

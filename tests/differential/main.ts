@@ -1,4 +1,7 @@
-/** `bun run verify differential`: do the programs of a release give the same results with a later one? */
+/**
+ * `bun run verify differential`: do the programs of a release give the same results with a later
+ * one?
+ */
 import { choice, integer, parseCommandLine } from "../../scripts/shared/command-line.ts";
 import { releaseNames } from "../../scripts/shared/releases.ts";
 import { compareReleases, kinds } from "./compare.ts";

@@ -1,12 +1,16 @@
 /**
- * Gives each option of the main calls a range of ordinary and unusual values, and watches the effect.
- * The old build names its options in the error for an unknown one, so a new option needs no entry.
+ * Gives each option of the main calls a range of ordinary and unusual values, and watches the
+ * effect. The old build names its options in the error for an unknown one, so a new option needs no
+ * entry.
  */
 import type { Boat } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
 import { type Build, isRefusal, outcomeOf, type Probes } from "./probe.ts";
 
-/** Makes the call, and returns a function that describes its effect. The options are meant to be wrong, too. */
+/**
+ * Makes the call, and returns a function that describes its effect. The options are meant to be
+ * wrong, too.
+ */
 type Scenario = (boat: Boat, options: never) => Promise<Effect>;
 type Effect = () => Promise<unknown>;
 
@@ -56,7 +60,10 @@ const scenarios: Readonly<Record<string, { required?: object; run: Scenario }>> 
   },
 };
 
-/** The effect of a short timeout depends on the number of round trips, and that of a revision on the bookkeeping. */
+/**
+ * The effect of a short timeout depends on the number of round trips, and that of a revision on the
+ * bookkeeping.
+ */
 const skippedOptions = ["timeoutMs", "at", "ifRevision", "lease"];
 const numbers = [-1000, -2, -1, 0, 0.5, 1, 2, 100, 150.5, 2000, 60_000, 2 ** 31, 1e15];
 

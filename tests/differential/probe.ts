@@ -1,4 +1,7 @@
-/** A probe is a small program that runs against two builds of the library. This file compares what it has seen. */
+/**
+ * A probe is a small program that runs against two builds of the library. This file compares what
+ * it has seen.
+ */
 import type * as Library from "../../src/index.ts";
 import type * as Testing from "../../src/testing.ts";
 
@@ -41,7 +44,10 @@ export async function outcomeOf(call: () => unknown): Promise<unknown> {
   }
 }
 
-/** The build does not know the call or its argument. No working program contains it, so a later build may accept it. */
+/**
+ * The build does not know the call or its argument. No working program contains it, so a later
+ * build may accept it.
+ */
 export function isRefusal(outcome: unknown): boolean {
   const code = (outcome as { readonly error?: unknown } | null)?.error;
   return /^(TypeError|invalid-argument|compile)$|-(out-of-range|too-long|too-large)$/.test(

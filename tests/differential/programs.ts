@@ -117,7 +117,9 @@ class Player {
 
 type StepOutcome = { readonly kind: string; readonly reply: unknown; readonly starts: unknown };
 
-/** The new build leaves out the steps that the old one has refused, so that the states stay equal. */
+/**
+ * The new build leaves out the steps that the old one has refused, so that the states stay equal.
+ */
 async function play(build: Build, seed: number, earlier?: readonly StepOutcome[]) {
   const cluster = await build.testCluster({ nodes: 1, seed });
   const player = new Player(build, cluster, [await cluster.connect(), await cluster.connect()]);

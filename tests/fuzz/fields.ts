@@ -1,4 +1,7 @@
-/** Generates the fields of MessagePack bodies from their declarations (protocol/schema.ts), damages them, and encodes them. */
+/**
+ * Generates the fields of MessagePack bodies from their declarations (protocol/schema.ts), damages
+ * them, and encodes them.
+ */
 import { concat, encodeUtf8, fromBinaryString } from "../../src/base/bytes.ts";
 import type { Random } from "../../src/base/random.ts";
 import { packValue } from "../../src/protocol/messagepack.ts";
@@ -6,7 +9,10 @@ import type { AnySchema } from "../../src/protocol/schema.ts";
 import { randomBytes } from "../../src/simulator/distributions.ts";
 import { anyOf, anySize, edgeNumber, mutateBytes, oneIn, pick, times } from "./mutate.ts";
 
-/** Few of each, so that the commands of a run affect each other. Some fulfil the conditions of ids and addresses. */
+/**
+ * Few of each, so that the commands of a run affect each other. Some fulfil the conditions of ids
+ * and addresses.
+ */
 const texts = [
   ...["a", "a", "b", "root", "root", "", "é\u{1f600}", "__proto__", "(node 1)"],
   ...["0".repeat(32), "f".repeat(32), "127.0.0.1:7101", "[::1]:1", "http://a:1", "127.0.0.1"],
@@ -125,7 +131,10 @@ export function encodeWithDamage(random: Random, field: unknown): Uint8Array {
 const bigEndian = (value: number, width: number): number[] =>
   times(width, (at) => (value / 256 ** (width - 1 - at)) & 0xff);
 
-/** With headers that are longer than necessary, and sometimes with a wrong length or a type that no message has. */
+/**
+ * With headers that are longer than necessary, and sometimes with a wrong length or a type that no
+ * message has.
+ */
 export function packUnusually(random: Random, field: unknown): Uint8Array {
   const header = (tokens: readonly number[], length: number): Uint8Array => {
     const at = length > 0xffff ? 1 : random.below(2);

@@ -1,4 +1,7 @@
-/** Damages JSON values, so that the text stays valid and the code behind `JSON.parse` gets every type in every place. */
+/**
+ * Damages JSON values, so that the text stays valid and the code behind `JSON.parse` gets every
+ * type in every place.
+ */
 import type { Random } from "../../src/base/random.ts";
 import { anyOf, anySize, floodBytes, oneIn, pick } from "./mutate.ts";
 

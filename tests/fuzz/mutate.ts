@@ -28,7 +28,10 @@ export const sampleOf = <Value>(random: Random, arbitrary: fc.Arbitrary<Value>):
 export const edgeNumber = (random: Random): number =>
   2 ** pick(random, [0, 1, 7, 8, 14, 16, 20, 24, 31, 32, 47, 48]) + random.below(3) - 1;
 
-/** The length up to which a part is repeated. Work that grows faster than the input shows only in long ones. */
+/**
+ * The length up to which a part is repeated. Work that grows faster than the input shows only in
+ * long ones.
+ */
 export const floodBytes = (random: Random): number =>
   anySize(random, oneIn(random, 8) ? 1 << 20 : 1 << 12);
 

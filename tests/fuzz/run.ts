@@ -1,6 +1,7 @@
 /**
- * `bun run verify fuzz`. The targets take turns, each in a child process that writes its current seed to a file. So the run names the
- * seed and continues, also if a parser never returns or uses up the memory.
+ * `bun run verify fuzz`. The targets take turns, each in a child process that writes its current
+ * seed to a file. So the run names the seed and continues, also if a parser never returns or uses
+ * up the memory.
  */
 import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";

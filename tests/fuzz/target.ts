@@ -1,4 +1,7 @@
-/** A target of the fuzzer, and the rules for each of its inputs: no unexpected exception, and bounded processor time and memory. */
+/**
+ * A target of the fuzzer, and the rules for each of its inputs: no unexpected exception, and
+ * bounded processor time and memory.
+ */
 import { type Random, seededRandom } from "../../src/base/random.ts";
 
 /** Counts a situation, such as a kind of value or of refusal. */

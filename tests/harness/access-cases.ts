@@ -1,6 +1,7 @@
 /**
- * A key for `a/` sees no name or value of `b/`, and changes nothing there. The cases are derived from the lists of all operations and
- * all kinds of messages, so a new kind fails the check until it has a case. They run on any transport.
+ * A key for `a/` sees no name or value of `b/`, and changes nothing there. The cases are derived
+ * from the lists of all operations and all kinds of messages, so a new kind fails the check until
+ * it has a case. They run on any transport.
  */
 import { expect } from "bun:test";
 import type { Address } from "../../src/base/address.ts";
@@ -88,7 +89,10 @@ const comparisons = ["a/key", range, bounds].flatMap((keys) => [
 ]);
 const anyKey = { id: "0".repeat(32), secret: 0, createdAt: 0, expiresAt: null };
 
-/** What a key for `a/` may do. Each text that begins with `a/`, and each lease, is then replaced in turn. */
+/**
+ * What a key for `a/` may do. Each text that begins with `a/`, and each lease, is then replaced in
+ * turn.
+ */
 const permitted = {
   noop: [{}],
   abort: [{}],
@@ -168,7 +172,9 @@ function variantsOf(data, replace: (field: unknown, name: string) => unknown[], 
 const withLease = (operation: Operation, id: number): Operation =>
   variantsOf(operation, (field) => (field === lease ? [id] : []))[0] ?? operation;
 
-/** The operation alone, and at each place in a transaction, also in the branch that is not taken. */
+/**
+ * The operation alone, and at each place in a transaction, also in the branch that is not taken.
+ */
 function placesOf(operation: Operation): Operation[] {
   if (!isTxnOperation(operation)) return [operation];
   const inElse = { ...when(always), success: [step], failure: [operation] };
@@ -177,7 +183,10 @@ function placesOf(operation: Operation): Operation[] {
   return [...(isAlone ? [operation] : []), inThen, inElse, { ...inThen, success: [inElse] }];
 }
 
-/** `target` has the secret of the cluster. All named keys are revoked afterwards, also after a failure. */
+/**
+ * `target` has the secret of the cluster. All named keys are revoked afterwards, also after a
+ * failure.
+ */
 export async function checkAllKinds(target: ClientTarget): Promise<void> {
   const operator = await Client.open(target);
   await using _cleanup = {

@@ -29,7 +29,10 @@ export const recordings: readonly Recording[] = [
 /** The secret of the recorded cluster. Its named keys are derived from it. */
 export const recordedSecret = `peer:${"5e".repeat(32)}\n`;
 
-/** The data is written twice. The first part is in the snapshot and in the full copy of the backup, the second one follows them. */
+/**
+ * The data is written twice. The first part is in the snapshot and in the full copy of the backup,
+ * the second one follows them.
+ */
 export const parts = ["first", "second"] as const;
 
 export const yearMs = 365 * 86_400_000;

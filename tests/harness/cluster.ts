@@ -1,6 +1,7 @@
 /**
- * A deterministic cluster of Raft states, without encoding, sockets or timers. The test moves the clock and decides
- * when each message arrives. The safety checker (safety-checker.ts) runs after every input.
+ * A deterministic cluster of Raft states, without encoding, sockets or timers. The test moves the
+ * clock and decides when each message arrives. The safety checker (safety-checker.ts) runs after
+ * every input.
  */
 import { assert, must } from "../../src/base/assert.ts";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
@@ -297,7 +298,10 @@ export class RaftCluster {
   }
 }
 
-/** An entry of an initial log. Its content depends only on index and term, so initial logs match each other. */
+/**
+ * An entry of an initial log. Its content depends only on index and term, so initial logs match
+ * each other.
+ */
 export const initialEntry = (index: number, t: number): Entry => ({
   index: logIndex(index),
   term: term(t),

@@ -1,7 +1,8 @@
 /**
- * Command lines that use every command of the executable, and a function that runs them against a real cluster. They are
- * the input of tests/long/releases/compatibility.test.ts. Add a line with `only: "unreleased"` for each new command or kind of
- * result; never change or remove a line of a release.
+ * Command lines that use every command of the executable, and a function that runs them against a
+ * real cluster. They are the input of tests/long/releases/compatibility.test.ts. Add a line with
+ * `only: "unreleased"` for each new command or kind of result; never change or remove a line of a
+ * release.
  */
 import { cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,8 +11,8 @@ import { eventually, jitVariables, temporaryFolder } from "./real-cluster.ts";
 
 export type CommandLine = {
   /**
-   * Words without the program's name; '…' quotes. `{rev}` is the last value of that field in an earlier result. The
-   * output is JSON unless the line has `--sexpr` or `--no-json`.
+   * Words without the program's name; '…' quotes. `{rev}` is the last value of that field in an
+   * earlier result. The output is JSON unless the line has `--sexpr` or `--no-json`.
    */
   readonly line: string;
   /** The first release with this line (`hasLine`). Default: all have it. */
@@ -287,8 +288,8 @@ export const objectsIn = (text: string): readonly Record<string, unknown>[] =>
   text.split("\n").flatMap((line) => (line.startsWith('{"') ? [JSON.parse(line)] : []));
 
 /**
- * Runs the lines of a release, or all lines if `release` is null, in an empty folder. Uses the ports from `basePort - 1` to
- * `basePort + 9`. The last result is that of `cluster up`.
+ * Runs the lines of a release, or all lines if `release` is null, in an empty folder. Uses the
+ * ports from `basePort - 1` to `basePort + 9`. The last result is that of `cluster up`.
  */
 export async function runCommandLines(options: {
   readonly program: string;

@@ -1,6 +1,7 @@
 /**
- * Nodes and a client with their production drivers, sockets and channels, on a simulated clock, network and disk. It counts the steps
- * of a call that a real process pays for. A sync completes at once, as on a fast disk.
+ * Nodes and a client with their production drivers, sockets and channels, on a simulated clock,
+ * network and disk. It counts the steps of a call that a real process pays for. A sync completes at
+ * once, as on a fast disk.
  */
 import { spyOn } from "bun:test";
 import { type Address, formatAddress } from "../../src/base/address.ts";
@@ -25,7 +26,10 @@ import { storeDefinition } from "../../src/store/machine.ts";
 import type { Operation } from "../../src/store/operations/command.ts";
 import { addressOf, clientAddress, cluster } from "./lone-replica.ts";
 
-/** `sends` are system calls, or messages to the other thread. Each encryption is also decrypted by its receiver. Each encoding allocates a buffer. */
+/**
+ * `sends` are system calls, or messages to the other thread. Each encryption is also decrypted by
+ * its receiver. Each encoding allocates a buffer.
+ */
 type Step = "turns" | "deferrals" | "timers" | "sends" | "encodings" | "encryptions" | "syncs";
 export type Steps = Partial<Record<Step, number>>;
 
@@ -174,7 +178,10 @@ export class CountedCluster {
     });
   }
 
-  /** Submits the operations together, from outside a turn as the library does. Returns when all processes are idle again. */
+  /**
+   * Submits the operations together, from outside a turn as the library does. Returns when all
+   * processes are idle again.
+   */
   call(...operations: readonly Operation[]): void {
     const deadline = addMs(this.clock.now(), 5000);
     let openCount = operations.length;
@@ -192,7 +199,10 @@ export class CountedCluster {
     this.clock.advance(5 * networkMs);
   }
 
-  /** The steps that most of a series of calls take, so without heartbeats. `follower` is the one that the commit needs. */
+  /**
+   * The steps that most of a series of calls take, so without heartbeats. `follower` is the one
+   * that the commit needs.
+   */
   stepsOf(...operations: readonly Operation[]): Record<string, Steps | undefined> {
     const spies = [
       this.#countCalls(encryption, "encrypt", "encryptions"),

@@ -15,7 +15,10 @@ import { isSoak, keyOf, request } from "./real-cluster.ts";
 /** State of one key. Only one client writes it: 1, 2, 3, … */
 type Counter = { readonly key: string; requested: number; acknowledged: number; lastRead: number };
 
-/** Without a soak, each client pauses between its requests, so that the load does not take all CPU time. */
+/**
+ * Without a soak, each client pauses between its requests, so that the load does not take all CPU
+ * time.
+ */
 const pause = (): Promise<void> | null => (isSoak ? null : Bun.sleep(30));
 
 export class CounterWorkload {
@@ -56,7 +59,10 @@ export class CounterWorkload {
     }
   }
 
-  /** Increments repeatedly. If the outcome is unknown, retries with the same request id until it is known. */
+  /**
+   * Increments repeatedly. If the outcome is unknown, retries with the same request id until it is
+   * known.
+   */
   async #increment(counter: Counter): Promise<void> {
     let retryOf: RequestId | null = null;
     while (this.#running || retryOf !== null) {
@@ -86,7 +92,10 @@ export class CounterWorkload {
     }
   }
 
-  /** Each value read must be between the highest acknowledged or previously read value and the highest requested one. */
+  /**
+   * Each value read must be between the highest acknowledged or previously read value and the
+   * highest requested one.
+   */
   async #readRepeatedly(): Promise<void> {
     for (let turn = 0; this.#running; turn++) {
       const counter = must(this.#counters[turn % this.#counters.length], "a counter");

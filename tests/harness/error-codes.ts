@@ -7,7 +7,8 @@ const src = join(import.meta.dir, "../../src");
 
 /** Each pattern captures a piece of source whose strings are codes. */
 const usesOfCodes = [
-  // `code: "a"`, `code = "a"`, `code: isX ? "a" : "b"`, and the columns of `errorTable`. An error of a disk has an `operation`.
+  // `code: "a"`, `code = "a"`, `code: isX ? "a" : "b"`, and the columns of `errorTable`. An error
+  // of a disk has an `operation`.
   /\b(?:code|library|commandLine)(?::| =)\s((?:[^,;{}()]|\([^()]*\))*)(?=[,;})])(?!, operation:)/g,
   // The functions that take a code after their other arguments.
   /\b(?:argumentError|fieldError|refuse)\([^;]*?,\s*("\w+(?:-\w+)+")(?:,\s*\w+)?,?\s*\);/g,
@@ -17,7 +18,9 @@ const usesOfCodes = [
 const tablesOfCodes =
   /const (?:invalidOperationReasons|operationProblems|refusalMessages)\b.*\{\n([\s\S]*?)\n\}/g;
 
-/** The kind of a reply is its code, unless the reply has a reason or `errorTable` has another code. */
+/**
+ * The kind of a reply is its code, unless the reply has a reason or `errorTable` has another code.
+ */
 function replyCodes(failure: string): readonly string[] {
   const [, cases = ""] = /function explainReply\b([\s\S]*?)\n\}/.exec(failure)!;
   return [...cases.matchAll(/case "([\w-]+)":\n(?!.*reply\.reason)/g)]

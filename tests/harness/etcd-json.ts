@@ -44,7 +44,9 @@ export class EtcdJson {
     return new EtcdJson(this.#address, `${token}`);
   }
 
-  /** Adds a user with a role of the same name, which may read and write the keys below `folder/`. */
+  /**
+   * Adds a user with a role of the same name, which may read and write the keys below `folder/`.
+   */
   async addUser(name: string, folder: string): Promise<void> {
     const perm = { permType: "READWRITE", key: btoa(`${folder}/`), range_end: btoa(`${folder}0`) };
     await this.call("auth/role/add", { name });

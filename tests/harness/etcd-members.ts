@@ -1,4 +1,7 @@
-/** Members that each serve etcd's API on a port of their own: nodes of rusty-boat, or etcd itself as the reference. */
+/**
+ * Members that each serve etcd's API on a port of their own: nodes of rusty-boat, or etcd itself as
+ * the reference.
+ */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { etcdWords } from "../../scripts/shared/etcd-servers.ts";
@@ -9,7 +12,10 @@ import { eventually, executable, temporaryFolder } from "./real-cluster.ts";
 
 export type System = "etcd" | "rusty-boat";
 
-/** Member `n` is named `node<n>`. It has port `basePort + n` for its peers, and that 10 above for clients. */
+/**
+ * Member `n` is named `node<n>`. It has port `basePort + n` for its peers, and that 10 above for
+ * clients.
+ */
 export class EtcdMembers {
   readonly folder = temporaryFolder();
   readonly secretFile = join(this.folder, "secret");

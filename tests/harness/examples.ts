@@ -10,7 +10,10 @@ const blocksOf = (text: string): readonly string[] =>
 export const examplesIn = async (document: string): Promise<readonly string[]> =>
   blocksOf(await Bun.file(join(docs, document)).text());
 
-/** The pages whose blocks of TypeScript run as one program. A block can use the keys that earlier ones have written. */
+/**
+ * The pages whose blocks of TypeScript run as one program. A block can use the keys that earlier
+ * ones have written.
+ */
 export const libraryPages = [
   "reference/package.md",
   "guides/keys.md",
@@ -22,8 +25,8 @@ export const libraryPages = [
 ];
 
 /**
- * The examples of `libraryPages`, in order, as one program. On a simulated cluster, because it needs none that runs. Another client
- * writes the key that the example of `watch` waits for.
+ * The examples of `libraryPages`, in order, as one program. On a simulated cluster, because it
+ * needs none that runs. Another client writes the key that the example of `watch` waits for.
  */
 export async function libraryProgram(): Promise<string> {
   const [first = "", ...others] = (await Promise.all(libraryPages.map(examplesIn))).flat();

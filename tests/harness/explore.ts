@@ -1,7 +1,8 @@
 /**
- * Random runs of a cluster: lost, duplicated and reordered messages, timeouts, crashes with partially completed writes,
- * partitions, slow disks, client requests and membership changes. There is no expected output; the safety checker runs
- * after every input, and at the end the cluster must converge. The same seed gives the same run.
+ * Random runs of a cluster: lost, duplicated and reordered messages, timeouts, crashes with
+ * partially completed writes, partitions, slow disks, client requests and membership changes. There
+ * is no expected output; the safety checker runs after every input, and at the end the cluster must
+ * converge. The same seed gives the same run.
  */
 import { logIndex, nodeId } from "../../src/base/ids.ts";
 import type { Random } from "../../src/base/random.ts";
@@ -96,8 +97,8 @@ function options(seed: number, random: Random): ClusterOptions {
 }
 
 /**
- * Usually all servers are voters. Sometimes there is a learner, a joint configuration, or servers that are no members
- * yet.
+ * Usually all servers are voters. Sometimes there is a learner, a joint configuration, or servers
+ * that are no members yet.
  */
 function drawConfiguration(random: Random, servers: number): Configuration {
   const all = Array.from({ length: servers }, (_, at) => nodeId(at + 1));

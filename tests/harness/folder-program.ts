@@ -1,4 +1,6 @@
-/** An application for tests/long/cluster/data-folder.test.ts. It answers each message of its parent. */
+/**
+ * An application for tests/long/cluster/data-folder.test.ts. It answers each message of its parent.
+ */
 import type { OpenOptions } from "../../src/embedded.ts";
 import type { Boat } from "../../src/index.ts";
 

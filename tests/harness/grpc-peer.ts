@@ -92,7 +92,10 @@ export class GrpcPeer {
     }
   }
 
-  /** Waits for the end of the call. Returns its code and text, such as "4 context deadline exceeded". */
+  /**
+   * Waits for the end of the call. Returns its code and text, such as "4 context deadline
+   * exceeded".
+   */
   async status(id: number): Promise<string> {
     const { headers } = await this.find(
       ({ stream, headers }) => stream === id && "grpc-status" in headers,

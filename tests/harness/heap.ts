@@ -1,11 +1,15 @@
 /**
- * What an object holds in memory, its private fields included: the number of objects behind each of its fields, at any
- * depth. A test compares two of these lists to find collections that grow without end.
+ * What an object holds in memory, its private fields included: the number of objects behind each of
+ * its fields, at any depth. A test compares two of these lists to find collections that grow
+ * without end.
  */
 import { afterAll, beforeAll } from "bun:test";
 import { generateHeapSnapshot } from "bun";
 
-/** Number of objects by path, such as `.server.#peers.#sources.address`. Elements of collections have the path of the collection. */
+/**
+ * Number of objects by path, such as `.server.#peers.#sources.address`. Elements of collections
+ * have the path of the collection.
+ */
 export type HeldObjects = ReadonlyMap<string, number>;
 
 /** The format of JavaScriptCore: four numbers per node and per edge. */
@@ -32,8 +36,9 @@ const programClasses =
 const liveMaps = new Set<WeakRef<Map<unknown, unknown>>>();
 
 /**
- * A heap snapshot lacks the contents of maps. So this records all maps that the tests of the calling file create. Later
- * files must get the runtime's `Map` again: a WeakRef keeps each of these maps alive until the next turn of the event loop.
+ * A heap snapshot lacks the contents of maps. So this records all maps that the tests of the
+ * calling file create. Later files must get the runtime's `Map` again: a WeakRef keeps each of
+ * these maps alive until the next turn of the event loop.
  */
 export function observeMaps(): void {
   const RuntimeMap = Map;
@@ -66,7 +71,10 @@ function withVisibleValues<Result>(work: () => Result): Result {
   }
 }
 
-/** Counts each object once, at its shortest path. Does not visit the fields for which `isSkipped` returns true. */
+/**
+ * Counts each object once, at its shortest path. Does not visit the fields for which `isSkipped`
+ * returns true.
+ */
 export function heldObjects(content: object, isSkipped: (path: string) => boolean): HeldObjects {
   const root = new HeapRoot(content);
   const heap = withVisibleValues(() => generateHeapSnapshot()) as unknown as HeapSnapshot;

@@ -1,4 +1,7 @@
-/** An empty folder in which a new user installs the package, and the first steps that the README and the tutorial describe. */
+/**
+ * An empty folder in which a new user installs the package, and the first steps that the README and
+ * the tutorial describe.
+ */
 import { expect } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,7 +11,10 @@ const root = join(import.meta.dir, "../..");
 type Child = Bun.Subprocess<"ignore", "pipe", "inherit">;
 type Words = readonly string[];
 
-/** Resolves when a process has printed the text. The rest is read too, because a closed pipe ends the process. */
+/**
+ * Resolves when a process has printed the text. The rest is read too, because a closed pipe ends
+ * the process.
+ */
 function printed(child: Child, text: string): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   void (async () => {
@@ -62,7 +68,10 @@ export class UserFolder {
     return stdout;
   }
 
-  /** Starts a cluster, writes and reads a key, kills the leader below the program of the guide to locks, and inspects a journal. */
+  /**
+   * Starts a cluster, writes and reads a key, kills the leader below the program of the guide to
+   * locks, and inspects a journal.
+   */
   async followReadme(options: {
     /** The words that stand for `rusty-boat`. */
     readonly command: Words;
@@ -89,7 +98,10 @@ export class UserFolder {
     }
   }
 
-  /** Writes the programs of the tutorial, runs its commands, and compares their output, in which `…` is any text. */
+  /**
+   * Writes the programs of the tutorial, runs its commands, and compares their output, in which `…`
+   * is any text.
+   */
   async followTutorial(command: Words): Promise<void> {
     const tutorial = await Bun.file(join(root, "docs", "tutorial.md")).text();
     for (const [, code, file] of tutorial.matchAll(/```js\n(\/\/ (\S+)\n.*?)```/gs))

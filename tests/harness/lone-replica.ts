@@ -1,6 +1,6 @@
 /**
- * One replica on a simulated disk. The test plays its peers and clients: it passes messages in and decodes the
- * output.
+ * One replica on a simulated disk. The test plays its peers and clients: it passes messages in and
+ * decodes the output.
  */
 
 import type { Address } from "../../src/base/address.ts";
@@ -84,7 +84,10 @@ export type LoneOptions = {
   readonly joining?: boolean;
   readonly snapshots?: Partial<SnapshotSettings>;
   readonly segmentBytesMax?: number;
-  /** Default: 2. With a later one, a new leader registers no session until its peers have announced their levels. */
+  /**
+   * Default: 2. With a later one, a new leader registers no session until its peers have announced
+   * their levels.
+   */
   readonly supportedLevel?: FeatureLevel;
 };
 

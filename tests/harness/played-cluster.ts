@@ -1,4 +1,7 @@
-/** The cluster of a lock or lease client, played by the test: it sees each request and watch, and decides the results. */
+/**
+ * The cluster of a lock or lease client, played by the test: it sees each request and watch, and
+ * decides the results.
+ */
 import { must } from "../../src/base/assert.ts";
 import { logIndex, term, revision as toRevision } from "../../src/base/ids.ts";
 import { createLockServices } from "../../src/client/locks/lock-client.ts";

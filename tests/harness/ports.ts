@@ -10,7 +10,9 @@ import { eventually } from "./real-cluster.ts";
 const portsPerBlock = 50;
 /** Ports below the base port: `cluster up` serves HTTP on `basePort - 1`. */
 const portsBelowBase = 5;
-/** Above the product's default ports, and below the range from which systems pick ephemeral ports. */
+/**
+ * Above the product's default ports, and below the range from which systems pick ephemeral ports.
+ */
 const range = { first: 10_000, end: 32_000 };
 /** Some fixtures have ports of this range in their logs, so `freePorts` never picks it. */
 const recordedRange = { first: 23_100, end: 23_200 };
@@ -36,7 +38,9 @@ async function isFree(port: number): Promise<boolean> {
   return listener !== null && socket !== null;
 }
 
-/** Returns null if another test has reserved the block, or any other program uses one of its ports. */
+/**
+ * Returns null if another test has reserved the block, or any other program uses one of its ports.
+ */
 async function tryReserve(first: number, count: number): Promise<Disposable | null> {
   const reservation = tryListen(first + count - 1);
   if (reservation === null) return null;
@@ -65,7 +69,9 @@ export async function freePorts(): Promise<number> {
   throw new Error(`no ${portsPerBlock} consecutive ports are free below ${range.end}`);
 }
 
-/** Waits until no other test run uses the ports that are recorded in fixtures, and reserves them. */
+/**
+ * Waits until no other test run uses the ports that are recorded in fixtures, and reserves them.
+ */
 export function reserveRecordedPorts(): Promise<Disposable> {
   const { first, end } = recordedRange;
   const what = `the ports ${first} to ${end - 1} are free`;

@@ -2,7 +2,9 @@
 import { afterAll, setDefaultTimeout } from "bun:test";
 import { removeLeftovers } from "../../scripts/shared/leftovers.ts";
 
-/** Only ends a test that hangs: no test depends on the speed of the machine. Replaces `--timeout`. */
+/**
+ * Only ends a test that hangs: no test depends on the speed of the machine. Replaces `--timeout`.
+ */
 const timeoutMs = Number(process.env["TEST_TIMEOUT_MS"] ?? 600_000);
 
 // Bun runs this module only once for several files, so the plugin prepares each file as it loads.

@@ -1,4 +1,6 @@
-/** Lists what programs can depend on, one line each, for tests/long/releases/compatibility.test.ts. */
+/**
+ * Lists what programs can depend on, one line each, for tests/long/releases/compatibility.test.ts.
+ */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { API, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/async";
@@ -9,7 +11,8 @@ import { runProgram } from "./real-cluster.ts";
 export async function listHelp(program: string, words: readonly string[] = []): Promise<string[]> {
   const { stdout } = await runProgram(program, [...words, "--help"]);
   const name = ["rusty-boat", ...words].join(" ");
-  // A description can continue on the next line, and a large group has several sections of commands.
+  // A description can continue on the next line, and a large group has several sections of
+  // commands.
   const text = stdout.replace(/\n {3,}/g, "  ");
   const rowsOf = (title: string): readonly string[] =>
     [...text.matchAll(new RegExp(`^${title}\\n((?:  .*\\n)+)`, "gm"))].flatMap(
@@ -34,7 +37,10 @@ export async function listHelp(program: string, words: readonly string[] = []): 
   return lines;
 }
 
-/** The types of the fields of JSON objects by path, such as `items[].key`. Numbers in names become `N`. */
+/**
+ * The types of the fields of JSON objects by path, such as `items[].key`. Numbers in names become
+ * `N`.
+ */
 export function fieldTypes(
   objects: readonly Record<string, unknown>[],
 ): ReadonlyMap<string, ReadonlySet<string>> {
@@ -91,8 +97,8 @@ function typesOf(conditions: unknown): string | null {
 }
 
 /**
- * The entry points of a built package, their exports, and below each export its members, parameters and results, as far as the
- * package declares their types: `export . Boat#put(3).ttl`.
+ * The entry points of a built package, their exports, and below each export its members, parameters
+ * and results, as far as the package declares their types: `export . Boat#put(3).ttl`.
  */
 export async function listPackage(folder: string): Promise<string[]> {
   const manifest = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));

@@ -19,18 +19,21 @@ import { getOperation, type Operation, putOperation } from "../../src/store/oper
 const root = dirname(dirname(import.meta.dir));
 
 /**
- * `RUSTY_BOAT_MTU=1200 bun run verify tests cluster` runs the tests with the datagrams of a real network. The nodes
- * read the variable too.
+ * `RUSTY_BOAT_MTU=1200 bun run verify tests cluster` runs the tests with the datagrams of a real
+ * network. The nodes read the variable too.
  */
 export const datagramBytesMax = Number(process.env["RUSTY_BOAT_MTU"] ?? 60_000);
 
 /**
- * `bun run verify tests cluster long --soak` repeats faults more often, and runs the released commits of which the fixtures or a later
- * release have the results.
+ * `bun run verify tests cluster long --soak` repeats faults more often, and runs the released
+ * commits of which the fixtures or a later release have the results.
  */
 export const isSoak = process.env["TEST_SOAK"] === "1";
 
-/** The JIT options of this run (scripts/verify/tests.ts), for a process that gets an environment of its own. */
+/**
+ * The JIT options of this run (scripts/verify/tests.ts), for a process that gets an environment of
+ * its own.
+ */
 export const jitVariables = Object.fromEntries(
   Object.entries(process.env).filter(([name]) => name.startsWith("BUN_JSC_")),
 );
@@ -78,8 +81,9 @@ export async function runProgram(
 export { temporaryFolder };
 
 /**
- * Calls `look` until it returns a value other than null. After `withinMs`, throws an error with `what`.
- * A slow `look`, such as one that starts a program, is repeated less often, to leave the CPU to the nodes.
+ * Calls `look` until it returns a value other than null. After `withinMs`, throws an error with
+ * `what`. A slow `look`, such as one that starts a program, is repeated less often, to leave the
+ * CPU to the nodes.
  */
 export async function eventually<T>(
   what: string,
@@ -289,7 +293,9 @@ export const request = (
     retryOf: how.retryOf ?? null,
   });
 
-/** Returns the value of a key as text, or null if the key is absent. Throws if the request fails. */
+/**
+ * Returns the value of a key as text, or null if the key is absent. Throws if the request fails.
+ */
 export async function getText(client: Client, key: string): Promise<string | null> {
   const result = await request(client, getOperation(keyOf(key)));
   if (result.kind !== "committed") throw new Error(`get ${key}: ${JSON.stringify(result)}`);

@@ -1,4 +1,7 @@
-/** Data folders that the executable of a release has written, and what that executable reports about them. */
+/**
+ * Data folders that the executable of a release has written, and what that executable reports about
+ * them.
+ */
 import { cpSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { eventually, runProgram } from "./real-cluster.ts";
@@ -51,8 +54,9 @@ export async function readContents(run: Runner): Promise<Contents & { readonly r
 }
 
 /**
- * Runs a cluster with every kind of write, then stops it. Its last voter was killed before the last writes. With
- * `hasSnapshots`, the logs lack their first segments, node 1 is removed, node 4 is a voter and node 5 a learner.
+ * Runs a cluster with every kind of write, then stops it. Its last voter was killed before the last
+ * writes. With `hasSnapshots`, the logs lack their first segments, node 1 is removed, node 4 is a
+ * voter and node 5 a learner.
  */
 export async function writeFolder(options: {
   readonly executable: string;
@@ -148,7 +152,10 @@ export const fixturesFolder = join(dirname(import.meta.dir), "fixtures");
 
 export const isDataOfFixture = (path: string): boolean => !/(\.txt|\.lock.*|secret)$/.test(path);
 
-/** The folders in tests/fixtures. The log of a cluster whose members have changed contains its ports. */
+/**
+ * The folders in tests/fixtures. The log of a cluster whose members have changed contains its
+ * ports.
+ */
 export const fixtures = [
   { name: "format-1-log", release: "c388a25", hasSnapshots: false, basePort: 23_101 },
   { name: "format-1-snapshots", release: "c388a25", hasSnapshots: true, basePort: 23_111 },
@@ -161,7 +168,9 @@ export type FixtureName = (typeof fixtures)[number]["name"];
 export const describeFixture = (name: FixtureName): FolderDescription =>
   JSON.parse(readFileSync(join(fixturesFolder, `${name}.json`), "utf8"));
 
-/** The files have other inodes than those that the release wrote, so a node takes them for a copy. */
+/**
+ * The files have other inodes than those that the release wrote, so a node takes them for a copy.
+ */
 export function copyFixture(name: FixtureName, folder: string): FolderDescription {
   cpSync(join(fixturesFolder, name), folder, { recursive: true });
   return describeFixture(name);

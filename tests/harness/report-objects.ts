@@ -1,4 +1,7 @@
-/** For `bun --preload`: the process responds to each message of its parent with the number of its reachable objects. */
+/**
+ * For `bun --preload`: the process responds to each message of its parent with the number of its
+ * reachable objects.
+ */
 import { heapStats } from "bun:jsc";
 
 process.on("message", () => {

@@ -1,4 +1,7 @@
-/** What programs can depend on in the result of a command line, without the values that differ in each run. */
+/**
+ * What programs can depend on in the result of a command line, without the values that differ in
+ * each run.
+ */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { ReleaseName } from "../../scripts/shared/releases.ts";
@@ -50,6 +53,9 @@ export const shapesPath = (release: ReleaseName): string =>
 export const surfacePath = (release: ReleaseName): string =>
   join(import.meta.dir, `../fixtures/surface-${release}.txt`);
 
-/** What the released executable has printed for its command lines (tests/fixtures/record-results.ts). */
+/**
+ * What the released executable has printed for its command lines
+ * (tests/fixtures/record-results.ts).
+ */
 export const recordedShapes = (release: ReleaseName): readonly ResultShape[] =>
   objectsIn(readFileSync(shapesPath(release), "utf8")) as readonly ResultShape[];

@@ -1,4 +1,7 @@
-/** A server on loopback with the rules of S3 that a backup depends on: checksums for Object Lock, multipart uploads, pages, ranges. */
+/**
+ * A server on loopback with the rules of S3 that a backup depends on: checksums for Object Lock,
+ * multipart uploads, pages, ranges.
+ */
 import { createHash } from "node:crypto";
 
 export type Kind = "list" | "get" | "put" | "start" | "part" | "complete" | "abort" | "delete";

@@ -1,7 +1,7 @@
 /**
- * Checks the safety properties of the whole cluster after every step of every server (paper Fig. 3); the invariants in
- * src/raft see only one server. It remembers the history, so it finds a second leader of a term even if the first one
- * is gone.
+ * Checks the safety properties of the whole cluster after every step of every server (paper Fig.
+ * 3); the invariants in src/raft see only one server. It remembers the history, so it finds a
+ * second leader of a term even if the first one is gone.
  */
 import { assert } from "../../src/base/assert.ts";
 import { logIndex, type NodeId, type Term } from "../../src/base/ids.ts";
@@ -70,7 +70,10 @@ export class RaftSafetyChecker {
     return observed;
   }
 
-  /** Log Matching (§5.3): entries with equal index and term are equal, and so are the entries before them. */
+  /**
+   * Log Matching (§5.3): entries with equal index and term are equal, and so are the entries before
+   * them.
+   */
   #checkLog(state: RaftState): void {
     const { log } = state;
     const observed = this.#observedOf(state);
@@ -84,8 +87,8 @@ export class RaftSafetyChecker {
   }
 
   /**
-   * Dissertation ch. 4: the latest configuration in the log is in force. Only one change is in progress, and it starts
-   * after a commit in the term of the leader.
+   * Dissertation ch. 4: the latest configuration in the log is in force. Only one change is in
+   * progress, and it starts after a commit in the term of the leader.
    */
   #checkConfiguration(state: RaftState): void {
     const { log, membership, role } = state;
@@ -165,7 +168,8 @@ export class RaftSafetyChecker {
     assert(other === undefined || other === me, `term ${state.term} has one leader (§5.2)`);
     this.leaders.set(state.term, me);
     for (const { index, term } of this.committed) {
-      // Votes can arrive late: the winner of an old term need not have the entries that later terms committed.
+      // Votes can arrive late: the winner of an old term need not have the entries that later terms
+      // committed.
       if (this.#committedIn[index - 1]! >= state.term) break;
       if (index < state.log.base.index) continue;
       const held = state.log.termAt(index);
@@ -227,7 +231,8 @@ export class RaftSafetyChecker {
     }
     for (const [id, { matchIndex }] of role.followers) {
       held(id, matchIndex, "the matching entry of a follower");
-      // matchIndex is reset only after a restart of the follower, never by a delayed or duplicated response (P9).
+      // matchIndex is reset only after a restart of the follower, never by a delayed or duplicated
+      // response (P9).
       const name = `${state.settings.me}/${state.term}/${id}`;
       const isReset = matchIndex === 0 && this.#restarted.has(id);
       assert(
@@ -238,7 +243,10 @@ export class RaftSafetyChecker {
     }
   }
 
-  /** One vote per server and term, across restarts (§5.2). No message is sent before its term is on the disk. */
+  /**
+   * One vote per server and term, across restarts (§5.2). No message is sent before its term is on
+   * the disk.
+   */
   onSend(message: Message, sender: Server): void {
     const { kind, from, term } = message;
     const durable = sender.disk.hardState.term;

@@ -1,6 +1,7 @@
 /**
- * Parses the text of a scenario: blocks of comments, commands, `----` and expected output, separated by empty lines. An
- * unknown command is an error. Formatting a parsed scenario gives the same text.
+ * Parses the text of a scenario: blocks of comments, commands, `----` and expected output,
+ * separated by empty lines. An unknown command is an error. Formatting a parsed scenario gives the
+ * same text.
  */
 import { nodeId } from "../../src/base/ids.ts";
 import type { ConfigurationChange } from "../../src/raft/configuration-change.ts";

@@ -1,5 +1,6 @@
 /**
- * Runs text scenarios: executes the commands of each block and compares what they changed with the expected output.
+ * Runs text scenarios: executes the commands of each block and compares what they changed with the
+ * expected output.
  *
  *     cluster 3           or `cluster`, then a row per server with its disk: n1 T2 voted=n3 [1 1 2]
  *     timeout n1          the election timeout of n1 ends (advances the clock if necessary)
@@ -20,7 +21,8 @@
  *     partition n1 n2 | n3, heal, crash n1, restart n1; stall n1: the disk of n1 does not respond
  *     disk n1 by-hand, sync n1       writes of n1 remain pending; completes the oldest one; `disk n1 at-once`
  *
- * Impossible commands are errors. The safety checker runs after every input, and at the end the cluster must converge.
+ * Impossible commands are errors. The safety checker runs after every input, and at the end the
+ * cluster must converge.
  */
 import { must } from "../../src/base/assert.ts";
 import { nodeId } from "../../src/base/ids.ts";

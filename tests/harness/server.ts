@@ -1,6 +1,7 @@
 /**
- * One server of the harness: the real Raft state, a simulated disk that keeps only completed writes, and the durability
- * gate. Votes and acknowledgements are sent only when the disk has what they promise, as in replica/.
+ * One server of the harness: the real Raft state, a simulated disk that keeps only completed
+ * writes, and the durability gate. Votes and acknowledgements are sent only when the disk has what
+ * they promise, as in replica/.
  */
 import { assert, must } from "../../src/base/assert.ts";
 import type { LogIndex, NodeId, Term } from "../../src/base/ids.ts";
@@ -145,14 +146,20 @@ export class Server {
     return false;
   }
 
-  /** Completes the oldest pending write. Returns its last entry, and the messages that waited for it. */
+  /**
+   * Completes the oldest pending write. Returns its last entry, and the messages that waited for
+   * it.
+   */
   completeWrite(): { readonly last: EntryId; readonly freed: readonly Message[] } {
     const write = must(this.#writes.shift(), `n${this.id} has a pending write`);
     this.#persist(write);
     return { last: write.last, freed: write.waiting };
   }
 
-  /** As in the journal, an entry replaces an existing one at the same index and all entries after it. */
+  /**
+   * As in the journal, an entry replaces an existing one at the same index and all entries after
+   * it.
+   */
   #persist(write: Write): void {
     this.disk.hardState = write.hardState;
     this.disk.commitIndex = write.commitIndex;

@@ -43,7 +43,9 @@ export class SharedKeys {
     this.#workers = Array.from({ length: options.workers }, (_, number) => this.#work(number));
   }
 
-  /** Stops the workers and checks the history. Returns a counterexample if it is not linearizable. */
+  /**
+   * Stops the workers and checks the history. Returns a counterexample if it is not linearizable.
+   */
   async verdict(): Promise<string> {
     this.#running = false;
     await Promise.all(this.#workers);

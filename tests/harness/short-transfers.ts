@@ -1,8 +1,14 @@
-/** Makes the reads and writes of platform/file-io.ts transfer only some of their bytes, as system calls may. */
+/**
+ * Makes the reads and writes of platform/file-io.ts transfer only some of their bytes, as system
+ * calls may.
+ */
 import { spyOn } from "bun:test";
 import * as fs from "node:fs";
 
-/** Each call transfers a third of what was asked for, and at least one byte. After `roomBytes`, writes fail with ENOSPC. */
+/**
+ * Each call transfers a third of what was asked for, and at least one byte. After `roomBytes`,
+ * writes fail with ENOSPC.
+ */
 export function shortenTransfers({ roomBytes = Number.POSITIVE_INFINITY } = {}) {
   const { readSync, writeSync } = fs;
   const room = { bytes: roomBytes };

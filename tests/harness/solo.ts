@@ -1,6 +1,7 @@
 /**
- * A single server; the test plays all others. Sent messages are returned as a list, and writes complete immediately.
- * Made for tests of the form "on receiving X, a server does Y", one per sentence of the paper.
+ * A single server; the test plays all others. Sent messages are returned as a list, and writes
+ * complete immediately. Made for tests of the form "on receiving X, a server does Y", one per
+ * sentence of the paper.
  */
 
 import { assert } from "../../src/base/assert.ts";

@@ -1,4 +1,7 @@
-/** Runs a few lines in a process that behaves as on another operating system, as far as its manual describes the difference. */
+/**
+ * Runs a few lines in a process that behaves as on another operating system, as far as its manual
+ * describes the difference.
+ */
 import { join } from "node:path";
 
 /** Each is code that replaces functions before the source imports them. */

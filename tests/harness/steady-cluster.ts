@@ -1,6 +1,6 @@
 /**
- * A simulated cluster without random delays, for tests of what an operation costs: how long it takes, and which datagrams
- * the servers send for it.
+ * A simulated cluster without random delays, for tests of what an operation costs: how long it
+ * takes, and which datagrams the servers send for it.
  */
 
 import { expect } from "bun:test";
@@ -140,7 +140,10 @@ export class SteadyCluster {
     return { isHeld: () => isHeld, release };
   }
 
-  /** Clients come and leave, a follower gets a snapshot, another one restarts, and the leader changes. */
+  /**
+   * Clients come and leave, a follower gets a snapshot, another one restarts, and the leader
+   * changes.
+   */
   disturb(round: number): void {
     const { cluster } = this;
     const [follower, other] = this.followers;

@@ -1,4 +1,7 @@
-/** Replaces functions and clocks of this process for one test. A file that uses it calls `afterEach(restoreStubs)`. */
+/**
+ * Replaces functions and clocks of this process for one test. A file that uses it calls
+ * `afterEach(restoreStubs)`.
+ */
 import { spyOn } from "bun:test";
 import * as timers from "node:timers/promises";
 import { systemClock } from "../../src/platform/system.ts";

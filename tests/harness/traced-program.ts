@@ -1,4 +1,7 @@
-/** `ROLE NODE SECRET_FILE`: adds a job, or runs it twice, and prints its spans in the order of their ends. */
+/**
+ * `ROLE NODE SECRET_FILE`: adds a job, or runs it twice, and prints its spans in the order of their
+ * ends.
+ */
 import { context, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import {

@@ -1,7 +1,7 @@
 /**
  * The part of Maelstrom's protocol that a lin-kv node needs: one JSON object per line,
- * `{src, dest, body}`. A body has a `type`. A request has a `msg_id`, and its response repeats it as
- * `in_reply_to`. Keys and values are any JSON.
+ * `{src, dest, body}`. A body has a `type`. A request has a `msg_id`, and its response repeats it
+ * as `in_reply_to`. Keys and values are any JSON.
  *
  *   request                          response       errors
  *   init   node_id, node_ids         init_ok
@@ -9,8 +9,8 @@
  *   write  key, value                write_ok
  *   cas    key, from, to             cas_ok         20, 22 the key has another value
  *
- * Errors of all requests: 0 unknown outcome, 10 not supported, 11 not applied because no node can do
- * it now, 12 malformed, 13 unknown outcome after a crash, 14 not applied and never will be.
+ * Errors of all requests: 0 unknown outcome, 10 not supported, 11 not applied because no node can
+ * do it now, 12 malformed, 13 unknown outcome after a crash, 14 not applied and never will be.
  */
 
 export type Json = null | boolean | number | string | readonly Json[] | JsonObject;

@@ -1,4 +1,7 @@
-/** What a process does with the library: a real `Boat` in a namespace, with a mirror, a worker, locks, and calls at random. */
+/**
+ * What a process does with the library: a real `Boat` in a namespace, with a mirror, a worker,
+ * locks, and calls at random.
+ */
 import { emptyBytes } from "../../src/base/bytes.ts";
 import { Client } from "../../src/connection/client.ts";
 import { Boat, BoatError, type Held, type Mirror, type Tx } from "../../src/index.ts";
@@ -202,7 +205,10 @@ export class Application {
     }
   }
 
-  /** Notes are the keys that imports and restores of a prefix may change. Some versions differ only in their lease. */
+  /**
+   * Notes are the keys that imports and restores of a prefix may change. Some versions differ only
+   * in their lease.
+   */
   #changeNote(): Promise<unknown> {
     const { random } = this.process;
     const key = `notes/${random.below(5)}`;
@@ -221,7 +227,10 @@ export class Application {
     await process.sleep(process.random.below(50));
   }
 
-  /** Only BoatErrors leave the library: as rejections (`#attempt`), through `onError`, and as the reasons of signals. */
+  /**
+   * Only BoatErrors leave the library: as rejections (`#attempt`), through `onError`, and as the
+   * reasons of signals.
+   */
   #checkReason(signal: AbortSignal): void {
     signal.addEventListener("abort", () => {
       if (!(signal.reason instanceof BoatError)) this.#run.bugs.push(signal.reason);

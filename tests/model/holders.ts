@@ -1,11 +1,14 @@
 /**
- * Checks the signals of all that hold a lock or run a job. When the next holder starts, the signal of the previous one is aborted, and
- * no holder starts with a quiet signal after its turn is over.
+ * Checks the signals of all that hold a lock or run a job. When the next holder starts, the signal
+ * of the previous one is aborted, and no holder starts with a quiet signal after its turn is over.
  *
- * - A paused process runs no code, so its signal is quiet until it continues. The signal is aborted when the timers that are then due have run.
- * - The clocks of the nodes must be exact. The holder's clock may be slow: by a third for a lock, but not at all for a job.
+ * - A paused process runs no code, so its signal is quiet until it continues. The signal is aborted
+ *   when the timers that are then due have run.
+ * - The clocks of the nodes must be exact. The holder's clock may be slow: by a third for a lock,
+ *   but not at all for a job.
  * - A job that has blocked its process gets a longer lease there. Otherwise it would never commit.
- * - If another writer changes the entry of a lock, the next holder does not wait. The holder is told later (application.ts).
+ * - If another writer changes the entry of a lock, the next holder does not wait. The holder is
+ *   told later (application.ts).
  */
 import { Violation } from "../simulator/checkers/invariants.ts";
 import { hasClockFaults } from "../simulator/plan.ts";
@@ -70,7 +73,10 @@ export class Holders {
     this.#running.delete(holder);
   }
 
-  /** The next holder can start at the end of the lease, whether one is ready or not. `key` was written no later than `seenAt`. */
+  /**
+   * The next holder can start at the end of the lease, whether one is ready or not. `key` was
+   * written no later than `seenAt`.
+   */
   #followLease(holder: Holder, key: string | undefined, seenAt: number): void {
     const { site, ttlMs } = this.#run;
     if (key === undefined || !this.#isRelying(holder)) return;

@@ -1,6 +1,6 @@
 /**
- * What the log must show of the jobs of a run (model.ts): where each one is after each entry, and why it has moved. It knows the keys and
- * values of jobs, but no code of the recipes.
+ * What the log must show of the jobs of a run (model.ts): where each one is after each entry, and
+ * why it has moved. It knows the keys and values of jobs, but no code of the recipes.
  */
 
 import { realTimeMin } from "../../src/store/operations/time.ts";
@@ -91,7 +91,10 @@ export class JobsModel {
   #wasPaused = false;
   #now: EntryTime = { cluster: 0, real: 0 };
   readonly #ticks = new Set<string>();
-  /** For the queue with the limit: when each job was first taken, and those times for the jobs that have started. */
+  /**
+   * For the queue with the limit: when each job was first taken, and those times for the jobs that
+   * have started.
+   */
   readonly #takenAt = new Map<string, number>();
   #started: number[] = [];
 

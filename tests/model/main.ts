@@ -1,6 +1,6 @@
 /**
- * `bun run verify recipes`: the library in the simulator, on many seeds. Most seeds are short programs
- * that a model checks (programs/). A few are concurrent runs (world.ts).
+ * `bun run verify recipes`: the library in the simulator, on many seeds. Most seeds are short
+ * programs that a model checks (programs/). A few are concurrent runs (world.ts).
  */
 import { readFileSync } from "node:fs";
 import {

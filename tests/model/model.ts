@@ -1,6 +1,7 @@
 /**
- * What the committed log of a run with recipes (world.ts) must show. It applies the log to a store, and checks the promises of
- * the recipes on the keys after each entry, with the entry's time. It knows the values of jobs, but no code of the recipes.
+ * What the committed log of a run with recipes (world.ts) must show. It applies the log to a store,
+ * and checks the promises of the recipes on the keys after each entry, with the entry's time. It
+ * knows the values of jobs, but no code of the recipes.
  */
 import { parseRestoreMark } from "../../src/client/restore-mark.ts";
 import type { Entry } from "../../src/raft/types.ts";
@@ -89,7 +90,10 @@ export class RecipesModel implements MachineModel {
     return this.#machine.store.identity;
   }
 
-  /** A write that the leader has accepted before it applied the mark follows the mark in the log. The restore then replaces it. */
+  /**
+   * A write that the leader has accepted before it applied the mark follows the mark in the log.
+   * The restore then replaces it.
+   */
   #onWhileRestoring(changes: readonly Version[]): void {
     for (const { key, text } of changes) {
       if (text === null) continue;
@@ -99,7 +103,10 @@ export class RecipesModel implements MachineModel {
     }
   }
 
-  /** The store must equal the saved one, except for keys that expire meanwhile. Its jobs begin anew, and the leases of running ones end. */
+  /**
+   * The store must equal the saved one, except for keys that expire meanwhile. Its jobs begin anew,
+   * and the leases of running ones end.
+   */
   #onRestored(mark: string): void {
     const { revision } = parseRestoreMark(mark)!;
     const lasting = (keys: string[]) =>
@@ -185,7 +192,9 @@ export class RecipesModel implements MachineModel {
     return this.#current.get(key)!.text!;
   }
 
-  /** While a job or the note of its completion has an id, a second job with that id must be refused. */
+  /**
+   * While a job or the note of its completion has an id, a second job with that id must be refused.
+   */
   #checkUnused(idKey: string): void {
     const id = idKey.slice(`${queuePrefix}id/`.length);
     for (const { key, text } of this.#current.values()) {

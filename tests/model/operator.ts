@@ -1,7 +1,9 @@
 /**
- * The operator of a run, with the production code of backups, restores and imports. A backup follows the store, in small files, to a
- * target in memory that is slow and sometimes down. What can be read from it must equal a state of the log. Imports of earlier exports
- * and restores of prefixes run beside the applications, whose checks (model.ts, holders.ts) show whether they disturb anything.
+ * The operator of a run, with the production code of backups, restores and imports. A backup
+ * follows the store, in small files, to a target in memory that is slow and sometimes down. What
+ * can be read from it must equal a state of the log. Imports of earlier exports and restores of
+ * prefixes run beside the applications, whose checks (model.ts, holders.ts) show whether they
+ * disturb anything.
  */
 import { Backup } from "../../src/backup/backup.ts";
 import { DamagedBackupError } from "../../src/backup/backup-file.ts";
@@ -87,8 +89,9 @@ export class Operator {
   }
 
   /**
-   * The new installation is a second cluster with the same id, and its backup meets the files of the lost store. Then these are
-   * restored, with interruptions, over what the applications have written meanwhile.
+   * The new installation is a second cluster with the same id, and its backup meets the files of
+   * the lost store. Then these are restored, with interruptions, over what the applications have
+   * written meanwhile.
    */
   recover(store: number): void {
     const process = this.#process;

@@ -1,6 +1,7 @@
 /**
- * One life of a client's process, on a machine whose clock has its own rate. At any request, the process can be paused, or the request
- * or its result can be late. Promises continue after each event, so a run is synchronous and depends only on its seed.
+ * One life of a client's process, on a machine whose clock has its own rate. At any request, the
+ * process can be paused, or the request or its result can be late. Promises continue after each
+ * event, so a run is synchronous and depends only on its seed.
  */
 import { drainMicrotasks } from "bun:jsc";
 import { formatAddress } from "../../src/base/address.ts";
@@ -28,7 +29,10 @@ type Run = {
 
 type OnResult = (result: RequestResult) => void;
 
-/** The probability of a stall: for a third of the kinds of request in a run, and for the others. So rare kinds get stalls too. */
+/**
+ * The probability of a stall: for a third of the kinds of request in a run, and for the others. So
+ * rare kinds get stalls too.
+ */
 const stallChances = [0.08, 0.002, 0.002];
 /** With their channel, the messages that are on their way get lost. */
 const partLossChance = 0.03;
@@ -155,7 +159,10 @@ export class Process {
     drainMicrotasks();
   }
 
-  /** A request and its result are never late beyond the deadline, at which the client ends the request itself. */
+  /**
+   * A request and its result are never late beyond the deadline, at which the client ends the
+   * request itself.
+   */
   submit(request: Request, onResult: OnResult, send: (onResult: OnResult) => void): void {
     const { random } = this;
     const { site, isFinishing, stallMsMax } = this.#run;
@@ -200,7 +207,9 @@ export class Process {
   }
 }
 
-/** The operation and its keys without their variable parts; of a transaction, the first two steps. */
+/**
+ * The operation and its keys without their variable parts; of a transaction, the first two steps.
+ */
 function kindOf(operation: Operation): string {
   if (operation.kind === "txn") return operation.success.slice(0, 2).map(kindOf).join();
   const keys = "key" in operation ? operation.key : "prefix" in operation ? operation.prefix : "";

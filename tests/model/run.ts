@@ -2,7 +2,9 @@
 import type { Process } from "./process.ts";
 import type { Site } from "./site.ts";
 
-/** What a run counts. A counter that stays zero in many runs shows a situation that is not tested. */
+/**
+ * What a run counts. A counter that stays zero in many runs shows a situation that is not tested.
+ */
 export const countNames = [
   ...["commits", "unknownCommits", "audits", "reservations", "admissions", "mirrorUpdates"],
   ...["jobs", "retries", "expiries", "failed", "reusedIds", "jobsTakenOver", "runsAfterBlock"],

@@ -1,4 +1,7 @@
-/** The addresses at which the processes of a run find their cluster. Their timers and sockets outlive that cluster. */
+/**
+ * The addresses at which the processes of a run find their cluster. Their timers and sockets
+ * outlive that cluster.
+ */
 import type { Address } from "../../src/base/address.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import type { Millis } from "../../src/base/ids.ts";

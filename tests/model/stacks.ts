@@ -1,6 +1,7 @@
 /**
- * A job keeps the stacks of its errors. They contain the path of the checkout and the callers of the run, and their length changes the
- * number of datagrams. So the same seed would give another run in another folder.
+ * A job keeps the stacks of its errors. They contain the path of the checkout and the callers of
+ * the run, and their length changes the number of datagrams. So the same seed would give another
+ * run in another folder.
  */
 import type { JobError } from "../../src/library/recipes/queue/job-errors.ts";
 import { TakenJob } from "../../src/library/recipes/queue/worker/taken-job.ts";
@@ -12,7 +13,9 @@ const withFixedStack = ({ cause: _cause, ...error }: JobError): JobError => ({
   stack: fixedStack,
 });
 
-/** While `work` runs, all jobs store the same stack. Errors that fail the run keep their real one. */
+/**
+ * While `work` runs, all jobs store the same stack. Errors that fail the run keep their real one.
+ */
 export function withFixedStacks<T>(work: () => T): T {
   const { retryAfter, fail } = TakenJob.prototype;
   TakenJob.prototype.retryAfter = function (this: TakenJob, delayMs, error) {

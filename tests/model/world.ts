@@ -1,6 +1,7 @@
 /**
- * The library in the simulator, with all its faults. Applications (application.ts) run in processes that are stalled, paused and
- * killed (process.ts). The log (model.ts), the signals (holders.ts) and what the applications were told must agree.
+ * The library in the simulator, with all its faults. Applications (application.ts) run in processes
+ * that are stalled, paused and killed (process.ts). The log (model.ts), the signals (holders.ts)
+ * and what the applications were told must agree.
  */
 import { seededRandom } from "../../src/base/random.ts";
 import { newLog } from "../../src/simulator/cluster.ts";
@@ -61,7 +62,8 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
     finish() {
       throwBugs();
       const { servers, plan } = site.world;
-      // Jobs that write more than they free need room. A fault that ends later sets these objects again.
+      // Jobs that write more than they free need room. A fault that ends later sets these objects
+      // again.
       for (const server of servers) {
         const capacity = plan.capacities[server.id - 1];
         if (capacity !== undefined)
@@ -131,7 +133,10 @@ function checkClaims(claims: Claims, models: readonly RecipesModel[]): void {
   check(claims.allowed <= admissions.length, "more calls are allowed than the log has counted");
 }
 
-/** Under all faults, the applications get little done, and clocks are rarely exact. So every second run has only these. */
+/**
+ * Under all faults, the applications get little done, and clocks are rarely exact. So every second
+ * run has only these.
+ */
 const mildFaults: readonly FaultKind[] = ["duplicate", "kill", "client-cut", "client-restart"];
 
 /** The plan of the seed, with at least two clients, which fail, and room for some jobs. */
@@ -154,7 +159,8 @@ export function planOf(seed: number): SimulationPlan {
     requestsInFlight: Math.max(2, plan.requestsInFlight),
     thinkTimeMsMean: isMild ? 200 : Math.min(50, plan.thinkTimeMsMean),
     leases: { ...leases, lockTtlMs: isMild ? pick(random, [300, 600]) : leases.lockTtlMs },
-    // In smaller slices, the snapshots of these stores can outlast the time in which a server must become idle.
+    // In smaller slices, the snapshots of these stores can outlast the time in which a server must
+    // become idle.
     snapshots: { ...snapshots, sliceBytes: Math.max(1000, snapshots.sliceBytes ?? 0) },
     storeLimits: {
       ...storeLimits,
@@ -175,7 +181,10 @@ export function planOf(seed: number): SimulationPlan {
 export const install = (plan: SimulationPlan, saved: RecipesModel | null = null): Installation =>
   new World(plan, { createModel: () => new RecipesModel(plan, saved) });
 
-/** In every fourth run, the nodes lose their disks and are installed again, while the applications go on. */
+/**
+ * In every fourth run, the nodes lose their disks and are installed again, while the applications
+ * go on.
+ */
 function runInstallations(run: Run, claims: Claims) {
   const { site } = run;
   const { plan, model } = site.world;
@@ -184,7 +193,8 @@ function runInstallations(run: Run, claims: Claims) {
   if (plan.seed % 4 !== 2 || plan.start.index > 0) return runPhases(site.world, clients);
   const lost = runPhases(site.world, clients, { skipsLiveness: true });
   if (lost.failure !== null) return lost;
-  // A partitioned member keeps its small quota. If the backup exceeded that quota, the cluster would reject every restore.
+  // A partitioned member keeps its small quota. If the backup exceeded that quota, the cluster
+  // would reject every restore.
   const capacities = plan.capacities.map((one) => ({ ...one, memoryBytes: 1e7, diskBytes: 1e7 }));
   const next = { ...plan, capacities, seed: plan.seed + 2 ** 31, steps: plan.steps / 2 };
   site.reinstall(install(next, model));

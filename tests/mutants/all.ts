@@ -1,4 +1,7 @@
-/** The seeded bugs: errors of design that no generator of mutants makes. Slips of one line are left to `verify mutants --sample`. */
+/**
+ * The seeded bugs: errors of design that no generator of mutants makes. Slips of one line are left
+ * to `verify mutants --sample`.
+ */
 
 import { durabilityMutants } from "./durability.ts";
 import { encryptionMutants } from "./encryption.ts";

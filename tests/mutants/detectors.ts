@@ -1,4 +1,7 @@
-/** Parts of the test suite that can detect a seeded bug, and the order in which they run. Each is a command that fails. */
+/**
+ * Parts of the test suite that can detect a seeded bug, and the order in which they run. Each is a
+ * command that fails.
+ */
 import { basename, join } from "node:path";
 import { Glob } from "bun";
 import { areaOf, type Mutant } from "./mutant.ts";
@@ -114,7 +117,10 @@ export function findDetectors(root: string): readonly Detector[] {
   ];
 }
 
-/** Orders detectors by their estimated chance to detect a mutant, divided by their duration. Both are learned during a run. */
+/**
+ * Orders detectors by their estimated chance to detect a mutant, divided by their duration. Both
+ * are learned during a run.
+ */
 export class DetectorOrder {
   readonly #all: readonly Detector[];
   readonly #ms = new Map<Detector, number>();
@@ -132,7 +138,9 @@ export class DetectorOrder {
     this.#detected.set(detector, [...(this.#detected.get(detector) ?? []), mutant]);
   }
 
-  /** Test files come first, so a report names the simulator only if no test file detects the mutant. */
+  /**
+   * Test files come first, so a report names the simulator only if no test file detects the mutant.
+   */
   detectorsFor(mutant: Mutant): readonly Detector[] {
     const priority = (detector: Detector): number =>
       detector.area === "" ? 0 : this.#weight(detector, mutant) / (this.#ms.get(detector) ?? 300);

@@ -1,4 +1,7 @@
-/** Errors of design in what is durable when: the order of writes, fsyncs and messages, and what is trusted after damage. */
+/**
+ * Errors of design in what is durable when: the order of writes, fsyncs and messages, and what is
+ * trusted after damage.
+ */
 import type { Mutant } from "./mutant.ts";
 
 export const durabilityMutants: readonly Mutant[] = [

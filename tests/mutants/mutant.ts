@@ -1,6 +1,6 @@
 /**
- * A seeded bug: a small patch of the source, kept as data. `bun run verify mutants` (tests/mutants/run.ts)
- * applies each one to a copy of the tree and expects a test to fail.
+ * A seeded bug: a small patch of the source, kept as data. `bun run verify mutants`
+ * (tests/mutants/run.ts) applies each one to a copy of the tree and expects a test to fail.
  */
 
 export type Mutant = {

@@ -1,4 +1,7 @@
-/** `bun run verify mutants`: tests the tests, with the seeded bugs or with a sample of generated mutants. */
+/**
+ * `bun run verify mutants`: tests the tests, with the seeded bugs or with a sample of generated
+ * mutants.
+ */
 
 import { randomInt } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";

@@ -38,8 +38,8 @@ export const say = (line: string): void => {
 const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;
 
 /**
- * Runs detectors on the unchanged tree, where they must pass, to measure how long they take. Each one
- * runs when a mutant needs it for the first time.
+ * Runs detectors on the unchanged tree, where they must pass, to measure how long they take. Each
+ * one runs when a mutant needs it for the first time.
  */
 class Baseline {
   readonly #copy: TreeCopy;

@@ -1,6 +1,7 @@
 /**
- * Runs the specification as a detector: `bun tests/mutants/specification.ts A B` records the seeds from A to B, whether or not a checker of
- * the simulator fails, and reports the first one that is no behaviour of docs/spec/raft.tla. Detects nothing without Java.
+ * Runs the specification as a detector: `bun tests/mutants/specification.ts A B` records the seeds
+ * from A to B, whether or not a checker of the simulator fails, and reports the first one that is
+ * no behaviour of docs/spec/raft.tla. Detects nothing without Java.
  */
 
 import { runSeed } from "../simulator/run.ts";

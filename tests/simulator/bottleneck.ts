@@ -1,4 +1,7 @@
-/** Gives each link and direction a bandwidth, a queue and an MTU. What exceeds the queue or the MTU is dropped silently. */
+/**
+ * Gives each link and direction a bandwidth, a queue and an MTU. What exceeds the queue or the MTU
+ * is dropped silently.
+ */
 import type { Millis } from "../../src/base/ids.ts";
 import type { SentDatagram } from "../../src/simulator/network.ts";
 

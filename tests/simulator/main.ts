@@ -1,4 +1,6 @@
-/** `bun run verify simulate`: divides the seeds among worker processes and sums up their results. */
+/**
+ * `bun run verify simulate`: divides the seeds among worker processes and sums up their results.
+ */
 
 import { pathToFileURL } from "node:url";
 import { buildSimulatorPage, simulatorPage } from "../../scripts/build/pages.ts";

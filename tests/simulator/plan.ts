@@ -142,8 +142,8 @@ const timings: readonly RaftTiming[] = [
 ];
 
 /**
- * The draws depend on their order. Draws that were added later have a random stream of their own, so
- * that the others of a seed stay the same. Leaving out a kind of fault changes no other draw.
+ * The draws depend on their order. Draws that were added later have a random stream of their own,
+ * so that the others of a seed stay the same. Leaving out a kind of fault changes no other draw.
  */
 export function drawPlan(seed: number, options: PlanOptions = {}) {
   const random = seededRandom(seed);
@@ -231,9 +231,15 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     faultRates,
     /** The servers that start with a release of the first feature level. */
     oldServers: faultRates.upgrade === 0 ? [] : drawOldServers(seededRandom(seed + 2 ** 39)),
-    /** The runs do not reach the limits that differ between the levels. In some runs another one differs, so that the change is tested. */
+    /**
+     * The runs do not reach the limits that differ between the levels. In some runs another one
+     * differs, so that the change is tested.
+     */
     raisedLimits: workload.storeLimits === storeLimits ? {} : { historyChangesMax: 30 },
-    /** With 1, a command that changes several keys is applied in slices, and reaches watchers in parts. */
+    /**
+     * With 1, a command that changes several keys is applied in slices, and reaches watchers in
+     * parts.
+     */
     sliceKeys: seededRandom(seed + 2 ** 44).below(2) === 0 ? 1 : undefined,
     /** The memory of each server; empty if there is no quota. */
     capacities: drawCapacities(seededRandom(seed + 2 ** 40), faultRates["disk-fill"] > 0),
@@ -269,7 +275,10 @@ function drawOldServers(random: Random): readonly number[] {
   return ids.filter(() => bernoulli(random, probability));
 }
 
-/** A simulated store costs about 5 ms to write, and a command 1 to 30 µs to replay. So these rules take a snapshot every few commands. */
+/**
+ * A simulated store costs about 5 ms to write, and a command 1 to 30 µs to replay. So these rules
+ * take a snapshot every few commands.
+ */
 function drawCostRule(random: Random): CostRule {
   return {
     replayFactor: pick(random, [0.002, 0.02, 0.1, 2]),
@@ -315,7 +324,8 @@ function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotS
 }
 
 /**
- * Half of the clusters begin near a limit of 32-bit integers, so that a run passes it, or far above.
+ * Half of the clusters begin near a limit of 32-bit integers, so that a run passes it, or far
+ * above.
  */
 function drawStart(random: Random): LogStart {
   if (random.below(2) === 0) return newLog;
@@ -325,9 +335,10 @@ function drawStart(random: Random): LogStart {
 }
 
 /**
- * Some seeds have limits so low that sessions expire and versions are compacted all the time. They allow at least one session
- * per client; otherwise clients would evict each other's sessions forever. The window is wide enough
- * for a restarted client, which does not know what its predecessor has acknowledged.
+ * Some seeds have limits so low that sessions expire and versions are compacted all the time. They
+ * allow at least one session per client; otherwise clients would evict each other's sessions
+ * forever. The window is wide enough for a restarted client, which does not know what its
+ * predecessor has acknowledged.
  */
 function drawStoreLimits(random: Random, clients: number, timing: RaftTiming): StoreLimits {
   const tight = {

@@ -1,4 +1,7 @@
-/** A simulated world whose servers run the store. The oracle checks the responses that its clients get. */
+/**
+ * A simulated world whose servers run the store. The oracle checks the responses that its clients
+ * get.
+ */
 
 import { Oracle } from "./checkers/oracle.ts";
 import { RealTimeChecker } from "./checkers/real-time.ts";

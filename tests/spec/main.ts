@@ -1,4 +1,6 @@
-/** `bun run verify spec`: runs TLC on the models of models.ts, or on the mistakes of mistakes.ts. */
+/**
+ * `bun run verify spec`: runs TLC on the models of models.ts, or on the mistakes of mistakes.ts.
+ */
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -67,7 +69,10 @@ async function possibleLogs(model: BoundedSpec): Promise<ReadonlySet<string>> {
   return logs;
 }
 
-/** Returns whether atomic.tla allows all logs that model.tla allows, with at least the same committed entries. */
+/**
+ * Returns whether atomic.tla allows all logs that model.tla allows, with at least the same
+ * committed entries.
+ */
 async function compareModules({ name, bounds }: SpecModel): Promise<boolean> {
   const logs = await possibleLogs({ bounds });
   const atomicLogs = await possibleLogs({ module: "atomic", bounds, hasSymmetry: false });

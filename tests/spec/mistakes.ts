@@ -1,6 +1,6 @@
 /**
- * Seeded mistakes in docs/spec/raft.tla: each removes one rule of Raft. `bun run spec --mistakes` expects TLC to find each one, so that
- * the models and invariants are tested too.
+ * Seeded mistakes in docs/spec/raft.tla: each removes one rule of Raft. `bun run spec --mistakes`
+ * expects TLC to find each one, so that the models and invariants are tested too.
  */
 import type { BoundedSpec } from "./models.ts";
 

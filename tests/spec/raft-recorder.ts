@@ -1,9 +1,11 @@
 /**
- * Records the Raft steps of all servers as a trace for docs/spec/trace.tla: which action of the specification each step is, the
- * messages that it sent, and the state after it. A step that changes nothing and sends nothing is not recorded.
+ * Records the Raft steps of all servers as a trace for docs/spec/trace.tla: which action of the
+ * specification each step is, the messages that it sent, and the state after it. A step that
+ * changes nothing and sends nothing is not recorded.
  *
- * One step of the code can be several actions: at the end of a turn, a leader sends heartbeats and appends together. An effect that
- * belongs to no action is recorded as `NoAction`, which the specification rejects.
+ * One step of the code can be several actions: at the end of a turn, a leader sends heartbeats and
+ * appends together. An effect that belongs to no action is recorded as `NoAction`, which the
+ * specification rejects.
  */
 import { type NodeId, noIndex } from "../../src/base/ids.ts";
 import { formatSexp } from "../../src/base/sexpr.ts";
@@ -116,7 +118,10 @@ export class RaftRecorder {
   /** What each server has written to its journal, and whether it is synced. */
   readonly #written = new Map<NodeId, { readonly state: string; isSynced: boolean }>();
   readonly #hasSent = new Set<NodeId>();
-  /** The configuration of each server when its turn began. The replica checks the incarnations of senders against it. */
+  /**
+   * The configuration of each server when its turn began. The replica checks the incarnations of
+   * senders against it.
+   */
   readonly #turnConfigurations = new Map<NodeId, Configuration>();
 
   /** Must be called before the servers start. */
@@ -160,7 +165,10 @@ export class RaftRecorder {
     return steps < plan.steps && downReasons.get(id) !== "wiped";
   }
 
-  /** Some runs begin with large numbers. In the trace, the last entry before the run is entry 1 of term 1. */
+  /**
+   * Some runs begin with large numbers. In the trace, the last entry before the run is entry 1 of
+   * term 1.
+   */
   #index(index: number): number {
     const { start } = this.#world.plan;
     return start.index === 0 || index === 0 ? index : index - start.index + 1;
@@ -353,8 +361,9 @@ export class RaftRecorder {
   }
 
   /**
-   * A server accepts messages of non-members without knowing their incarnation (replica/peers.ts), so those of a wiped server can
-   * reach Raft. Returns such a message as a record of the specification, otherwise null. A wiped server is never a leader.
+   * A server accepts messages of non-members without knowing their incarnation (replica/peers.ts),
+   * so those of a wiped server can reach Raft. Returns such a message as a record of the
+   * specification, otherwise null. A wiped server is never a leader.
    */
   #messageOfWiped(m: Message): string | null {
     if (this.#world.downReasons.get(m.from) !== "wiped") return null;
@@ -416,9 +425,9 @@ export class RaftRecorder {
       add("ContinueChange", server(timeoutNow[0]?.to ?? null), timeoutNow);
       return actions;
     }
-    // Reads complete at two points of a flush. First those that were waiting for a round, if a change removes the voters that had not
-    // answered. Then those of a new round, if the leader is the only voter. A repeated request can be in both groups, so they are
-    // separated by count.
+    // Reads complete at two points of a flush. First those that were waiting for a round, if a
+    // change removes the voters that had not answered. Then those of a new round, if the leader is
+    // the only voter. A repeated request can be in both groups, so they are separated by count.
     const responses = sent.filter(({ kind }) => kind === "read-index-response");
     const reads = [...readsReady];
     if (membership.configurationIndex !== before.configurationIndex) {
@@ -583,7 +592,10 @@ export class RaftRecorder {
   }
 }
 
-/** Adds a line for what the step has done outside `actions`, so that no message, read or change of state escapes the check. */
+/**
+ * Adds a line for what the step has done outside `actions`, so that no message, read or change of
+ * state escapes the check.
+ */
 function withRemainingEffects(actions: readonly Action[], result: StepResult): readonly Action[] {
   const sent = result.sent.filter((m) => !actions.some((one) => one.sent.includes(m)));
   const readsReady = result.readsReady.filter(
@@ -599,7 +611,9 @@ const describeInput = (id: NodeId, input: RaftInput): string =>
     ? `n${id} receives ${formatSexp(describeMessage(input.message))}`
     : `n${id}: ${input.kind}`;
 
-/** Returns the trace as a TLA+ record. Each sent message is marked if a server receives it later. */
+/**
+ * Returns the trace as a TLA+ record. Each sent message is marked if a server receives it later.
+ */
 export function formatTrace({ settings, lines }: RaftTrace): string {
   const receivedLater = new Set<string>();
   const texts: string[] = [];

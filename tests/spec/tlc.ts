@@ -1,6 +1,6 @@
 /**
- * Runs TLC, the model checker of TLA+, on the modules of docs/spec. Its jar file is downloaded from Maven Central once. Without
- * Java or network, callers skip what needs TLC and print the reason.
+ * Runs TLC, the model checker of TLA+, on the modules of docs/spec. Its jar file is downloaded from
+ * Maven Central once. Without Java or network, callers skip what needs TLC and print the reason.
  */
 
 import {
@@ -55,7 +55,10 @@ export type TlcRun = {
   readonly module: string;
   /** The configuration file. */
   readonly configuration: string;
-  /** Modules by name, in addition to those of docs/spec. A module with the same name replaces the one there. */
+  /**
+   * Modules by name, in addition to those of docs/spec. A module with the same name replaces the
+   * one there.
+   */
   readonly modules?: Readonly<Record<string, string>>;
   readonly flags?: readonly string[];
   readonly javaFlags?: readonly string[];

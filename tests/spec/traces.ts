@@ -1,4 +1,7 @@
-/** Decides with TLC whether recorded simulator runs are behaviours of the specification (docs/spec/trace.tla). */
+/**
+ * Decides with TLC whether recorded simulator runs are behaviours of the specification
+ * (docs/spec/trace.tla).
+ */
 import { formatTrace, type RaftTrace } from "./raft-recorder.ts";
 import { runTlc, shortRunFlags } from "./tlc.ts";
 
@@ -19,8 +22,8 @@ CONSTANTS
 const earlierSteps = 5;
 
 /**
- * Returns null for each trace that the specification allows; otherwise a description of the first step that it does not allow.
- * One Java process checks all traces.
+ * Returns null for each trace that the specification allows; otherwise a description of the first
+ * step that it does not allow. One Java process checks all traces.
  */
 export async function checkTraces(
   traces: readonly RaftTrace[],

@@ -1,4 +1,7 @@
-/** The commands of clients. Every node applies what the leader has accepted, so an exception would stop the whole cluster. */
+/**
+ * The commands of clients. Every node applies what the leader has accepted, so an exception would
+ * stop the whole cluster.
+ */
 import { assert, must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
@@ -38,7 +41,8 @@ export function generateCommands(random: Random, count: number): readonly Uint8A
       random,
       ...times(6, () => () => generateField(random, operationSchema)),
       () => [1, letter(), letter(), [0], pick(random, [null, [0, 1000], [1, 1 + random.below(2)]])],
-      // Few random fields fulfil the conditions of queues and rate limits, or name a lease that exists.
+      // Few random fields fulfil the conditions of queues and rate limits, or name a lease that
+      // exists.
       () =>
         pick(random, [
           [40, encodeUtf8("a/"), encodeUtf8("b"), encodeUtf8(""), random.below(300), letter()],

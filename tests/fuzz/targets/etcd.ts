@@ -1,4 +1,7 @@
-/** What etcd's clients send: HPACK, HTTP/2 with gRPC in it, and requests as Protocol Buffers and as JSON. */
+/**
+ * What etcd's clients send: HPACK, HTTP/2 with gRPC in it, and requests as Protocol Buffers and as
+ * JSON.
+ */
 import { Duplex } from "node:stream";
 import { gzipSync } from "node:zlib";
 import { assert } from "../../../src/base/assert.ts";
@@ -123,7 +126,9 @@ function decodeRequest({ request }: Method, bytes: Uint8Array): unknown {
   }
 }
 
-/** Tries fields of all numbers and types, and keeps those that the request accepts at this place. */
+/**
+ * Tries fields of all numbers and types, and keeps those that the request accepts at this place.
+ */
 function generateRequest(random: Random, method: Method, path: readonly number[] = []): Uint8Array {
   const fields = times(random.below(7 - path.length), () => {
     const number = oneIn(random, 3) ? 1 + random.below(13) : 1 + random.below(4);

@@ -1,4 +1,7 @@
-/** Journals, snapshots and backups. After most changes their checksums are made valid again, so that the inner layers read them. */
+/**
+ * Journals, snapshots and backups. After most changes their checksums are made valid again, so that
+ * the inner layers read them.
+ */
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import {

@@ -1,4 +1,7 @@
-/** Datagrams from any host, and what a process with a key can send inside a channel: packets of streams, and chunks. */
+/**
+ * Datagrams from any host, and what a process with a key can send inside a channel: packets of
+ * streams, and chunks.
+ */
 import { assert } from "../../../src/base/assert.ts";
 import { bytesEqual, concat } from "../../../src/base/bytes.ts";
 import { crc32 } from "../../../src/base/checksum.ts";

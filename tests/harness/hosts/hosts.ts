@@ -1,7 +1,7 @@
 /**
- * Separate hosts on this machine: network namespaces, joined by a switch in this process (switch.ts). The
- * process itself is a further host, for clients. It must run in new namespaces, which tests/long/hosts/hosts.test.ts
- * creates, so nothing remains when it ends.
+ * Separate hosts on this machine: network namespaces, joined by a switch in this process
+ * (switch.ts). The process itself is a further host, for clients. It must run in new namespaces,
+ * which tests/long/hosts/hosts.test.ts creates, so nothing remains when it ends.
  */
 import { closeSync, openSync, readlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -112,7 +112,8 @@ export class Hosts {
       await run(...ip, "link", "set", "dev", `eth${id}`, "up");
     }
     const lines = this.ids.map((id) => `${this.addressOf(id).host} ${this.nameOf(id).host}\n`);
-    // In place, and with the same length: a name that is missing for a moment would be looked up in the network.
+    // In place, and with the same length: a name that is missing for a moment would be looked up in
+    // the network.
     writeFileSync(join(this.#folder, "hosts"), lines.join(""), { flag: "r+" });
   }
 

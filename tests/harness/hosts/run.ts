@@ -1,6 +1,7 @@
 /**
- * Three nodes on three hosts under load: partitions, one-way cuts, loss, and new addresses for all nodes at once, while
- * recorded datagrams are sent again all the time. Prints what it has measured as JSON. Started by tests/long/hosts/hosts.test.ts.
+ * Three nodes on three hosts under load: partitions, one-way cuts, loss, and new addresses for all
+ * nodes at once, while recorded datagrams are sent again all the time. Prints what it has measured
+ * as JSON. Started by tests/long/hosts/hosts.test.ts.
  */
 import { join } from "node:path";
 import { must } from "../../../src/base/assert.ts";

@@ -1,6 +1,7 @@
 /**
- * An Ethernet switch in this process, between network interfaces of Linux. It can lose and block frames, records all UDP
- * datagrams, and sends recorded ones again. So the tests need no packet filter and no capture program.
+ * An Ethernet switch in this process, between network interfaces of Linux. It can lose and block
+ * frames, records all UDP datagrams, and sends recorded ones again. So the tests need no packet
+ * filter and no capture program.
  */
 import { dlopen, FFIType, ptr } from "bun:ffi";
 import { assert } from "../../../src/base/assert.ts";

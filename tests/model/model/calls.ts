@@ -136,7 +136,10 @@ export type WorkerOptions = {
   readonly concurrency: number;
   readonly attempts: number;
   readonly backoffMs: number;
-  /** In place of `backoffMs`, a function that returns -1: always, or as the time until a moment that has just passed. */
+  /**
+   * In place of `backoffMs`, a function that returns -1: always, or as the time until a moment that
+   * has just passed.
+   */
   readonly minusOne?: "constant" | "passed";
   readonly limit?: JobLimit;
   /** Its handlers return at once. Those of other workers wait for the program. */

@@ -138,7 +138,9 @@ function transact(store: Store, clock: Clock, call: Transact, chosen: Chosen): u
   return { replies };
 }
 
-/** The manual gives the size of keys exactly, and says of the rest only that it is stored in keys. */
+/**
+ * The manual gives the size of keys exactly, and says of the rest only that it is stored in keys.
+ */
 function growthOf(call: Call, before: { keyBytes: number; jobs: Job[] }, after: Store): Bytes {
   const keyBytes = bytesOf(after.keys, namespace) - before.keyBytes;
   const known = new Set(before.jobs.map(({ id }) => id));
@@ -177,11 +179,17 @@ export const backUp = ({ store, clock }: State): Backup => ({
   leadMs: clock.real - clock.timeOfDay,
 });
 
-/** The manual does not say what a restore does with a duration if the clocks were set back since the backup. */
+/**
+ * The manual does not say what a restore does with a duration if the clocks were set back since the
+ * backup.
+ */
 export const canRestore = ({ clock }: State, { leadMs }: Backup): boolean =>
   Math.abs(clock.real - clock.timeOfDay - leadMs) < 1;
 
-/** Deadlines keep their time of day. The jobs that ran at the backup return, and those that run are lost. */
+/**
+ * Deadlines keep their time of day. The jobs that ran at the backup return, and those that run are
+ * lost.
+ */
 export function restore(state: State, backup: Backup): void {
   for (const worker of state.workers.keys()) revoke(state, worker);
   const { clock, starts } = state;
@@ -237,7 +245,8 @@ export function dutiesOf(state: State, leaseMs: number): Duty[] {
   const duties: Duty[] = [];
   const owe = (text: string, withinMs: number | null) => void duties.push({ text, withinMs });
   const awake = [...workers].filter(([, { isPaused }]) => !isPaused);
-  // A store or a named key without room still works on its jobs, until large results fill the reserve.
+  // A store or a named key without room still works on its jobs, until large results fill the
+  // reserve.
   const hasReserve = room.least > -30_000;
   for (const [run, { job, worker }] of runs)
     if (isLost(state, run) && !workers.get(worker)?.isPaused)

@@ -34,7 +34,9 @@ export type Job = {
   readonly rules: JobRules;
   readonly schedule?: { readonly name: string; readonly overlap: "skip" | "wait" | undefined };
   readonly added: Stamp;
-  /** The times of day at which its last run began, returned, and was stored, as far as it has got. */
+  /**
+   * The times of day at which its last run began, returned, and was stored, as far as it has got.
+   */
   lastRun: number[];
   state: JobState;
   due: Deadline;
@@ -73,7 +75,10 @@ export function shownState(job: Job, clock: Clock): ShownState {
   return job.state === "ending" || job.state === "abandoned" ? "running" : job.state;
 }
 
-/** The age of a failed or completed job counts from its end, and that of any other from when it was added. */
+/**
+ * The age of a failed or completed job counts from its end, and that of any other from when it was
+ * added.
+ */
 export const reachesAge = (job: Job, clock: Clock, ms: number): Deadline =>
   atAge(clock, isOpen(job) ? job.added : job.lastRun.slice(1), ms);
 
@@ -84,11 +89,17 @@ export function isDueBefore(a: Job, b: Job): boolean {
   return isTogether && a.arrival !== null && b.arrival !== null && a.arrival < b.arrival;
 }
 
-/** The jobs without a group take turns as one group. So do the runs of a schedule that may not overlap. */
+/**
+ * The jobs without a group take turns as one group. So do the runs of a schedule that may not
+ * overlap.
+ */
 export const laneOf = ({ rules, schedule }: Job): string =>
   schedule?.overlap === undefined ? (rules.group ?? "") : `schedule ${schedule.name}`;
 
-/** The lowest priority starts first. Within a group, the order is then that in which the jobs became due. */
+/**
+ * The lowest priority starts first. Within a group, the order is then that in which the jobs became
+ * due.
+ */
 export function isAheadOf(a: Job, b: Job): boolean {
   if (priorityOf(a) !== priorityOf(b)) return priorityOf(a) < priorityOf(b);
   return laneOf(a) === laneOf(b) && isDueBefore(a, b);

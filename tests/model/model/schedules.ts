@@ -9,7 +9,10 @@ export type Schedule = {
   nextAt: number;
   lastAt: number | undefined;
   skipped: number;
-  /** It has followed clocks that were set back. After their correction, it returns to its earlier moments. */
+  /**
+   * It has followed clocks that were set back. After their correction, it returns to its earlier
+   * moments.
+   */
   wasRewound: boolean;
 };
 
@@ -28,11 +31,15 @@ const periodOf = ({ call }: Schedule): number => 1000 * call.seconds;
 export const isDue = ({ nextAt }: Schedule, clock: Clock): boolean =>
   nextAt - slackMs <= clock.timeOfDay;
 
-/** After the clocks were set back by more than a minute, the workers must correct the next moment. */
+/**
+ * After the clocks were set back by more than a minute, the workers must correct the next moment.
+ */
 export const isAdrift = ({ nextAt }: Schedule, clock: Clock): boolean =>
   nextAt > clock.timeOfDay + 60_000;
 
-/** After a step back, the next moment can be the one that has run last, which gets no second job. */
+/**
+ * After a step back, the next moment can be the one that has run last, which gets no second job.
+ */
 const isSoon = (schedule: Schedule, clock: Clock): boolean =>
   schedule.nextAt <= clock.timeOfDay + periodOf(schedule) * (schedule.wasRewound ? 2 : 1) + slackMs;
 
@@ -67,7 +74,8 @@ export function callSchedules(
   if (keepsTiming && !isAdrift(before, clock)) return { changed, nextAt: before.nextAt };
   const sinceMs = clock.real - clock.calledAt;
   const leastMs = (call.isCron || keepsTiming ? 0 : periodOf(schedule)) - sinceMs - slackMs;
-  // A moment can have run early, on clocks that were ahead. For up to a minute, `cron` waits for it.
+  // A moment can have run early, on clocks that were ahead. For up to a minute, `cron` waits for
+  // it.
   const earlyMs = call.isCron ? Math.min((schedule.lastAt ?? 0) - clock.timeOfDay, 60_000) : 0;
   const isNext = (nextAt: number): boolean =>
     nextAt >= clock.timeOfDay + leastMs &&

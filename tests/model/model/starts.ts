@@ -43,7 +43,9 @@ const holdersOf = (queue: Queue): Job[] => jobsIn(queue, "running", "ending", "a
 const isInPausedGroup = ({ rules: { group } }: Job, { pausedGroups }: Queue): boolean =>
   group !== undefined && pausedGroups.has(group);
 
-/** A worker runs one suspect at a time. The model also counts leases that a graceful stop has ended. */
+/**
+ * A worker runs one suspect at a time. The model also counts leases that a graceful stop has ended.
+ */
 const maySuspect = ({ lostLeases }: Job): boolean => lostLeases >= 2;
 
 /** In a group with one slot, no job passes a suspect. */

@@ -16,7 +16,9 @@ export type Clock = {
 /** The store ignores a drift of 100 ms, and knows other clocks only within a round trip. */
 export const slackMs = 150;
 
-/** A point of real time that lies between two bounds. `moment`: it was given as this time of day. */
+/**
+ * A point of real time that lies between two bounds. `moment`: it was given as this time of day.
+ */
 export type Deadline = { from: number; to: number; readonly moment?: number };
 
 export function pass(clock: Clock, ms: number): void {

@@ -17,7 +17,9 @@ export const situationOf = (state: State, { limit }: WorkerOptions, at: number):
   takesAhead: [...state.workers.values()].some(({ options }) => options.isQuick === true),
 });
 
-/** A run whose job is gone, or is no longer its own, must be aborted. Its writes are not committed. */
+/**
+ * A run whose job is gone, or is no longer its own, must be aborted. Its writes are not committed.
+ */
 export const isLost = ({ store, runs }: State, run: number): boolean => {
   const { job, isRevoked } = runs.get(run)!;
   return isRevoked || store.queue.jobs.get(job.id) !== job;

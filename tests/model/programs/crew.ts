@@ -1,4 +1,7 @@
-/** The worker processes of a program. Their handlers report what they do, and wait until the program ends them. */
+/**
+ * The worker processes of a program. Their handlers report what they do, and wait until the program
+ * ends them.
+ */
 import type { Boat, Job, JobContext, Worker } from "../../../src/index.ts";
 import {
   doneKey,

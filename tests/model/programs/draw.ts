@@ -1,4 +1,7 @@
-/** Draws the program of a seed: first a subset of the features, and then steps that use only those (swarm testing). */
+/**
+ * Draws the program of a seed: first a subset of the features, and then steps that use only those
+ * (swarm testing).
+ */
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { Queue } from "../../../src/library/recipes/queue/queue.ts";
 import { pick } from "../../../src/simulator/distributions.ts";

@@ -1,4 +1,6 @@
-/** The features that a seed can draw, how to recognize each in a step, and how often two have met. */
+/**
+ * The features that a seed can draw, how to recognize each in a step, and how often two have met.
+ */
 
 /** Each pattern is for the JSON of a step that has taken place, or of the setup. */
 const patterns = {

@@ -1,6 +1,7 @@
 /**
- * Keeps the model in step with a run. While time passes, it gives the model what the handlers report
- * and what public calls show of the workers' upkeep, and checks that each duty is done in time.
+ * Keeps the model in step with a run. While time passes, it gives the model what the handlers
+ * report and what public calls show of the workers' upkeep, and checks that each duty is done in
+ * time.
  */
 import type { Boat } from "../../../src/index.ts";
 import { type Duty, deadlinesOf, dutiesOf, expire, outcomeOf } from "../model/model.ts";
@@ -97,7 +98,10 @@ export class Follower {
     for (const end = this.#testbed.now + ms; this.#testbed.now < end; ) this.#follow(250);
   }
 
-  /** Returns when nothing is due, and no deadline is near. So the model knows the reply of the next call. */
+  /**
+   * Returns when nothing is due, and no deadline is near. So the model knows the reply of the next
+   * call.
+   */
   settle(isCalm = (): boolean => !this.isNear(deadlinesOf(this.state), 200)): void {
     const end = this.#testbed.now + 300_000;
     for (let ms = 25; this.#follow(ms).length > 0 || !isCalm(); ms = Math.min(2 * ms, 200))

@@ -35,7 +35,9 @@ function tablesOf(root: object): Map<string, number> {
   return sizes;
 }
 
-/** Waits until `find` finds nothing. Replies and their acknowledgments are on their way for a while. */
+/**
+ * Waits until `find` finds nothing. Replies and their acknowledgments are on their way for a while.
+ */
 function demandNone(testbed: Testbed, owner: string, find: () => Iterable<string>): void {
   for (let ms = 50; [...find()].length > 0; ms *= 2) {
     demand(ms < 60_000, "leftovers", `${owner} ${[...find()].join(", ")}`);
@@ -43,7 +45,9 @@ function demandNone(testbed: Testbed, owner: string, find: () => Iterable<string
   }
 }
 
-/** No client, and no worker that has stopped, has more entries than a client that has done little. */
+/**
+ * No client, and no worker that has stopped, has more entries than a client that has done little.
+ */
 export function checkClients(testbed: Testbed, roots: readonly object[], fresh: object): void {
   const usual = tablesOf(fresh);
   const grown = (root: object): string[] =>

@@ -1,4 +1,7 @@
-/** Makes the calls of a program with the library, and gives their replies the form that the model has. */
+/**
+ * Makes the calls of a program with the library, and gives their replies the form that the model
+ * has.
+ */
 
 import { importWithFields } from "../../../scripts/shared/private-fields.ts";
 import type { Boat, Entry, JobInfo, Mirror, Queue, Tx } from "../../../src/index.ts";

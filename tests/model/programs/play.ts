@@ -1,4 +1,7 @@
-/** Runs a program on a simulated cluster, one step after the other, and checks each against the model. */
+/**
+ * Runs a program on a simulated cluster, one step after the other, and checks each against the
+ * model.
+ */
 import type { BackupTarget } from "../../../src/backup/target.ts";
 import type { Boat, Mirror } from "../../../src/index.ts";
 import type { Call } from "../model/calls.ts";
@@ -78,7 +81,10 @@ const lastWorker: Step = {
   isQuick: true,
 };
 
-/** The deadlines on which the reply of a call can depend. Calls that meet a fault ask nothing about other jobs. */
+/**
+ * The deadlines on which the reply of a call can depend. Calls that meet a fault ask nothing about
+ * other jobs.
+ */
 function deadlinesFor(state: State, call: Call, meetsFault: boolean): Deadline[] {
   if (matches(harmlessCall, call)) return [];
   return meetsFault ? keyDeadlines(state) : [...deadlinesOf(state), ...ageDeadlines(state, call)];
@@ -165,7 +171,10 @@ class Player {
     this.#take(step);
   }
 
-  /** If the clocks were set while a job ran, the age is in doubt for too long to wait. Then the step is left out. */
+  /**
+   * If the clocks were set while a job ran, the age is in doubt for too long to wait. Then the step
+   * is left out.
+   */
   #settleAges(call: Call): void {
     const state = this.#state;
     const ages = () => ageDeadlines(state, call).filter(({ from, to }) => to - from < 10_000);
@@ -323,7 +332,8 @@ class Player {
       if (error instanceof Broken) error.message = `${call.kind}: ${error.message}`;
       throw error;
     }
-    // If one transaction cancels a job and adds another with its ID, `result` waits for the new job.
+    // If one transaction cancels a job and adds another with its ID, `result` waits for the new
+    // job.
     if (call.kind === "transact")
       for (const waiter of waiters) waiter.job = jobOf(waiter) ?? waiter.job;
   }
@@ -376,7 +386,10 @@ class Player {
     return [...this.#state.runs.keys()].filter((run) => !isLost(this.#state, run));
   }
 
-  /** After these faults, the model cannot tell whether a lease has counted as a crash. So a job that has lost one ends before. */
+  /**
+   * After these faults, the model cannot tell whether a lease has counted as a crash. So a job that
+   * has lost one ends before.
+   */
   #finishSuspects(): void {
     this.#finishRuns(({ id, lostLeases }) => lostLeases > 0 || this.#blockedIds.has(id));
   }

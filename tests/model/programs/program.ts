@@ -1,4 +1,7 @@
-/** A program is a list of steps: public calls, what its workers do, and faults. Any part of it is a program too. */
+/**
+ * A program is a list of steps: public calls, what its workers do, and faults. Any part of it is a
+ * program too.
+ */
 import type { Call, JobLimit, WorkerOptions } from "../model/calls.ts";
 
 export type WorkerStep =

@@ -1,4 +1,7 @@
-/** What one sample leaves for the next: values that are found by the content from which they were computed. All checkouts share them. */
+/**
+ * What one sample leaves for the next: values that are found by the content from which they were
+ * computed. All checkouts share them.
+ */
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

@@ -1,6 +1,7 @@
 /**
- * Learns which probes each test sets, and what it costs. A test file is run again only when its own text changes. Outdated
- * coverage can make a sample miss the test that detects a mutant, but it cannot cause a detection.
+ * Learns which probes each test sets, and what it costs. A test file is run again only when its own
+ * text changes. Outdated coverage can make a sample miss the test that detects a mutant, but it
+ * cannot cause a detection.
  */
 import { join } from "node:path";
 import { Glob } from "bun";
@@ -10,7 +11,8 @@ import { addProbes } from "./probes.ts";
 
 /**
  * Tests that have not ended by then stay unknown, and detect nothing. Most simulations are too long
- * for the budget of a mutant. The runs of model.test.ts and simulator-seeds.test.ts are short, and each is a test.
+ * for the budget of a mutant. The runs of model.test.ts and simulator-seeds.test.ts are short, and
+ * each is a test.
  */
 const learningLimits = (path: string) => ({
   cpuMs: /^tests\/simulation\/(?!model\.|simulator-seeds\.)/.test(path) ? 6000 : 25_000,
@@ -44,11 +46,17 @@ export const hasProbe = ({ bits }: Learned<Buffer>, at: number): boolean =>
 const scan = (root: string, pattern: string): string[] =>
   [...new Glob(pattern).scanSync(root)].sort();
 
-/** The files that can have mutants. The simulator is a part of the tests, and the page needs a browser. */
+/**
+ * The files that can have mutants. The simulator is a part of the tests, and the page needs a
+ * browser.
+ */
 export const findSources = (root: string): string[] =>
   scan(root, "src/**/*.ts").filter((path) => !/^src\/(simulator|page)\/|\.d\.ts$/.test(path));
 
-/** The tests of `npm test` that run in one process. The others need Java or the executable, or they test tools. */
+/**
+ * The tests of `npm test` that run in one process. The others need Java or the executable, or they
+ * test tools.
+ */
 const findTests = (root: string): string[] =>
   scan(root, "tests/{unit,contract,simulation}/**/*.test.ts").filter(
     (path) => !/\/(linearizability|measure|mutants)\/|\/specification\./.test(path),

@@ -1,6 +1,7 @@
 /**
- * Runs tests against one mutant. A failure counts only if the same tests then pass without the mutant, and fail with it again.
- * So a test that is broken, flaky or slowed down by a busy machine detects nothing.
+ * Runs tests against one mutant. A failure counts only if the same tests then pass without the
+ * mutant, and fail with it again. So a test that is broken, flaky or slowed down by a busy machine
+ * detects nothing.
  */
 import type { Run, TreeCopy } from "../tree-copy.ts";
 import { applyChange, type GeneratedMutant } from "./generate.ts";
@@ -20,7 +21,9 @@ const limitsOf = (batch: Batch) => ({
   testMs: Math.ceil(3000 + 6 * Math.max(...batch.tests.map(({ ms, cpuMs }) => ms + cpuMs))),
 });
 
-/** Bun prints " > " between the names of a group and its test, but matches them joined by a space. */
+/**
+ * Bun prints " > " between the names of a group and its test, but matches them joined by a space.
+ */
 const patternOf = (name: string): string =>
   name.replaceAll(/[\\^$.*+?()[\]{}|/]/g, "\\$&").replaceAll(" > ", " (?:> )?");
 

@@ -1,4 +1,7 @@
-/** Generates mutants, and draws a sample of them. Stryker makes most; removed statements and removed operands are added here. */
+/**
+ * Generates mutants, and draws a sample of them. Stryker makes most; removed statements and removed
+ * operands are added here.
+ */
 import { createRequire } from "node:module";
 import { hashOf, readCached, writeCached } from "./cache.ts";
 import { childrenOf, isAndOr, type Node, parseSource } from "./syntax.ts";
@@ -19,14 +22,18 @@ export const applyChange = (source: string, { start, end, replacement }: Change)
 export const lineAt = (source: string, offset: number): number =>
   source.slice(0, offset).split("\n").length;
 
-// Stryker reads `.default` of this default import, as Node.js needs. In Bun, the import is already the function.
+// Stryker reads `.default` of this default import, as Node.js needs. In Bun, the import is already
+// the function.
 const generator = createRequire(import.meta.resolve("@stryker-mutator/instrumenter"))(
   "@babel/generator",
 );
 generator.default.default = generator.default;
 const { Instrumenter } = await import("@stryker-mutator/instrumenter");
 
-/** Stryker still reports the mutants of an excluded mutator, but does not build them into a copy of the file, which is slow. */
+/**
+ * Stryker still reports the mutants of an excluded mutator, but does not build them into a copy of
+ * the file, which is slow.
+ */
 const everyMutator = Object.assign([], { includes: () => true });
 const silentLogger = new Proxy({}, { get: () => () => false });
 
@@ -78,7 +85,9 @@ export async function mutantsOf(path: string, source: string): Promise<Generated
   return changes.map((change) => ({ ...change, path }));
 }
 
-/** Each mutant has the same chance. A larger sample with the same seed begins with the smaller one. */
+/**
+ * Each mutant has the same chance. A larger sample with the same seed begins with the smaller one.
+ */
 export function draw(
   mutants: readonly GeneratedMutant[],
   { seed, count }: { readonly seed: number; readonly count: number },
@@ -90,7 +99,10 @@ export function draw(
     .map(({ mutant }) => mutant);
 }
 
-/** Returns the numbers of the new and changed lines of each file in the output of `git diff --unified=0`. */
+/**
+ * Returns the numbers of the new and changed lines of each file in the output of
+ * `git diff --unified=0`.
+ */
 export function parseChangedLines(diff: string): ReadonlyMap<string, ReadonlySet<number>> {
   const linesByPath = new Map<string, Set<number>>();
   let lines = new Set<number>();

@@ -10,7 +10,10 @@ export type Batch = { readonly file: TestFile; readonly tests: readonly Test[] }
 export const cpuMsOf = ({ file, tests }: Batch): number =>
   tests.reduce((sum, { cpuMs }) => sum + cpuMs, file.setup.cpuMs);
 
-/** What must happen at the changed code for the mutant to differ from the source, besides that it runs. */
+/**
+ * What must happen at the changed code for the mutant to differ from the source, besides that it
+ * runs.
+ */
 function eventFor({ start, end, mutator, replacement }: Change, source: string): Probe["event"] {
   if (replacement === "true") return "false";
   if (replacement === "false") return "true";
@@ -38,7 +41,10 @@ export function probesFor(change: Change, source: string, probes: readonly Probe
   ];
 }
 
-/** The tests of a file with their chance to detect the mutant, relative to a test that sets its probe. */
+/**
+ * The tests of a file with their chance to detect the mutant, relative to a test that sets its
+ * probe.
+ */
 function candidatesIn(
   file: TestFile,
   path: string,
@@ -82,7 +88,10 @@ function affinity(file: TestFile, path: string): number {
   return (isOwn(file, path) ? 3 : 1) * (1 + 2 * shared);
 }
 
-/** Splits tests into batches of growing cost, so that the cheap tests of many files run before the expensive ones of any. */
+/**
+ * Splits tests into batches of growing cost, so that the cheap tests of many files run before the
+ * expensive ones of any.
+ */
 function split(file: TestFile, tests: readonly Test[]): readonly Batch[] {
   const batches: Test[][] = [];
   let cpuMsLeft = 0;

@@ -1,7 +1,8 @@
 /**
- * Adds probes to a source file. A probe is a byte of a mapped file, which threads and child processes share. It is set when
- * a piece of code runs, when a condition is true or false, or when both sides of `<` are equal. So it tells in which tests
- * a mutant can differ from the source at all.
+ * Adds probes to a source file. A probe is a byte of a mapped file, which threads and child
+ * processes share. It is set when a piece of code runs, when a condition is true or false, or when
+ * both sides of `<` are equal. So it tells in which tests a mutant can differ from the source at
+ * all.
  */
 import { type Child, childrenOf, isAndOr, type Node, parseSource } from "./syntax.ts";
 

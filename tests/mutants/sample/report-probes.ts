@@ -1,4 +1,7 @@
-/** Preloaded while coverage is learned. Prints the probes and the processor time of each test, and of the code between tests. */
+/**
+ * Preloaded while coverage is learned. Prints the probes and the processor time of each test, and
+ * of the code between tests.
+ */
 import { afterEach, beforeEach } from "bun:test";
 import { writeSync } from "node:fs";
 

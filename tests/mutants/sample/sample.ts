@@ -1,4 +1,7 @@
-/** `bun run verify mutants --sample N`: draws mutants that nobody chose, and reports which ones the tests detect. */
+/**
+ * `bun run verify mutants --sample N`: draws mutants that nobody chose, and reports which ones the
+ * tests detect.
+ */
 import { root } from "../../../scripts/shared/programs.ts";
 import type { TreeCopy } from "../tree-copy.ts";
 import { hashOf, readCached, writeCached } from "./cache.ts";

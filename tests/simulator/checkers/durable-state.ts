@@ -109,7 +109,10 @@ export class DurableState {
     if (active !== this.#file) this.#startFile(active);
   }
 
-  /** The log in memory can be compacted without a snapshot, but a file may go only if a durable snapshot replaces it (I14). */
+  /**
+   * The log in memory can be compacted without a snapshot, but a file may go only if a durable
+   * snapshot replaces it (I14).
+   */
   checkRemoval(name: string): void {
     this.refresh();
     const id = this.#node;

@@ -13,7 +13,10 @@ export class LevelChecker {
   level: FeatureLevel = firstLevel;
   #hasCommands = false;
   #members: readonly NodeId[] = [];
-  /** The highest level that each server has ever supported. A rollback can always follow its last answer to the leader. */
+  /**
+   * The highest level that each server has ever supported. A rollback can always follow its last
+   * answer to the leader.
+   */
   readonly #highestSupported = new Map<NodeId, number>();
   readonly #coverage: Coverage;
 

@@ -45,8 +45,8 @@ const timeLimits = {
 } as const;
 
 /**
- * Reasons why a run is exempt from the liveness check. A run with outsiders is exempt only until a time limit passes: then
- * they are cut off.
+ * Reasons why a run is exempt from the liveness check. A run with outsiders is exempt only until a
+ * time limit passes: then they are cut off.
  */
 export type LivenessExemption =
   /**
@@ -66,8 +66,8 @@ export type LivenessExemption =
    */
   | "voters-lost"
   /**
-   * The only nodes that a client knows have left the cluster and were lost, before it has learned the
-   * addresses of the new members. It needs another address from its user.
+   * The only nodes that a client knows have left the cluster and were lost, before it has learned
+   * the addresses of the new members. It needs another address from its user.
    */
   | "client-without-nodes";
 
@@ -125,7 +125,8 @@ export class LivenessChecker {
     const agreement = () => this.#agreementProblem();
     this.#waitFor("L3", agreementMs, agreement);
     this.#waitFor("L2", answersMs, () => this.#readIndexProblem());
-    // Clients that hold locks go on writing while the members request their read indexes, so the servers must agree again.
+    // Clients that hold locks go on writing while the members request their read indexes, so the
+    // servers must agree again.
     this.#waitFor("L3", agreementMs, agreement);
   }
 
@@ -151,10 +152,11 @@ export class LivenessChecker {
   }
 
   /**
-   * A client asks one node at a time. It cannot know that a server has left an address, so each address change can cost two
-   * response timeouts: a node that has answered before is suspected after the second one. After the faults, the measured
-   * round trips can have raised the timeout to its maximum, and only a response lowers it. So no fixed limit can hold for
-   * any number of changes.
+   * A client asks one node at a time. It cannot know that a server has left an address, so each
+   * address change can cost two response timeouts: a node that has answered before is suspected
+   * after the second one. After the faults, the measured round trips can have raised the timeout to
+   * its maximum, and only a response lowers it. So no fixed limit can hold for any number of
+   * changes.
    */
   #responseMs(): number {
     const changes = Math.min(this.#world.coverage.get("address-changes"), clientLimits.nodesMax);
@@ -329,8 +331,8 @@ export class LivenessChecker {
   }
 
   /**
-   * If servers outside the core can be the reason for the problem, cuts them off. The core must then elect a leader and do
-   * everything that they have prevented.
+   * If servers outside the core can be the reason for the problem, cuts them off. The core must
+   * then elect a leader and do everything that they have prevented.
    */
   #cutOffOutsiders(invariant: Invariant, problem: string): void {
     if (!this.#outsidersDisturb()) throw new Violation(invariant, problem);
@@ -342,8 +344,8 @@ export class LivenessChecker {
   }
 
   /**
-   * A server outside the core can keep its leadership by heartbeats while large datagrams are lost. Then it commits nothing
-   * for any time.
+   * A server outside the core can keep its leadership by heartbeats while large datagrams are lost.
+   * Then it commits nothing for any time.
    */
   #outsidersDisturb(): boolean {
     if (this.exemptions.includes("outsider-without-pre-vote")) return true;
@@ -353,8 +355,8 @@ export class LivenessChecker {
   }
 
   /**
-   * If a server outside the core may lead, it counts only in the latest term: a server that is paused does not learn that
-   * it was replaced.
+   * If a server outside the core may lead, it counts only in the latest term: a server that is
+   * paused does not learn that it was replaced.
    */
   #leaderProblem(): string | null {
     const leaders = this.#world.cluster.leaders().flatMap((server) => {
@@ -394,8 +396,9 @@ export class LivenessChecker {
   }
 
   /**
-   * Every member, also a learner, must be able to confirm a linearizable read. The requests of clients do not show that,
-   * because a client tries another server. With slow links, a read index takes up to an election timeout.
+   * Every member, also a learner, must be able to confirm a linearizable read. The requests of
+   * clients do not show that, because a client tries another server. With slow links, a read index
+   * takes up to an election timeout.
    */
   #readIndexProblem(): string | null {
     const silent = this.#coreMembers().filter(({ replica, localClock }) => {
@@ -429,7 +432,8 @@ export class LivenessChecker {
     if (world.coverage.get("elections") !== before) {
       throw new Violation("L4", "a leader was elected in an idle cluster");
     }
-    // A follower with watchers asks how old its store is. The leader sends a round of heartbeats before it answers.
+    // A follower with watchers asks how old its store is. The leader sends a round of heartbeats
+    // before it answers.
     const refreshes = world.messages.readIndexRequests - requestsBefore;
     const { heartbeatMs } = world.plan.timing;
     const retryMs = replicationLimits.resendHeartbeats * heartbeatMs;
@@ -438,14 +442,15 @@ export class LivenessChecker {
       throw new Violation("L4", `${refreshes} read index requests in ${ms} ms in an idle cluster`);
     }
     const rounds = ms / heartbeatMs + 2;
-    // A heartbeat and its response per server, and retries for servers that are down. A silent server is sent each heartbeat
-    // at every address that it may have (replica/peer-addresses.ts).
+    // A heartbeat and its response per server, and retries for servers that are down. A silent
+    // server is sent each heartbeat at every address that it may have (replica/peer-addresses.ts).
     const addresses = world.servers.length + world.coverage.get("address-changes");
     const most = 4 * rounds * addresses + 2 * refreshes * (addresses + 1);
     const count = world.messages.peerDatagrams - sentBefore;
     if (count > most)
       throw new Violation("L4", `${count} datagrams in ${ms} ms in an idle cluster`);
-    // Clients may still send requests. Without an input, a timer starts at most three steps per heartbeat interval.
+    // Clients may still send requests. Without an input, a timer starts at most three steps per
+    // heartbeat interval.
     const steps = world.timerSteps - timerStepsBefore;
     if (steps > 3 * rounds * world.servers.length)
       throw new Violation("L4", `timers started ${steps} steps in ${ms} ms in an idle cluster`);
@@ -457,9 +462,9 @@ export class LivenessChecker {
 }
 
 /**
- * Advances the time until no server has anything in progress. Returns what remains after the time for which a server keeps
- * a snapshot that a backup or a peer has fetched. Also in an idle cluster, a lease can expire at any time, and its entry waits for
- * the disk.
+ * Advances the time until no server has anything in progress. Returns what remains after the time
+ * for which a server keeps a snapshot that a backup or a peer has fetched. Also in an idle cluster,
+ * a lease can expire at any time, and its entry waits for the disk.
  */
 function waitUntilIdle(
   clock: SimClock,
@@ -479,8 +484,8 @@ function waitUntilIdle(
 }
 
 /**
- * Returns what an idle server still holds, and would hold until its next restart. Pending writes do not count: those of a
- * deposed leader wait until the log has an entry at their index.
+ * Returns what an idle server still holds, and would hold until its next restart. Pending writes do
+ * not count: those of a deposed leader wait until the log has an entry at their index.
  *
  * `absentCount`: number of servers that may still be waited for, because they cannot be reached.
  */

@@ -4,8 +4,8 @@
  * pair share everything before it. So later checks compare terms instead of whole logs.
  *
  * Also checks that cluster time does not advance faster than the fastest server clock, so that no
- * lease expires early (I26). A clock jump may add at most two heartbeats; pauses, elections and time
- * without a leader add nothing.
+ * lease expires early (I26). A clock jump may add at most two heartbeats; pauses, elections and
+ * time without a leader add nothing.
  */
 import { assert, must } from "../../../src/base/assert.ts";
 import { type Millis, millis, type NodeId, noTerm, type Term } from "../../../src/base/ids.ts";
@@ -25,7 +25,10 @@ type KnownEntry = {
   readonly observation: Observation | null;
 };
 
-/** A run has fewer terms, so that index and term, counted from the start of the run, fit into one exact number. */
+/**
+ * A run has fewer terms, so that index and term, counted from the start of the run, fit into one
+ * exact number.
+ */
 const termsMax = 2 ** 20;
 
 /** Entry times are truncated to milliseconds, and alarms are rounded up. */

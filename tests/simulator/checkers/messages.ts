@@ -92,7 +92,9 @@ export class MessageChecker {
     this.#checkMessage(server, durableState, message);
   }
 
-  /** A confirmed incarnation must be durable before it is acknowledged: a crash must not undo it. */
+  /**
+   * A confirmed incarnation must be durable before it is acknowledged: a crash must not undo it.
+   */
   #checkIdentityAnswer(
     { id, to }: { readonly id: NodeId; readonly to: NodeId },
     { peers }: DurableState,

@@ -96,7 +96,8 @@ export class Oracle {
   onResult(request: RequestRecord, result: RequestResult, now: Millis): void {
     request.completedAt = now;
     if (result.kind === "node-response") return;
-    // An earlier attempt was refused, and replaced by a no-op. The front ends report such a retry as cancelled, so it must have no effect.
+    // An earlier attempt was refused, and replaced by a no-op. The front ends report such a retry
+    // as cancelled, so it must have no effect.
     const isCancelled =
       result.kind === "committed" &&
       result.reply.kind === "done" &&

@@ -1,6 +1,7 @@
 /**
- * Compares the real time of the store with the true time at which the leader has appended each entry (I31). Every TTL, delay and window
- * is a difference of two real times. So if the error never grows, nothing ends early, and if it falls little, nothing ends much too late.
+ * Compares the real time of the store with the true time at which the leader has appended each
+ * entry (I31). Every TTL, delay and window is a difference of two real times. So if the error never
+ * grows, nothing ends early, and if it falls little, nothing ends much too late.
  */
 import { indexBefore, millis } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/types.ts";
@@ -20,7 +21,10 @@ import { Violation } from "./invariants.ts";
 
 /** The drift that the leader ignores, and the skew of the clocks that are right. */
 const toleranceMs = 250;
-/** Cluster time follows monotonic clocks, which then run at up to twice the speed, or jump by seconds. */
+/**
+ * Cluster time follows monotonic clocks, which then run at up to twice the speed, or jump by
+ * seconds.
+ */
 const faultyToleranceMs = 30 * 60_000;
 
 export class RealTimeChecker {

@@ -1,7 +1,7 @@
 /**
  * Checks the safety properties of all servers after each step, across restarts. It examines only
- * what has changed, so the cost does not depend on the length of the log. For a leader this includes
- * what it assumes about its followers and its own disk.
+ * what has changed, so the cost does not depend on the length of the log. For a leader this
+ * includes what it assumes about its followers and its own disk.
  *
  * Compares terms instead of entries: log-matching.ts verifies that two logs with the same term at
  * an index are equal up to it.
@@ -64,7 +64,10 @@ export class SafetyChecker implements CommittedLog {
   readonly #durableStates: ReadonlyMap<NodeId, DurableState>;
   readonly #leaderOf = new Map<Term, NodeId>();
   readonly #observed = new Map<NodeId, ObservedServer>();
-  /** The term of each committed entry, and the term in which it was committed, from the start of the run on. */
+  /**
+   * The term of each committed entry, and the term in which it was committed, from the start of the
+   * run on.
+   */
   readonly #committedTerms: TermList;
   readonly #committedIn: TermList;
   readonly #hashes = new Map<number, number>();
@@ -205,7 +208,10 @@ export class SafetyChecker implements CommittedLog {
     return at === 1 ? null : { term: log.base.term, time: 0 };
   }
 
-  /** The log was compacted: the removed entries must be in a durable snapshot, or durable in the journal (see `DurableState.checkRemoval`). */
+  /**
+   * The log was compacted: the removed entries must be in a durable snapshot, or durable in the
+   * journal (see `DurableState.checkRemoval`).
+   */
   #onCompacted(observed: ObservedServer): void {
     const { id, state } = observed;
     const { base } = state.log;
@@ -392,7 +398,10 @@ export class SafetyChecker implements CommittedLog {
     observed.applied = applied;
   }
 
-  /** A leader counts an entry as durable only if it is (I14), and its appends in flight are limited (I24). */
+  /**
+   * A leader counts an entry as durable only if it is (I14), and its appends in flight are limited
+   * (I24).
+   */
   #checkLeader(observed: ObservedServer, role: Leader): void {
     const { id, state, matchIndexes } = observed;
     const own = this.#durableStates.get(id);
@@ -410,7 +419,8 @@ export class SafetyChecker implements CommittedLog {
       const { matchIndex, inflight, inflightBytes } = progress;
       this.#checkMatch(observed, follower, matchIndex);
       const { inflightMessagesMax } = replicationLimits;
-      // The window of an earlier append can have been larger than the present one, unless the release has no streams.
+      // The window of an earlier append can have been larger than the present one, unless the
+      // release has no streams.
       const isFirstRelease = this.#cluster.server(id).supportedLevel === firstLevel;
       const inflightBytesMax = isFirstRelease ? 1 << 20 : 8 << 20;
       const largest = inflight.at(-1)?.bytes ?? 0;
@@ -439,7 +449,8 @@ export class SafetyChecker implements CommittedLog {
     if (match === before) return;
     matchIndexes.set(follower, match);
     if (this.exempt.has(follower)) return;
-    // A leader compares the logs again after the follower has restarted. An acknowledgement can follow in the same turn.
+    // A leader compares the logs again after the follower has restarted. An acknowledgement can
+    // follow in the same turn.
     if (match < before) {
       const isFirstReset = this.#restartedSinceReset.delete(follower);
       if (!isFirstReset && !(match === 0 && this.#restarted.has(follower)))

@@ -1,4 +1,6 @@
-/** Feeds the committed log to the model of the store (store-model.ts), and compares stores with it. */
+/**
+ * Feeds the committed log to the model of the store (store-model.ts), and compares stores with it.
+ */
 
 import { assert, must } from "../../../src/base/assert.ts";
 import type { StateMachine } from "../../../src/machine/state-machine.ts";

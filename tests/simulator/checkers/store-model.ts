@@ -1,7 +1,8 @@
 /**
  * Reference model of the store, as simple as possible. It applies the committed log and returns the
  * correct reply at any index. Shares no code with store/: integers are bigints, and a transaction
- * collects a list of changes. Only the scales of time are those of the store; they have a simulation of their own.
+ * collects a list of changes. Only the scales of time are those of the store; they have a
+ * simulation of their own.
  */
 
 import { assert, must } from "../../../src/base/assert.ts";
@@ -122,11 +123,16 @@ export class StoreModel {
     readonly level: number;
     readonly limits: StoreLimits;
   }[];
-  /** Changes that are not compacted, with the size of the versions that are kept only because of them. */
+  /**
+   * Changes that are not compacted, with the size of the versions that are kept only because of
+   * them.
+   */
   readonly #history: { readonly revision: Revision; readonly bytes: number }[] = [];
   /** The lowest revision that can be read, from each entry on at which it changed. */
   readonly #compactions: { readonly at: LogIndex; readonly revision: Revision }[] = [];
-  /** The duration of "keep-history", and the revisions that the store had at some times since then. */
+  /**
+   * The duration of "keep-history", and the revisions that the store had at some times since then.
+   */
   #retainedMs = 0;
   readonly #marks: { readonly time: Millis; readonly revision: Revision }[] = [];
   /** Each identity that the store has had, with the entry that gave it. */
@@ -159,7 +165,10 @@ export class StoreModel {
     return this.#sizeWith(new Map());
   }
 
-  /** The size that the store would have after these writes. A lease that is not open is one that they create. */
+  /**
+   * The size that the store would have after these writes. A lease that is not open is one that
+   * they create.
+   */
   #sizeWith(writes: ReadonlyMap<string, ModelWrite | null>): number {
     const granted = this.leases.openIds.filter((id) => this.leases.findOpen(id)?.origin !== "put");
     const leases = new Set([0, ...granted]);
@@ -193,7 +202,10 @@ export class StoreModel {
     return isGrowing ? { kind: "store-full", resource, quotaBytes } : null;
   }
 
-  /** The part of the reserve that these writes may fill. Without any, the entry grants a lease. Jobs have tests of their own. */
+  /**
+   * The part of the reserve that these writes may fill. Without any, the entry grants a lease. Jobs
+   * have tests of their own.
+   */
   #reserveShare(writes: ReadonlyMap<string, ModelWrite | null>): number {
     const puts = [...writes].flatMap(([key, write]) =>
       write === null ? [] : { key, ...write, bytes: 160 + 2 * key.length + write.value.length },
@@ -290,7 +302,9 @@ export class StoreModel {
     return this.#compactions.findLast(({ at }) => at <= index)?.revision ?? toRevision(1);
   }
 
-  /** Whether the store can be read at `revision` when the entry at `index` is the last applied one. */
+  /**
+   * Whether the store can be read at `revision` when the entry at `index` is the last applied one.
+   */
   #isReadable(revision: number, index: number): boolean {
     return revision <= this.#revisionAt(index) && revision >= this.#compactedAt(index);
   }
@@ -491,7 +505,10 @@ export class StoreModel {
     return { ...metadata, value, ...this.leases.expiryOf(version.lease, now) };
   }
 
-  /** Returns the changes of keys with this prefix at the revisions in the range, ordered by revision and key. */
+  /**
+   * Returns the changes of keys with this prefix at the revisions in the range, ordered by revision
+   * and key.
+   */
   changesIn(
     prefix: string,
     range: { readonly from: number; readonly to: number },
@@ -868,7 +885,10 @@ export const repliesEqual = (a: Reply, b: Reply): boolean =>
     ? valuesEqual({ ...a, now: 0 }, { ...b, now: 0 })
     : valuesEqual(a, b);
 
-/** Compares objects, arrays and bytes by content. The order of the fields does not matter. The model has no `changedAt`. */
+/**
+ * Compares objects, arrays and bytes by content. The order of the fields does not matter. The model
+ * has no `changedAt`.
+ */
 export function valuesEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
   if (a instanceof Uint8Array && b instanceof Uint8Array) return bytesEqual(a, b);

@@ -1,4 +1,7 @@
-/** The terms of consecutive log entries. Unlike an array, the list can begin at any index, also above 2^32. */
+/**
+ * The terms of consecutive log entries. Unlike an array, the list can begin at any index, also
+ * above 2^32.
+ */
 import type { Term } from "../../../src/base/ids.ts";
 
 export class TermList {

@@ -6,8 +6,8 @@
  * Corrupted bytes are proven durable, or in the tail. If a later record proves that they were
  * durable, the server must detect the damage. In the tail, the damage looks like a torn write: the
  * server truncates the tail and loses acknowledged entries. This is allowed only if enough other
- * servers have them. If the location file covers a lost end, the server must refuse to start. A read
- * that is wrong only once must have no consequences at all.
+ * servers have them. If the location file covers a lost end, the server must refuse to start. A
+ * read that is wrong only once must have no consequences at all.
  */
 import { assert, must } from "../../../src/base/assert.ts";
 import { bytesEqual } from "../../../src/base/bytes.ts";
@@ -221,7 +221,10 @@ export class DiskFaultInjector {
     };
   }
 
-  /** The disk loses writes that the location file covers. They are restored after the server has refused to start. */
+  /**
+   * The disk loses writes that the location file covers. They are restored after the server has
+   * refused to start.
+   */
   #loseEnd(server: SimServer, random: Random): void {
     const world = this.#world;
     if (server.replica === null || world.downReasons.has(server.id)) return;
@@ -294,8 +297,9 @@ export class DiskFaultInjector {
       if (corruptTail(world, server)) pending.isTailLost = true;
       return;
     }
-    // After the repair, a server without these records waits until every member has confirmed its identity
-    // (docs/internals/file-format.md, "Repair"). A member that is lost permanently never does.
+    // After the repair, a server without these records waits until every member has confirmed its
+    // identity (docs/internals/file-format.md, "Repair"). A member that is lost permanently never
+    // does.
     const isMemberLost = world.servers.some(
       (one) => world.isLostPermanently(one.id) || this.isCorruptedPermanently(one),
     );
@@ -603,7 +607,10 @@ function lastIndexBeforeTail({ records, provenDurable }: ActiveSegment): number 
   return last;
 }
 
-/** Whether the tail holds only entries, and a majority holds them without this server. They may replace earlier entries. */
+/**
+ * Whether the tail holds only entries, and a majority holds them without this server. They may
+ * replace earlier entries.
+ */
 function isTailHeldByMajority(world: World, id: NodeId, active: ActiveSegment): boolean {
   const holders = world.reliableServers().filter((other) => other !== id);
   const needed = majority(world.plan.servers);

@@ -125,8 +125,8 @@ export class FaultInjector {
   }
 
   /**
-   * A server has replaced entries of an old leader and may acknowledge the new ones. If its disk then loses the last
-   * write, the replaced entries are in its log again.
+   * A server has replaced entries of an old leader and may acknowledge the new ones. If its disk
+   * then loses the last write, the replaced entries are in its log again.
    */
   #loseReplacement(server: SimServer): void {
     if (this.#world.plan.faultRates["lost-tail"] === 0) return;
@@ -218,7 +218,8 @@ export class FaultInjector {
         }
         return;
       case "address-change": {
-        // The others have no other hint than its datagrams. After a restart, it has its old address again.
+        // The others have no other hint than its datagrams. After a restart, it has its old address
+        // again.
         const boundAddress = world.cluster.addressOf(server.id);
         coverage.add("address-changes");
         world.recordEvent("address-changes", name);
@@ -264,7 +265,10 @@ export class FaultInjector {
     });
   }
 
-  /** Refuses the probes of some servers and clients, also at open ports. A forgery may continue into the liveness phase. */
+  /**
+   * Refuses the probes of some servers and clients, also at open ports. A forgery may continue into
+   * the liveness phase.
+   */
   #forgeRefusals(random: Random): void {
     const world = this.#world;
     const all = [...world.addressNames(world.servers), ...this.#workload.addressNames()];

@@ -1,8 +1,9 @@
 /**
  * Network faults, drawn per seed. Each link and direction has its own loss rate. Delays are
- * exponential, and a few last up to 30 seconds. Recorded datagrams arrive again at any later time, also on other links. A
- * link can clog and then deliver everything at once. Large datagrams are lost if any IP fragment is lost. Bytes
- * can be corrupted. Links can have a bandwidth, a queue and an MTU (bottleneck.ts).
+ * exponential, and a few last up to 30 seconds. Recorded datagrams arrive again at any later time,
+ * also on other links. A link can clog and then deliver everything at once. Large datagrams are
+ * lost if any IP fragment is lost. Bytes can be corrupted. Links can have a bandwidth, a queue and
+ * an MTU (bottleneck.ts).
  *
  * Partitions are rules that block datagrams. For the liveness phase, links can be made reliable.
  */
@@ -179,8 +180,9 @@ const corruptionKinds = [
 type CorruptionKind = (typeof corruptionKinds)[number];
 
 /**
- * Returns a corrupted copy of `bytes`, or a forged datagram of another program; `other` is an earlier
- * datagram. None of them may throw, and a server may act only on a valid datagram of its own cluster.
+ * Returns a corrupted copy of `bytes`, or a forged datagram of another program; `other` is an
+ * earlier datagram. None of them may throw, and a server may act only on a valid datagram of its
+ * own cluster.
  */
 function corruptDatagram(
   kind: CorruptionKind,

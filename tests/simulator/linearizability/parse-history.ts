@@ -4,9 +4,10 @@
  *   INFO  jepsen.util - 3	:invoke	:cas	[1 2]                    one register, initially nil
  *   {:process 3, :type :ok, :f :get, :key "k", :value "v"}      string values by key, initially ""
  *
- * The events mean the same in both. `:ok`: the operation took effect. `:fail`: it had no effect; only
- * a failed compare-and-set gives information. `:info`, a process that calls again without a return,
- * and the end of the file: the operation may take effect at any time after its call, or never.
+ * The events mean the same in both. `:ok`: the operation took effect. `:fail`: it had no effect;
+ * only a failed compare-and-set gives information. `:info`, a process that calls again without a
+ * return, and the end of the file: the operation may take effect at any time after its call, or
+ * never.
  */
 import type { HistoryOperation, RegisterAction, RegisterValue } from "./model.ts";
 

@@ -1,12 +1,12 @@
 /**
  * Searches an order of one key's operations in which each has the observed outcome (Wing & Gong).
  * The search goes from return to return and linearizes operations as late as possible (Lowe,
- * just-in-time linearization): only when an operation returns must it take effect, and only then are
- * other operations placed before it. This covers every order.
+ * just-in-time linearization): only when an operation returns must it take effect, and only then
+ * are other operations placed before it. This covers every order.
  *
- * The problem is NP-complete, and the best strategy depends on the history. So two strategies run in
- * turn with growing limits: depth first, which finds an order quickly, and breadth first with similar
- * states merged, which refutes quickly.
+ * The problem is NP-complete, and the best strategy depends on the history. So two strategies run
+ * in turn with growing limits: depth first, which finds an order quickly, and breadth first with
+ * similar states merged, which refutes quickly.
  */
 import { assert, must } from "../../../src/base/assert.ts";
 import {
@@ -45,7 +45,8 @@ type CompletedOperation = {
 };
 
 /**
- * The search state between two returns: the register, and what was decided about each open operation.
+ * The search state between two returns: the register, and what was decided about each open
+ * operation.
  *
  * An open operation is in one of three cases. *Required*: it must still take effect before it
  * returns. *Used*: it took effect and changed the state. *Free*: at some point it could have taken
@@ -63,12 +64,17 @@ type SearchState = {
 
 type SearchResult = "linearizable" | "not-linearizable" | "undecided";
 
-/** Limits of the first round, which grow by a factor in each further round. Steps are per operation. */
+/**
+ * Limits of the first round, which grow by a factor in each further round. Steps are per operation.
+ */
 const searchEffort = { depthSteps: 4, breadthSteps: 30, operationsMin: 5_000, growth: 4 } as const;
 /** A new state is compared with this many of the latest ones in a depth-first search. */
 const comparedMax = 24;
 
-/** Whether the operations of one key are linearizable. Fails if that takes more than `roundsMax` rounds of the search. */
+/**
+ * Whether the operations of one key are linearizable. Fails if that takes more than `roundsMax`
+ * rounds of the search.
+ */
 export function hasLinearization(
   records: readonly HistoryOperation[],
   initial: RegisterValue,
@@ -90,14 +96,20 @@ export class Search {
   readonly #states: RegisterState[] = [];
   readonly #stateNumbers = new Map<RegisterState, number>();
   readonly #classes = new Map<string, OperationClass>();
-  /** Classes with operations that never returned and may change the state, ordered by the first call. */
+  /**
+   * Classes with operations that never returned and may change the state, ordered by the first
+   * call.
+   */
   readonly #pendingClasses: readonly OperationClass[];
   /** Ordered by return. */
   readonly #completed: CompletedOperation[] = [];
   /** The operations that are open at each return. The returning one comes first. */
   readonly #open: (readonly number[])[] = [];
   readonly #start: SearchState;
-  /** The returns that require a state, and the returns before which an operation that produces it is called. */
+  /**
+   * The returns that require a state, and the returns before which an operation that produces it is
+   * called.
+   */
   readonly #returnsRequiring = new Map<number, number[]>();
   readonly #producerCalls = new Map<number, number[]>();
   readonly #hasAppends: boolean;
@@ -319,8 +331,8 @@ export class Search {
   }
 
   /**
-   * Returns whether another operation can take effect in a state. Otherwise an operation that results
-   * in it can wait.
+   * Returns whether another operation can take effect in a state. Otherwise an operation that
+   * results in it can wait.
    */
   #usefulStates(
     at: number,
@@ -350,7 +362,10 @@ export class Search {
         }));
   }
 
-  /** Returns the classes with an unused operation that never returns and was called before this return. */
+  /**
+   * Returns the classes with an unused operation that never returns and was called before this
+   * return.
+   */
   #pendingAt(at: number, { usedPending }: SearchState): readonly OperationClass[] {
     const found: OperationClass[] = [];
     for (const [index, type] of this.#pendingClasses.entries()) {
@@ -411,7 +426,10 @@ export class Search {
     afterReturn.push(next);
   }
 
-  /** Opens the operations called since the previous return. Modifies `searchState`, which must be new. */
+  /**
+   * Opens the operations called since the previous return. Modifies `searchState`, which must be
+   * new.
+   */
   #openOperations(at: number, searchState: SearchState): SearchState {
     for (const operation of this.#open[at] ?? []) {
       const { type, slot, calledAt } = this.#completed[operation]!;
@@ -422,8 +440,8 @@ export class Search {
   }
 
   /**
-   * Whether an operation will require this state, for example a read of that value, although no open
-   * operation can produce it, and none that is called before the operation returns.
+   * Whether an operation will require this state, for example a read of that value, although no
+   * open operation can produce it, and none that is called before the operation returns.
    */
   #isMissing(at: number, searchState: SearchState, state: number): boolean {
     if (this.#canBecome(searchState.state, state)) return false;

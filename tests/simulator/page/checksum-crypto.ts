@@ -1,7 +1,7 @@
 /**
- * Replaces the module "node:crypto" in the pages, where a cipher in JavaScript would slow down the simulator.
- * The simulated network has no attackers, only damaged and misdirected
- * datagrams, so checksums of the same size take the place of the cipher and of the hash functions.
+ * Replaces the module "node:crypto" in the pages, where a cipher in JavaScript would slow down the
+ * simulator. The simulated network has no attackers, only damaged and misdirected datagrams, so
+ * checksums of the same size take the place of the cipher and of the hash functions.
  */
 
 import { computeCrc32 } from "#crc32";

@@ -1,4 +1,7 @@
-/** Clients that compete for a lock through the real LockHolder, so that the page has locks and leases to show. */
+/**
+ * Clients that compete for a lock through the real LockHolder, so that the page has locks and
+ * leases to show.
+ */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { between, type Random } from "../../../src/base/random.ts";
 import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";

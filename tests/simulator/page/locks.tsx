@@ -1,4 +1,7 @@
-/** Locks and elections of simulated clients: who holds them, who waits, and how long the lease of the holder lasts. */
+/**
+ * Locks and elections of simulated clients: who holds them, who waits, and how long the lease of
+ * the holder lasts.
+ */
 import { formatKey, formatMs, formatValue } from "../../../src/page/format.ts";
 import { useLoaded } from "../../../src/page/loading.ts";
 import { readLocks } from "../../../src/page/model/lock-list.ts";

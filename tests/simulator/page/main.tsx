@@ -1,4 +1,6 @@
-/** simulator.html: the page on the simulator. The part of the address after # contains the scenario. */
+/**
+ * simulator.html: the page on the simulator. The part of the address after # contains the scenario.
+ */
 import { signal } from "@preact/signals";
 import { render } from "preact";
 import { App } from "../../../src/page/components/app.tsx";

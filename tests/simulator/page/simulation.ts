@@ -1,6 +1,6 @@
 /**
- * A cluster in the browser: the production replicas on the simulated network. A run depends only on its scenario, so the address
- * of the page contains the whole run.
+ * A cluster in the browser: the production replicas on the simulated network. A run depends only on
+ * its scenario, so the address of the page contains the whole run.
  */
 
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -95,8 +95,8 @@ export class Simulation implements ClusterSource {
   readonly now = (): number => this.#cluster.clock.now();
 
   /**
-   * Runs until this time, and performs the actions of the scenario. Ends earlier if `isLate` returns true, so that the page
-   * responds while many writes are simulated.
+   * Runs until this time, and performs the actions of the scenario. Ends earlier if `isLate`
+   * returns true, so that the page responds while many writes are simulated.
    */
   advanceTo(time: number, isLate: () => boolean = () => false): void {
     while (this.now() < time && !isLate()) {
@@ -143,7 +143,10 @@ export class Simulation implements ClusterSource {
     this.#observer.observeAll(0);
   }
 
-  /** In a scenario, node 0 is the leader at that time, or the one that is paused if it is to be resumed. */
+  /**
+   * In a scenario, node 0 is the leader at that time, or the one that is paused if it is to be
+   * resumed.
+   */
   #withLeader(action: Action): Action {
     const paused = [...this.#cluster.servers.values()].find(({ isPaused }) => isPaused);
     const leader = (action.kind === "resume" ? paused : this.#leader())?.id ?? 1;

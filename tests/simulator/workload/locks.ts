@@ -1,7 +1,7 @@
 /**
- * Clients that compete for locks through the real LockClient, woken by watches. A holder uses the protected resource
- * from time to time, then releases the lock. A client may sleep while it holds the lock and
- * continue afterwards without checking the clock: fencing tokens must catch that.
+ * Clients that compete for locks through the real LockClient, woken by watches. A holder uses the
+ * protected resource from time to time, then releases the lock. A client may sleep while it holds
+ * the lock and continue afterwards without checking the clock: fencing tokens must catch that.
  */
 
 import { must } from "../../../src/base/assert.ts";
@@ -116,7 +116,10 @@ export class LockWorkload {
     });
   }
 
-  /** The oracle sees each request. A user that sleeps gets no timers, results or events until it wakes. */
+  /**
+   * The oracle sees each request. A user that sleeps gets no timers, results or events until it
+   * wakes.
+   */
   #accessFor(client: SimClient, userOf: () => LockUser): ClusterAccess {
     const world = this.#world;
     const { clock, submit, watch, canShareRenewals } = accessOf(client, world.cluster.clock);
@@ -285,10 +288,10 @@ export class LockWorkload {
 }
 
 /**
- * Checks a lock from the view of the resource that it protects, which rejects every token below the highest
- * one it has seen. While all clocks are exact, a client that relies on a lock is never rejected,
- * and no two clients rely on it at once (I27). With clock faults, only the order of the tokens is
- * guaranteed.
+ * Checks a lock from the view of the resource that it protects, which rejects every token below the
+ * highest one it has seen. While all clocks are exact, a client that relies on a lock is never
+ * rejected, and no two clients rely on it at once (I27). With clock faults, only the order of the
+ * tokens is guaranteed.
  */
 class ProtectedResource {
   readonly lock: string;

@@ -40,7 +40,9 @@ export class MembershipChanger {
   /** The change that is being requested. */
   #change: MembershipChange | null = null;
   #requestCount = 0;
-  /** Configurations for which a delayed duplicate of a change request could still start a change. */
+  /**
+   * Configurations for which a delayed duplicate of a change request could still start a change.
+   */
   readonly #changeableConfigurations = new Set<number>();
   #targetVoters: number;
 

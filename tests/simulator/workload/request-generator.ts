@@ -1,4 +1,6 @@
-/** Draws the requests of clients. It learns from replies, so that conditions and leases often match. */
+/**
+ * Draws the requests of clients. It learns from replies, so that conditions and leases often match.
+ */
 
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { noRevision, type Revision, revision as toRevision } from "../../../src/base/ids.ts";
@@ -41,8 +43,8 @@ export type ClientKnowledge = {
 };
 
 /**
- * Prefix of the keys for `incr`. Some writes put a non-integer there, so that `incr` is rejected. The
- * linearizability checker for single keys skips them.
+ * Prefix of the keys for `incr`. Some writes put a non-integer there, so that `incr` is rejected.
+ * The linearizability checker for single keys skips them.
  */
 export const incrKeyPrefix = "tally-";
 const incrKeyCount = 3;
@@ -203,7 +205,10 @@ export class RequestGenerator {
     return ttlMs === undefined ? incr : { ...incr, ttlMs };
   }
 
-  /** One time in `odds`, if the run has leases. Few values, so that the keys of a transaction share a lease. */
+  /**
+   * One time in `odds`, if the run has leases. Few values, so that the keys of a transaction share
+   * a lease.
+   */
   #optionalTtl(odds: number): number | undefined {
     if (this.#world.plan.leases.percent === 0 || this.#updateRandom.below(odds) > 0)
       return undefined;

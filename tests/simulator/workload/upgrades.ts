@@ -1,6 +1,7 @@
 /**
- * The operator of a cluster with mixed releases: upgrades servers, rolls them back, and asks for a higher feature level,
- * also when that is too early. A server that stops because its release is too old gets the new one.
+ * The operator of a cluster with mixed releases: upgrades servers, rolls them back, and asks for a
+ * higher feature level, also when that is too early. A server that stops because its release is too
+ * old gets the new one.
  */
 import type { Address } from "../../../src/base/address.ts";
 import type { FeatureLevel } from "../../../src/base/ids.ts";

@@ -1,7 +1,8 @@
 /**
- * Processes with several watches each. Their events must be exactly the changes in the committed log: each change once,
- * in order, and nothing else. A consumer stops at random changes, also inside a transaction, and continues at its cursor,
- * in the same process or in a new one. A mirror lists its keys and follows them: it must equal the store at each revision.
+ * Processes with several watches each. Their events must be exactly the changes in the committed
+ * log: each change once, in order, and nothing else. A consumer stops at random changes, also
+ * inside a transaction, and continues at its cursor, in the same process or in a new one. A mirror
+ * lists its keys and follows them: it must equal the store at each revision.
  */
 
 import { must } from "../../../src/base/assert.ts";
@@ -170,7 +171,10 @@ export class WatchWorkload {
     });
   }
 
-  /** A watch whose next revision is compacted continues at the first available one. A mirror lists again. */
+  /**
+   * A watch whose next revision is compacted continues at the first available one. A mirror lists
+   * again.
+   */
   #onEnded(consumer: Consumer, ended: WatchEnded): void {
     const { name, start } = consumer;
     if (ended.kind !== "compacted") {
@@ -231,7 +235,10 @@ export class WatchWorkload {
     }
   }
 
-  /** Stops after one of the changes of a revision, and continues at its cursor. `earlier`: those that an earlier watch has reported. */
+  /**
+   * Stops after one of the changes of a revision, and continues at its cursor. `earlier`: those
+   * that an earlier watch has reported.
+   */
   #stopIn(
     consumer: Consumer,
     changes: readonly CursorChange[],

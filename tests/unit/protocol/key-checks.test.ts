@@ -1,4 +1,7 @@
-/** Channels check once a second whether their keys are still accepted. Each lookup of a key can access the key file. */
+/**
+ * Channels check once a second whether their keys are still accepted. Each lookup of a key can
+ * access the key file.
+ */
 import { expect, mock, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { keysOf } from "../../../src/protocol/encryption.ts";
