@@ -1,6 +1,6 @@
 /**
- * Generates the fields of MessagePack bodies from their declarations (protocol/schema.ts), damages
- * them, and encodes them.
+ * Generates MessagePack message fields from their schemas (protocol/schema.ts), corrupts them, and
+ * encodes them.
  */
 import { concat, encodeUtf8, fromBinaryString } from "../../src/base/bytes.ts";
 import type { Random } from "../../src/base/random.ts";
@@ -10,8 +10,8 @@ import { randomBytes } from "../../src/simulator/distributions.ts";
 import { anyOf, anySize, edgeNumber, mutateBytes, oneIn, pick, times } from "./mutate.ts";
 
 /**
- * Few of each, so that the commands of a run affect each other. Some fulfil the conditions of ids
- * and addresses.
+ * The strings that generated fields use. The pool is small so that the commands in a run affect
+ * each other. Some of the strings are valid IDs or addresses.
  */
 const texts = [
   ...["a", "a", "b", "root", "root", "", "é\u{1f600}", "__proto__", "(node 1)"],
@@ -24,7 +24,10 @@ const byteStrings = [
 
 const attemptsMax = 12;
 
-/** Returns a field that the schema accepts, unless its conditions are hard to meet. */
+/**
+ * Generates a random field for the schema. The field is valid unless the schema's constraints are
+ * too hard to satisfy in a few random attempts.
+ */
 export function generateField(random: Random, root: AnySchema): unknown {
   let budget = 400;
   const generate = (schema: AnySchema, depth: number): unknown => {
@@ -66,7 +69,7 @@ export function generateField(random: Random, root: AnySchema): unknown {
       case "variants": {
         const { code, members } = pick(random, form.variants);
         const fields = members.map(([, member]) => generate(member, depth));
-        // A missing field before a later one is nil.
+        // Missing fields at the end are dropped. Any other missing field is encoded as nil.
         const given = fields.slice(0, fields.findLastIndex((field) => field !== undefined) + 1);
         return [...(code === undefined ? [] : [code]), ...given.map((field) => field ?? null)];
       }
@@ -93,7 +96,9 @@ const sizeOf = (field: unknown): number =>
     ? field.reduce((sum: number, each) => sum + sizeOf(each), 1)
     : 1 + ((field as { length?: number } | null)?.length ?? 0);
 
-/** Replaces, removes, adds, repeats or nests one field, at any depth. */
+/**
+ * Returns a copy in which one field, at any depth, is replaced, removed, added, repeated or nested.
+ */
 export function mutateField(random: Random, field: unknown): unknown {
   if (!Array.isArray(field) || field.length === 0) return anyField(random);
   const at = random.below(field.length);
@@ -117,7 +122,10 @@ export function mutateField(random: Random, field: unknown): unknown {
   );
 }
 
-/** A valid body, or one with damaged fields or bytes. */
+/**
+ * Encodes a field in one of four ways, chosen at random: normally, with a mutated field, with
+ * unusual MessagePack headers, or with corrupted bytes.
+ */
 export function encodeWithDamage(random: Random, field: unknown): Uint8Array {
   return anyOf(
     random,
@@ -132,8 +140,8 @@ const bigEndian = (value: number, width: number): number[] =>
   times(width, (at) => (value / 256 ** (width - 1 - at)) & 0xff);
 
 /**
- * With headers that are longer than necessary, and sometimes with a wrong length or a type that no
- * message has.
+ * Encodes a field as MessagePack with headers that are longer than necessary. Occasionally writes a
+ * wrong length, or a type that no message uses.
  */
 export function packUnusually(random: Random, field: unknown): Uint8Array {
   const header = (tokens: readonly number[], length: number): Uint8Array => {

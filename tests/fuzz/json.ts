@@ -1,6 +1,6 @@
 /**
- * Damages JSON values, so that the text stays valid and the code behind `JSON.parse` gets every
- * type in every place.
+ * Mutates JSON values while keeping the text valid JSON, so that the code that runs after
+ * `JSON.parse` sees every type in every position.
  */
 import type { Random } from "../../src/base/random.ts";
 import { anyOf, anySize, floodBytes, oneIn, pick } from "./mutate.ts";
@@ -52,7 +52,7 @@ function anyJson(random: Random): string {
   );
 }
 
-/** The JSON text of the value, in which about one of `rarity` values is replaced or left out. */
+/** Serializes a value as JSON, replacing or omitting about one in every `rarity` nested values. */
 export function stringifyWithDamage(random: Random, value: unknown, rarity: number): string {
   if (oneIn(random, rarity)) return anyJson(random);
   if (typeof value !== "object" || value === null) return JSON.stringify(value);

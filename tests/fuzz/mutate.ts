@@ -1,4 +1,7 @@
-/** Damage for bytes and text, and the random choices that all grammars use. */
+/**
+ * Random mutations of bytes and text, and the random-choice helpers that all input generators
+ * share.
+ */
 import fc from "fast-check";
 import { concat } from "../../src/base/bytes.ts";
 import type { Random } from "../../src/base/random.ts";
@@ -6,31 +9,34 @@ import { randomBytes } from "../../src/simulator/distributions.ts";
 
 export const oneIn = (random: Random, count: number): boolean => random.below(count) === 0;
 
-/** The choices may contain null. */
+/** Returns a random element of `choices`, which may include null. */
 export const pick = <Value>(random: Random, choices: readonly Value[]): Value =>
   choices[random.below(choices.length)] as Value;
 
 export const times = <Item>(count: number, create: (at: number) => Item): Item[] =>
   Array.from({ length: count }, (_, at) => create(at));
 
-/** Calls one of the functions. */
+/** Calls one of the functions, chosen at random, and returns its result. */
 export const anyOf = <Value>(random: Random, ...choices: readonly (() => Value)[]): Value =>
   pick(random, choices)();
 
-/** From 1 to `max`. Every order of magnitude is equally likely. */
+/** Returns a random size from 1 to `max`. Every order of magnitude is equally likely. */
 export const anySize = (random: Random, max: number): number =>
   Math.round(max ** (random.below(1001) / 1000));
 
 export const sampleOf = <Value>(random: Random, arbitrary: fc.Arbitrary<Value>): Value =>
   fc.sample(arbitrary, { seed: random.below(2 ** 31), numRuns: 1 })[0]!;
 
-/** At the limit of a type, or next to it. */
+/**
+ * Returns a power of two at which a numeric type or size limit typically ends, or a number that is
+ * off by one from it.
+ */
 export const edgeNumber = (random: Random): number =>
   2 ** pick(random, [0, 1, 7, 8, 14, 16, 20, 24, 31, 32, 47, 48]) + random.below(3) - 1;
 
 /**
- * The length up to which a part is repeated. Work that grows faster than the input shows only in
- * long ones.
+ * Picks the total length, in bytes, of a repeated section of input. It can be up to 1 MiB, because
+ * superlinear parsing time only shows up on long inputs.
  */
 export const floodBytes = (random: Random): number =>
   anySize(random, oneIn(random, 8) ? 1 << 20 : 1 << 12);
@@ -39,7 +45,10 @@ export function repeatBytes(part: Uint8Array, count: number): Uint8Array {
   return part.length === 0 ? part : new Uint8Array(Buffer.alloc(part.length * count, part));
 }
 
-/** One to three changes. `other` supplies parts to insert. */
+/**
+ * Applies one to three random mutations to a copy of `original`. Some mutations splice in bytes
+ * from `other`.
+ */
 export function mutateBytes(random: Random, original: Uint8Array, other = original): Uint8Array {
   let bytes = original;
   for (let left = oneIn(random, 3) ? 2 + random.below(2) : 1; left > 0; left--) {
@@ -74,7 +83,10 @@ export function mutateBytes(random: Random, original: Uint8Array, other = origin
   return bytes;
 }
 
-/** One to three changes, with the tokens of the format. */
+/**
+ * Applies one to three random mutations to a string. Some mutations insert `tokens`, which are
+ * pieces of the format's syntax.
+ */
 export function mutateText(random: Random, original: string, tokens: readonly string[]): string {
   let text = original;
   for (let left = 1 + random.below(3); left > 0; left--) {
@@ -98,7 +110,7 @@ export function mutateText(random: Random, original: string, tokens: readonly st
   return text;
 }
 
-/** Cuts the bytes into up to 16 chunks, as a socket or a file would deliver them. */
+/** Splits the bytes into up to 16 random chunks, as a socket or a file might deliver them. */
 export function cut(random: Random, bytes: Uint8Array): readonly Uint8Array[] {
   const ends = times(anySize(random, 16) - 1, () => random.below(bytes.length + 1));
   const sorted = [...new Set([...ends, bytes.length])].sort((a, b) => a - b);

@@ -1,7 +1,7 @@
 /**
- * `bun run verify fuzz`. The targets take turns, each in a child process that writes its current
- * seed to a file. So the run names the seed and continues, also if a parser never returns or uses
- * up the memory.
+ * Implements `bun run verify fuzz`. The targets take turns, and each runs in a child process that
+ * writes its current seed to a file. This lets the run report the failing seed and continue even if
+ * a parser hangs or runs out of memory.
  */
 import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -51,7 +51,7 @@ processor time and memory. The run continues after a failure. Exit code 1: an in
 const targets = operands.length === 0 ? all : all.filter(({ name }) => operands.includes(name));
 
 const turnSecondsMax = 20;
-/** A child that stays at one seed for this long is killed. */
+/** A child process is killed if it is stuck on the same seed for this long. */
 const stuckMs = 60_000;
 
 type Report =
@@ -94,7 +94,10 @@ type Total = {
   readonly situations: Record<string, number>;
 };
 
-/** Failures that differ only in their numbers are printed once. */
+/**
+ * The failures printed so far, with digits removed, so that failures that differ only in their
+ * numbers are printed once.
+ */
 const printed = new Set<string>();
 
 async function runTurn(

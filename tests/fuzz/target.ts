@@ -1,34 +1,52 @@
 /**
- * A target of the fuzzer, and the rules for each of its inputs: no unexpected exception, and
- * bounded processor time and memory.
+ * Defines fuzz targets and the rules that apply to every input: it must not cause an unexpected
+ * exception, and its CPU time and memory use must be bounded.
  */
 import { type Random, seededRandom } from "../../src/base/random.ts";
 
-/** Counts a situation, such as a kind of value or of refusal. */
+/**
+ * Records that an input reached a named situation, such as a type of parsed value or a type of
+ * error.
+ */
 export type Note = (situation: string) => void;
 
 export type Case = {
   readonly input: readonly (Uint8Array | string)[];
-  /** Work that the format permits besides the input, such as a decompressed message. */
+  /**
+   * Bytes added to the input size when the time and memory limits are computed. They allow for
+   * legitimate extra work, such as decompressing a message.
+   */
   readonly extraBytes?: number;
-  /** Catches the typed refusals of its parser. Every other exception is a failure. */
+  /**
+   * Runs the parser on the input. It must catch the parser's typed errors, because any exception
+   * that escapes counts as a failure.
+   */
   check(note: Note): void | Promise<void>;
 };
 
 export type Target = {
   readonly name: string;
-  /** Situations deep in the parser. The tests fail if the inputs do not reach one of them. */
+  /**
+   * Situations deep in the parser that the inputs must reach. The tests fail if any of them is
+   * never reached.
+   */
   readonly reaches: readonly string[];
   generate(random: Random): Case;
 };
 
-/** A constant, and a part for each byte of the input. Both include the checks of the target. */
+/**
+ * The time and memory limits for one input: a fixed amount plus an amount per input byte. The
+ * target's own checks count toward both limits.
+ */
 const bounds = {
   time: { microseconds: 100_000, perByte: 3 },
   memory: { bytes: 64 << 20, perByte: 400 },
 } as const;
 
-/** The compiler and the garbage collector can delay a run, but not all of these. */
+/**
+ * An input only counts as too slow if it is slow this many times in a row, because JIT compilation
+ * or garbage collection can delay a single attempt.
+ */
 const attemptsMax = 3;
 
 function threadMicroseconds(): number {
@@ -36,7 +54,10 @@ function threadMicroseconds(): number {
   return user + system;
 }
 
-/** Returns why the input of this seed fails, or null. */
+/**
+ * Generates and checks the input for a seed. Returns a description of the failure, or null if the
+ * input passes.
+ */
 export async function runSeed(target: Target, seed: number, note: Note): Promise<string | null> {
   for (let attempt = 1; ; attempt++) {
     try {

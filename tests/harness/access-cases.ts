@@ -1,7 +1,9 @@
 /**
- * A key for `a/` sees no name or value of `b/`, and changes nothing there. The cases are derived
- * from the lists of all operations and all kinds of messages, so a new kind fails the check until
- * it has a case. They run on any transport.
+ * Checks that a named key restricted to `a/` cannot see any key names or values under `b/`, or
+ * change anything there.
+ *
+ * The cases are derived from the lists of all operations and all message kinds, so the check fails
+ * if a new kind is added without a case. They can run over any transport.
  */
 import { expect } from "bun:test";
 import type { Address } from "../../src/base/address.ts";
@@ -40,7 +42,10 @@ import {
   watchRequestSchema,
 } from "../../src/store/operations/watch-messages.ts";
 
-/** In the names and values below `b/` that no request contains. */
+/**
+ * A marker in the key names and values under `b/`. The restricted client never sends it, so finding
+ * it in a response means that data has leaked.
+ */
 const hidden = "HIDDEN";
 const value = encodeUtf8("1");
 
@@ -75,7 +80,10 @@ export function childOf(parent: RoleKeys, { write = [], read = [] }): RoleKeys {
   return keysOf(parseSecret(makeChildKey(parent.of("named"), child)!)!);
 }
 
-/** Stands for a lease: first for one of the caller, then for those of others. */
+/**
+ * A placeholder for a lease ID. It is replaced with the caller's own lease in permitted operations,
+ * and with another user's leases in operations that must be denied.
+ */
 const lease = 0.5;
 const range = { prefix: "a/", from: "", to: "" };
 const bounds = { prefix: "", from: "a/", to: "a/z" };
@@ -90,8 +98,8 @@ const comparisons = ["a/key", range, bounds].flatMap((keys) => [
 const anyKey = { id: "0".repeat(32), secret: 0, createdAt: 0, expiresAt: null };
 
 /**
- * What a key for `a/` may do. Each text that begins with `a/`, and each lease, is then replaced in
- * turn.
+ * Operations that a named key restricted to `a/` may perform. The denied cases are derived from
+ * these by replacing, one at a time, each lease and each string that starts with `a/`.
  */
 const permitted = {
   noop: [{}],
@@ -136,7 +144,7 @@ const permitted = {
   time: [{}],
 };
 
-/** What needs a role key. */
+/** Operations that require a role key. */
 const forbidden = {
   compact: [{ revision: 2 }],
   jump: [{ revision: 1000, compactsAlways: true }],
@@ -158,7 +166,10 @@ const forbidden = {
 const operationsIn = (cases: object): Operation[] =>
   Object.entries(cases).flatMap(([kind, samples]) => samples.map((one) => ({ ...one, kind })));
 
-/** Copies of the data, each with one field replaced. */
+/**
+ * Returns copies of `data`, each with one leaf field replaced by one of the values that `replace`
+ * returns for it.
+ */
 function variantsOf(data, replace: (field: unknown, name: string) => unknown[], name = "") {
   if (typeof data !== "object" || data === null || data instanceof Uint8Array)
     return replace(data, name);
@@ -173,7 +184,8 @@ const withLease = (operation: Operation, id: number): Operation =>
   variantsOf(operation, (field) => (field === lease ? [id] : []))[0] ?? operation;
 
 /**
- * The operation alone, and at each place in a transaction, also in the branch that is not taken.
+ * Returns the operation in every position where it can appear: on its own, in either branch of a
+ * transaction (including the branch that is not taken), and in a nested transaction.
  */
 function placesOf(operation: Operation): Operation[] {
   if (!isTxnOperation(operation)) return [operation];
@@ -184,8 +196,8 @@ function placesOf(operation: Operation): Operation[] {
 }
 
 /**
- * `target` has the secret of the cluster. All named keys are revoked afterwards, also after a
- * failure.
+ * Runs the access checks for every kind of operation and message. `target` must contain the
+ * cluster's secret. All named keys are revoked afterward, even if a check fails.
  */
 export async function checkAllKinds(target: ClientTarget): Promise<void> {
   const operator = await Client.open(target);
@@ -209,8 +221,8 @@ export async function checkAllKinds(target: ClientTarget): Promise<void> {
     await replyOf(operator, { ...listAllKeys, includeValues: true }),
     await replyOf(operator, { kind: "history", key: "b/key", before: 0, limit: 10 }),
     await replyOf(operator, { kind: "access-read", query: { kind: "principals", after: "" } }),
-    // The list has the moment at which a key with a TTL expires. Here that moment is converted to
-    // cluster time, which falls behind the time of day whenever the leader is stalled.
+    // Ignore the deadlines of keys with a TTL. The list converts them to cluster time, which falls
+    // behind wall-clock time whenever the leader stalls, so they can change between calls.
     (await replyOf(operator, { kind: "leases", after: 0, limit: 100 })).items.map((item) =>
       item.origin === "put" ? { ...item, deadline: null } : item,
     ),
@@ -219,7 +231,8 @@ export async function checkAllKinds(target: ClientTarget): Promise<void> {
     if (field === lease) return [fullLease, emptyLease];
     if (field === "queue/a/q/:") return ["queue/b/q/:", "queue/ab/:"];
     if (typeof field !== "string" || !field.startsWith("a/")) return [];
-    // "a" and "" include more than "a/". A later beginning only makes the range smaller.
+    // Starting at "a" or "" extends the range beyond "a/". Starting at "b/" would only shrink the
+    // range, so it would not be denied.
     if (name === "from") return ["a", ""];
     return [`b/${field.slice(2)}`, "a", ...(["prefix", "to"].includes(name) ? [""] : [])].filter(
       (text) => name !== "to" || text !== "a",
@@ -230,7 +243,7 @@ export async function checkAllKinds(target: ClientTarget): Promise<void> {
       .flatMap((operation) => variantsOf(operation, foreign))
       .map((operation) => withLease(operation, 2 ** 40))
       .flatMap(placesOf)
-      // A lease without keys has nothing to show.
+      // Listing the keys of an empty lease is allowed, because it reveals nothing.
       .filter(({ kind, lease }) => kind !== "lease-keys" || lease !== emptyLease),
     ...operationsIn(forbidden),
   ];
@@ -283,7 +296,7 @@ function chunkOfBackup(): Uint8Array {
   return transfer.drainDatagrams(0)[0]!.body;
 }
 
-/** With the secret, each of these shows `b/`. */
+/** Messages that reveal data under `b/` when the sender has the cluster's secret. */
 const revealing: Partial<Record<DatagramKind, () => Uint8Array>> = {
   "request-batch": () => {
     const body = { kind: "read", operation: getOperation("b/key"), consistency: "stale" } as const;
@@ -300,7 +313,10 @@ const revealing: Partial<Record<DatagramKind, () => Uint8Array>> = {
   "client-chunk": chunkOfBackup,
 };
 
-/** A node sends these, or they have no response. */
+/**
+ * Message kinds that a node does not answer, either because only nodes send them or because they
+ * have no response.
+ */
 const unanswered = [
   ...["response-batch", "status-response", "admin-response", "activity-response"],
   ...["backup-response", "watch-events", "watch-part", "watch-end"],
@@ -332,7 +348,9 @@ async function checkMessages(target: ClientTarget, to: Address, named: Record<st
   }
 }
 
-/** Repeats the messages in a new channel until there is a response. */
+/**
+ * Opens a new channel, resends the messages until a response arrives, and returns that response.
+ */
 export async function exchange(target: ClientTarget, to: Address, messages) {
   const machine = machineOf(target);
   const { promise, resolve } = Promise.withResolvers<{ kind: string; body: Uint8Array }>();

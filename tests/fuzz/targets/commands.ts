@@ -1,6 +1,6 @@
 /**
- * The commands of clients. Every node applies what the leader has accepted, so an exception would
- * stop the whole cluster.
+ * Fuzzes the store with client commands. Every node applies the commands that the leader accepts,
+ * so an exception here would stop the whole cluster.
  */
 import { assert, must } from "../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -33,7 +33,7 @@ export function newMachine(): StoreMachine {
   return machine;
 }
 
-/** The first one registers session 1. */
+/** Generates `count` encoded commands. The first command registers session 1. */
 export function generateCommands(random: Random, count: number): readonly Uint8Array[] {
   const letter = () => Uint8Array.of(0x61 + random.below(3));
   const operation = (): unknown =>
@@ -41,8 +41,8 @@ export function generateCommands(random: Random, count: number): readonly Uint8A
       random,
       ...times(6, () => () => generateField(random, operationSchema)),
       () => [1, letter(), letter(), [0], pick(random, [null, [0, 1000], [1, 1 + random.below(2)]])],
-      // Few random fields fulfil the conditions of queues and rate limits, or name a lease that
-      // exists.
+      // These cases are spelled out because random fields rarely form a valid queue or rate limit
+      // operation, or refer to an existing lease.
       () =>
         pick(random, [
           [40, encodeUtf8("a/"), encodeUtf8("b"), encodeUtf8(""), random.below(300), letter()],

@@ -1,6 +1,6 @@
 /**
- * What etcd's clients send: HPACK, HTTP/2 with gRPC in it, and requests as Protocol Buffers and as
- * JSON.
+ * Fuzz targets for input from etcd clients: HPACK, gRPC over HTTP/2, and requests encoded as
+ * Protocol Buffers or JSON.
  */
 import { Duplex } from "node:stream";
 import { gzipSync } from "node:zlib";
@@ -44,7 +44,10 @@ function prefixed(flags: number, bits: number, value: number): Uint8Array {
   return Uint8Array.from(value < max ? [flags | value] : [flags | max, ...varint(value - max)]);
 }
 
-/** Texts of RFC 7541, appendix C.4, and zeros, each 5 bits of which are a "0". */
+/**
+ * Huffman-encoded strings, in hex: the examples from RFC 7541, appendix C.4, and a run of zero
+ * bytes, in which every 5 bits decode to "0".
+ */
 const huffmanTexts = [
   "f1e3c2e5f23a6ba0ab90f4ff",
   "a8eb10649cbf",
@@ -119,7 +122,8 @@ function decodeRequest({ request }: Method, bytes: Uint8Array): unknown {
   try {
     return request.decode(bytes);
   } catch (error) {
-    // The decoder wraps every exception of its library.
+    // The decoder wraps every exception from its library in a `DecodeError`, so crashes have to be
+    // recognized by their message.
     if (!(error instanceof DecodeError) || /call stack|undefined|of memory/.test(error.message))
       throw error;
     return null;
@@ -127,7 +131,8 @@ function decodeRequest({ request }: Method, bytes: Uint8Array): unknown {
 }
 
 /**
- * Tries fields of all numbers and types, and keeps those that the request accepts at this place.
+ * Generates a Protocol Buffers request by trying random field numbers and wire types, and keeping
+ * the fields that decode. `path` lists the field numbers of the enclosing messages.
  */
 function generateRequest(random: Random, method: Method, path: readonly number[] = []): Uint8Array {
   const fields = times(random.below(7 - path.length), () => {
@@ -151,7 +156,7 @@ function generateRequest(random: Random, method: Method, path: readonly number[]
 function generateDamagedRequest(random: Random, method: Method): Uint8Array {
   let bytes = generateRequest(random, method);
   if (oneIn(random, 20)) {
-    // Transactions in transactions, or groups, which are obsolete, in groups.
+    // Build deeply nested transactions, or deeply nested groups (an obsolete wire type).
     const depth = anySize(random, 1000);
     if (oneIn(random, 2)) return repeatBytes(Uint8Array.of(8 * 15 + 3), 100 * depth);
     for (let left = depth; left > 0; left--) bytes = lengthDelimited(2, lengthDelimited(4, bytes));
@@ -236,7 +241,7 @@ class Conversation {
     );
   }
 
-  /** Many streams, or a long block of headers, and then many small frames. */
+  /** Opens many streams or sends a long header block, and then sends many small frames. */
   flood(): void {
     const random = this.#random;
     const count = (max: number): number => (oneIn(random, 2) ? max : anySize(random, max));
@@ -249,7 +254,8 @@ class Conversation {
       this.parts.push(repeatBytes(frame(9, 0, this.#stream, Uint8Array.of(0x82)), count(50_000)));
       return;
     }
-    // The first block adds its headers to the table, and the others refer to them.
+    // The first header block adds its headers to the HPACK dynamic table, and later blocks refer to
+    // them by index.
     const indexed = (headers: Record<string, string>) => encodeHeaders(headers).with(0, 0x40);
     const path = pick(random, methods)[0];
     const first = concat([
@@ -364,7 +370,10 @@ class Conversation {
   }
 }
 
-/** The methods respond to each request at once. Those with one response end then. */
+/**
+ * Feeds the chunks to a gRPC server connection and returns the server's output. Every method is
+ * stubbed to respond immediately, and methods with a single response then end the call.
+ */
 async function serve(chunks: readonly Uint8Array[], note: Note): Promise<Buffer> {
   const originals = methods.map(([, { open }]) => open);
   for (const [, method] of methods) {
@@ -426,7 +435,7 @@ export const http2: Target = {
     const chunks = cut(random, concat(parts));
     return {
       input: chunks,
-      // A frame of a few bytes can begin a call.
+      // Each frame gets an extra allowance, because a frame of only a few bytes can start a call.
       extraBytes: inflatedBytes + 10 * parts.length,
       async check(note) {
         const output = await serve(chunks, note);

@@ -1,6 +1,6 @@
 /**
- * Journals, snapshots and backups. After most changes their checksums are made valid again, so that
- * the inner layers read them.
+ * Fuzz targets for journals, snapshots and backups. The checksums are recomputed after most
+ * mutations, so that the corrupt data reaches the parsers behind the checksum check.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -74,7 +74,7 @@ function mutatePayload(random: Random, payload: Uint8Array, other: Uint8Array): 
   const field = unpackValue(payload);
   if (field !== undefined && !oneIn(random, 4)) return encodeWithDamage(random, field);
   if (payload.length < 8 || oneIn(random, 2)) return mutateBytes(random, payload, other);
-  // Most fields are small numbers near the start of a block.
+  // Mutate the start of the block, because most fields are small numbers that are stored there.
   const changed = payload.slice();
   const at = random.below(Math.min(payload.length - 5, pick(random, [24, 100])));
   if (oneIn(random, 3)) writeU48(changed, at, edgeNumber(random) % 2 ** 48);
@@ -102,7 +102,7 @@ function mutateBlocks(random: Random, original: readonly Block[]): readonly Bloc
   return blocks;
 }
 
-/** Joins the blocks with valid checksums, offsets and counts. */
+/** Joins the blocks into a file with valid checksums, offsets and counts. */
 function seal(blocks: readonly Block[], format: "journal" | "snapshot" | "backup"): Uint8Array {
   const file = new Uint8Array(
     blocks.reduce((sum, { payload }) => sum + recordBytes(payload.length), 0),
@@ -132,7 +132,7 @@ function damage(random: Random, file: Uint8Array, format: Parameters<typeof seal
   return oneIn(random, 8) ? mutateBytes(random, sealed) : sealed;
 }
 
-/** Notes the code of an error for the operator. */
+/** Records the code of an `OperatorError` as a situation. Rethrows any other error. */
 function noteRefusal(error: unknown, note: Note): void {
   if (!(error instanceof OperatorError)) throw error;
   note(error.details.code);
@@ -160,7 +160,10 @@ function generateFolder(random: Random): Map<string, Uint8Array> {
   return new Map(disk.list().map((name) => [name, disk.read(name, 0, disk.size(name))]));
 }
 
-/** The header of each segment has the last checksum of the one before it. */
+/**
+ * Repairs the checksum chain of the segments that follow the file `after`. Each segment's header
+ * contains the last checksum of the previous segment.
+ */
 function chainSegments(files: Map<string, Uint8Array>, after: string): void {
   const names = [...files.keys()].filter((name) => name.endsWith(".log")).sort();
   for (let at = names.indexOf(after) + 1; at > 0 && at < names.length; at++) {
@@ -244,7 +247,7 @@ export const snapshot: Target = {
           const loaded = loader.finish(null);
           note(loaded.kind === "loaded" ? "loaded" : loaded.reason);
           if (loaded.kind !== "loaded" || loaded.content.store.level !== latestLevel) continue;
-          // What is accepted must be a store that works.
+          // A snapshot that loads successfully must produce a working store.
           checkSnapshot(loaded.content);
           applyAll(loaded.content, later, () => {}, 1001);
         }

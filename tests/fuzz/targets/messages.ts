@@ -1,4 +1,4 @@
-/** MessagePack, and the bodies of all kinds of messages. */
+/** Fuzz targets for the MessagePack decoder and for the body of every kind of message. */
 import { assert } from "../../../src/base/assert.ts";
 import { concat } from "../../../src/base/bytes.ts";
 import type { Random } from "../../../src/base/random.ts";
@@ -33,7 +33,8 @@ export const messagepack: Target = {
   reaches: ["value", "refused"],
   generate(random) {
     const field = times(random.below(20), () => anyField(random));
-    // Each of these arrays has one element, or claims more than there are.
+    // Each of these array headers declares either one element or more elements than actually
+    // follow.
     const opening = pick(random, [[0x91], [0xdc, 0, 1], [0xdc, 0xff, 0xff], [0xdd, 0x7f, 0, 0, 0]]);
     const depth = oneIn(random, 10) ? anySize(random, 100_000) : 0;
     const bytes = concat([
@@ -132,7 +133,8 @@ export const messages: Target = {
         const codec = codecOf(kind);
         const message = codec.decode(body);
         note(message === null ? "refused" : kind);
-        // A batch of responses can have only the tag of its store.
+        // A response batch can decode to an empty array, because it may contain only the store's
+        // tag.
         if (message === null || (Array.isArray(message) && message.length === 0)) return;
         const encoded = codec.encode(message as never);
         const again = codec.decode(encoded);

@@ -1,4 +1,7 @@
-/** What people and other programs write: s-expressions, lines of the prompt, and imports. */
+/**
+ * Fuzz targets for text written by people and other programs: s-expressions, lines typed at the
+ * interactive prompt, and import files.
+ */
 import {
   ImportParser,
   type ImportRecord,
@@ -159,7 +162,7 @@ export const prompt: Target = {
     const text = oneIn(random, 4) ? line : mutateText(random, line, [...jsonTokens, ...sexpTokens]);
     return {
       input: [text],
-      // The three calls parse it four times.
+      // The three calls below parse the text four times in total.
       extraBytes: 3 * text.length,
       check(note) {
         note(parseLine(text).kind);
@@ -208,7 +211,9 @@ function generateImport(random: Random): string {
   return oneIn(random, 3) ? mutateText(random, text, jsonTokens) : text;
 }
 
-/** Like `client import`, it stops at the first invalid record. */
+/**
+ * Parses an import file into records. Like `client import`, it stops at the first invalid record.
+ */
 function readImport(
   chunks: readonly Uint8Array[],
   parser: ImportParser,
@@ -245,7 +250,8 @@ export const imports: Target = {
       check(note) {
         const records = readImport(chunks, new ImportParser(format));
         const atOnce = readImport([concat(chunks)], new ImportParser(format));
-        // Which of two errors comes first depends on the chunks.
+        // If the file has both an encoding error and a malformed record, the chunk boundaries
+        // determine which is reported first.
         if (atOnce[0]?.kind !== "encoding")
           checkEqual(records, atOnce, "chunks do not change the records");
         for (const record of records) {

@@ -1,6 +1,6 @@
 /**
- * Datagrams from any host, and what a process with a key can send inside a channel: packets of
- * streams, and chunks.
+ * Fuzz targets for the transport: datagrams, which any host can send, and stream packets and
+ * chunks, which an authenticated process can send inside a channel.
  */
 import { assert } from "../../../src/base/assert.ts";
 import { bytesEqual, concat } from "../../../src/base/bytes.ts";
@@ -32,7 +32,10 @@ import {
 } from "../mutate.ts";
 import type { Target } from "../target.ts";
 
-/** The keys of a channel exist only during a run, so its datagrams are damaged on their way. */
+/**
+ * Corrupts datagrams in transit between two endpoints. They cannot be generated in advance, because
+ * a channel's keys exist only during a run.
+ */
 export const datagrams: Target = {
   name: "datagrams",
   reaches: [
@@ -68,7 +71,7 @@ export const datagrams: Target = {
             const sent = wire.sent.shift()!;
             seen.push(sent.bytes);
             const receiver = sent.to.host === server.address.host ? server : other;
-            // As the kernel joins datagrams.
+            // Concatenate several datagrams, as the kernel does when it coalesces them.
             const joined = concat([
               repeatBytes(sent.bytes, anySize(random, 40)),
               pick(random, seen),
@@ -105,7 +108,7 @@ function packetOf(number: number, offset: number, bytes: Uint8Array): Uint8Array
 }
 
 function generatePackets(random: Random): Uint8Array[] {
-  // Many small packets after a gap, the last one first.
+  // Occasionally send many one-byte packets in reverse order, so that they all arrive after a gap.
   if (oneIn(random, 200)) {
     const count = anySize(random, 1 << 17);
     return times(count, (at) => packetOf(at + 1, count - at - 1, Uint8Array.of(0)));
@@ -140,7 +143,7 @@ export const streams: Target = {
     const packets = generatePackets(random);
     return {
       input: packets,
-      // A packet arrives in a datagram, with its header and its tag.
+      // Allow for the header and authentication tag of the datagram that would carry each packet.
       extraBytes: 35 * packets.length,
       check(note) {
         let [now, sentPackets, sentBytes, hasFailed] = [millis(1000), 0, 0, false];
