@@ -1,7 +1,8 @@
 /**
- * The data of an application that uses all features of a level: how it is written, how a release
- * reports it, and what must still work after it was opened, restored or imported.
- * tests/fixtures/level-N has it as the release of that level wrote it.
+ * Sample application data that uses every feature of a feature level. This file writes the data,
+ * reads it back, and checks what must still work after it has been reopened, restored or imported.
+ *
+ * tests/fixtures/level-N contains the data as written by the release for that level.
  */
 import { expect } from "bun:test";
 import { readFileSync } from "node:fs";
@@ -26,19 +27,21 @@ export const recordings: readonly Recording[] = [
   { level: 4, release: "33629a68", folder: join(fixturesFolder, "level-4") },
 ];
 
-/** The secret of the recorded cluster. Its named keys are derived from it. */
+/** The secret of the cluster in the fixtures. The cluster's named keys are derived from it. */
 export const recordedSecret = `peer:${"5e".repeat(32)}\n`;
 
 /**
- * The data is written twice. The first part is in the snapshot and in the full copy of the backup,
- * the second one follows them.
+ * The names of the two rounds in which the data is written. The first round is in the snapshot and
+ * in the full backup. The second round is written after both were taken.
  */
 export const parts = ["first", "second"] as const;
 
 export const yearMs = 365 * 86_400_000;
 const rateLimit = { limit: 5, windowMs: 30 * yearMs };
 
-/** Adds a job, and closes the client while its handler runs, as a crash does. */
+/**
+ * Adds a job and closes the client while the job's handler is still running, to simulate a crash.
+ */
 async function leaveRunning(boat: Boat, part: string, id: string, ttlMs: number): Promise<void> {
   const queue = boat.queue(`${part}-mail`);
   const began = Promise.withResolvers<void>();
@@ -49,7 +52,10 @@ async function leaveRunning(boat: Boat, part: string, id: string, ttlMs: number)
   boat.close();
 }
 
-/** `open` returns a new client. Only one is open at a time. */
+/**
+ * Writes one round of the sample data, using the features of `level`. `open` must return a new
+ * client on each call. Only one client is open at a time.
+ */
 export async function writeApplicationData(
   open: () => Promise<Boat>,
   part: string,
@@ -93,7 +99,7 @@ export async function writeApplicationData(
   await boat.queue(`${part}-mail`).add({ to: "waiting" }, { id: "waiting" });
   await boat.queue(`${part}-mail`).add({ to: "delayed" }, { id: "delayed", delayMs: 25 * yearMs });
   if (level >= 3) await writeLevel3Data(boat, part);
-  // It outlasts the lease of the abandoned job.
+  // This key outlives the abandoned job's lease, so once the key has expired, that lease has too.
   await boat.put(`${part}/expired`, "1", { ttlMs: 1500 });
   await eventually("a key expires", async () =>
     (await boat.get(`${part}/expired`)) ? null : true,
@@ -105,7 +111,9 @@ export type ApplicationData = Awaited<ReturnType<typeof readApplicationData>>;
 
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
 
-/** Every key with its last versions, and the queues. */
+/**
+ * Reads every key with its three latest versions, and every queue with its counts and failed jobs.
+ */
 export async function readApplicationData(boat: Boat) {
   const entries = await boat.list();
   const keys = entries.map(async ({ key, bytes, revision, expiresAt }) => {
@@ -126,23 +134,27 @@ export async function readApplicationData(boat: Boat) {
   return JSON.parse(JSON.stringify(data)) as typeof data;
 }
 
-/** What the release has reported about a fixture. */
+/** Returns the description of a fixture's contents, as reported by the release that wrote it. */
 export const describeRecorded = (
   { folder }: Recording,
   name: "cluster" | "full-copy" | "embedded" | "successor",
 ) => JSON.parse(readFileSync(join(folder, `${name}.json`), "utf8"));
 
-/** A restore and an import give the keys new revisions, and no history. */
+/**
+ * Asserts that the store contains the expected data. Set `hasRevisions` to false after a restore or
+ * an import, because they assign new revisions and do not preserve history.
+ */
 export async function expectApplicationData(
   boat: Boat,
   expected: ApplicationData,
   { hasRevisions }: { readonly hasRevisions: boolean },
 ): Promise<void> {
   const withMoment = new Set(expected.keys.flatMap(({ key, expiresAt }) => (expiresAt ? key : [])));
-  // A restore and an import write and delete these marks themselves.
+  // Restores and imports write and delete these marker keys themselves, so they are not compared.
   const isCompared = ({ key }: { key: string }) =>
     hasRevisions || !/:(import|signal\/restored)$/.test(key);
-  // Time has passed, so a remaining time is rounded up to ten minutes.
+  // Remaining TTLs are rounded up to a multiple of ten minutes, because some time has passed since
+  // they were recorded.
   const rounded = (ttlMs: number | null) => (ttlMs === null ? null : Math.ceil(ttlMs / 600_000));
   const comparable = ({ revision, keys, queues }: ApplicationData) => ({
     keys: keys.filter(isCompared).map(({ key, value, ttlMs, expiresAt, ...history }) => ({
@@ -160,7 +172,10 @@ export async function expectApplicationData(
   if (!hasRevisions) expect(oldest).toBeGreaterThan(expected.revision);
 }
 
-/** Goes on with the work of the application. */
+/**
+ * Resumes the application's work, and asserts that its rate limits and queues continue where they
+ * left off.
+ */
 export async function expectApplicationToContinue(
   boat: Boat,
   part: string,

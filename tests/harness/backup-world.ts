@@ -1,4 +1,7 @@
-/** A simulated node that can be installed again, and a target in memory, for tests of `Backup`. */
+/**
+ * A test fixture for `Backup`: a simulated node that a test can replace with a fresh one, and an
+ * in-memory backup target.
+ */
 import { Backup } from "../../src/backup/backup.ts";
 import { loadBackup } from "../../src/backup/load.ts";
 import type { RestorePoint } from "../../src/backup/restore-point.ts";
@@ -36,10 +39,10 @@ export const clusterError = (code: string): Error =>
   });
 
 export async function createWorld(files = new Map<string, Uint8Array>()) {
-  // Each store has an id of its own.
+  // Each world uses a different seed, so that its store has a unique ID.
   const { cluster, client, store } = await simulatedEtcd(1, undefined, cleanups.length + 1);
   cleanups.push(() => cluster.close());
-  /** What answers at the address of the node. */
+  /** The client and store that are currently reachable at the node's address. */
   const address = { client, store };
   const faults = {
     ...{ isDown: false, isRefused: false, hasFolder: true, canRemove: true },
@@ -82,7 +85,7 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     await store.request(putOperation(key, encodeUtf8(value)));
     return store.revision;
   };
-  /** A write of a restore, while the store has its mark. */
+  /** Writes a key as part of a restore, which is allowed while the store's restore mark is set. */
   const restorePut = async (key: string, value: string): Promise<Revision> => {
     const operation = putOperation(key, encodeUtf8(value));
     const request = {

@@ -1,4 +1,4 @@
-/** Encodes requests or responses as one batch, however large it is. */
+/** Encodes requests or responses as a single batch, with no size limit. */
 import { must } from "../../src/base/assert.ts";
 import {
   type ClientRequest,

@@ -1,9 +1,12 @@
-/** Self-signed certificates for 127.0.0.1 and boat.example, valid for a day. */
+/** Creates self-signed certificates for 127.0.0.1 and boat.example that are valid for one day. */
 import { join } from "node:path";
 
 export type CertificatePaths = { readonly certificate: string; readonly key: string };
 
-/** `name` is that of the files, and the common name of the certificate. */
+/**
+ * Writes a certificate and its private key to `folder`. `name` is used for the file names and as
+ * the certificate's common name.
+ */
 export function createCertificate(folder: string, name: string): CertificatePaths {
   const [certificate, key] = [join(folder, `${name}.pem`), join(folder, `${name}.key`)];
   const { success, stderr } = Bun.spawnSync([

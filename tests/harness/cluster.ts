@@ -1,7 +1,7 @@
 /**
- * A deterministic cluster of Raft states, without encoding, sockets or timers. The test moves the
- * clock and decides when each message arrives. The safety checker (safety-checker.ts) runs after
- * every input.
+ * A deterministic cluster of Raft cores, with no message encoding, sockets or timers. The test
+ * advances the clock and decides when each message arrives. The safety checker (safety-checker.ts)
+ * runs after every input.
  */
 import { assert, must } from "../../src/base/assert.ts";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
@@ -28,7 +28,7 @@ import { RaftSafetyChecker } from "./safety-checker.ts";
 import type { DiskMode, Snapshot } from "./server.ts";
 import { Server } from "./server.ts";
 
-/** Initial content of a server's disk. `log` has the term of each entry. */
+/** The initial contents of a server's disk. `log` lists the term of each entry. */
 export type InitialServer = {
   readonly id: number;
   readonly term?: number;
@@ -41,7 +41,7 @@ export type ClusterOptions = {
   readonly seed?: number;
   readonly preVote?: boolean;
   readonly appendBytesMax?: number;
-  /** Default: all servers are voters. */
+  /** The initial cluster configuration. By default, all servers are voters. */
   readonly configuration?: Configuration;
 };
 
@@ -57,9 +57,11 @@ export class RaftCluster {
   readonly diskModes = new Map<NodeId, DiskMode>();
   readonly reads: ReadOutcome[] = [];
   inFlight: Packet[] = [];
-  /** Interrupted links, such as "1>2". */
+  /**
+   * The network links that are down. For example, "1>2" drops messages from server 1 to server 2.
+   */
   readonly cut = new Set<string>();
-  /** All snapshots, by their last entry. */
+  /** Every snapshot taken so far, keyed by the `index:term` of its last entry. */
   readonly #snapshots = new Map<string, Snapshot>();
   readonly #snapshotsSent = new Map<string, Millis>();
   readonly installed = { "keep-log": 0, "discard-log": 0 };
@@ -88,7 +90,7 @@ export class RaftCluster {
           appendBytesMax: options.appendBytesMax ?? 10_000,
           preVote: options.preVote ?? true,
         },
-        // Servers that are added later begin without a configuration.
+        // A server that is not an initial member starts with an empty configuration.
         configuration: named.includes(me) ? configuration : emptyConfiguration,
         random: seededRandom((options.seed ?? 1) * 1000 + me),
         disk: {
@@ -142,7 +144,7 @@ export class RaftCluster {
     }
   }
 
-  /** Sends the whole snapshot in one message. Splitting it into chunks is the task of replica/. */
+  /** Sends the whole snapshot in one message. In production, replica/ splits it into chunks. */
   #sendSnapshot(server: Server, to: NodeId): void {
     const { last } = must(server.disk.snapshot, "a server with a compacted log has a snapshot");
     const snapshot = { last, bytes: 1, checksum: 0 };
@@ -177,7 +179,7 @@ export class RaftCluster {
     this.#handleEffects(server);
   }
 
-  /** The server takes a snapshot and compacts its log up to `to`. */
+  /** Makes the server take a snapshot and compact its log up to index `to`. */
   compact(id: number, to: number): void {
     const server = this.server(id);
     const snapshot = server.compact(logIndex(to));
@@ -210,7 +212,7 @@ export class RaftCluster {
     return this.servers.get(message.to)?.state != null && !this.#isCut(message);
   }
 
-  /** Delivers a packet. With "another-follows", a duplicate remains in flight. */
+  /** Delivers a packet. If `copy` is "another-follows", a duplicate stays in flight. */
   deliver(packet: Packet, copy: "only" | "another-follows" = "only"): void {
     const at = this.inFlight.indexOf(packet);
     assert(at >= 0, "the packet is in flight");
@@ -241,7 +243,9 @@ export class RaftCluster {
     this.input(id, { kind: "propose", commands: [encodeUtf8(`command ${this.#commands}`)] });
   }
 
-  /** Starts a membership change, or returns why it cannot start. */
+  /**
+   * Starts a membership change and returns "started", or returns the reason why it did not start.
+   */
   change(
     id: number,
     changes: readonly ConfigurationChange[],
@@ -269,7 +273,7 @@ export class RaftCluster {
     this.input(id, { kind: "start" });
   }
 
-  /** Advances the clock. Servers notice it with their next input. */
+  /** Advances the clock. A server does not see the new time until its next input. */
   wait(ms: number): void {
     this.now = addMs(this.now, ms);
   }
@@ -299,8 +303,8 @@ export class RaftCluster {
 }
 
 /**
- * An entry of an initial log. Its content depends only on index and term, so initial logs match
- * each other.
+ * Creates an entry for a server's initial log. The content depends only on the index and term, so
+ * that the initial logs satisfy the Log Matching property.
  */
 export const initialEntry = (index: number, t: number): Entry => ({
   index: logIndex(index),

@@ -1,8 +1,9 @@
 /**
- * Command lines that use every command of the executable, and a function that runs them against a
- * real cluster. They are the input of tests/long/releases/compatibility.test.ts. Add a line with
- * `only: "unreleased"` for each new command or kind of result; never change or remove a line of a
- * release.
+ * Command lines that exercise every CLI command, and a function that runs them against a real
+ * cluster. They are the input for tests/long/releases/compatibility.test.ts.
+ *
+ * For each new command or kind of result, add a line with `only: "unreleased"`. Never change or
+ * remove a line that belongs to a release.
  */
 import { cpSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,25 +12,32 @@ import { eventually, jitVariables, temporaryFolder } from "./real-cluster.ts";
 
 export type CommandLine = {
   /**
-   * Words without the program's name; '…' quotes. `{rev}` is the last value of that field in an
-   * earlier result. The output is JSON unless the line has `--sexpr` or `--no-json`.
+   * The arguments, without the program name. Single quotes group words into one argument. A
+   * placeholder such as `{rev}` is replaced with the latest value of that field in an earlier
+   * result. The output is JSON unless the line includes `--sexpr` or `--no-json`.
    */
   readonly line: string;
-  /** The first release with this line (`hasLine`). Default: all have it. */
+  /** The first release that supports this line (see `hasLine`). By default, all releases do. */
   readonly only?: ReleaseName | "unreleased";
-  /** Default: 0. */
+  /** The expected exit code. Defaults to 0. */
   readonly exit?: number;
-  /** On a busy machine, the exit code can be 1 instead. */
+  /** Also accepts exit code 1, which the command can return on a busy machine. */
   readonly mayBeDegraded?: true;
   readonly stdin?: string;
   readonly environment?: Readonly<Record<string, string>>;
-  /** The command runs until a signal; it gets SIGINT after its first line. */
+  /**
+   * Set if the command runs until it is interrupted. It is sent SIGINT after its first line of
+   * output.
+   */
   readonly isEndless?: true;
-  /** Must be part of stdout. */
+  /** A string that must appear in stdout. */
   readonly prints?: string;
 };
 
-/** A release has the lines of all earlier ones, except f6f3598a, which lacks those of c388a25. */
+/**
+ * Returns whether a release supports a command line. Each release supports the lines of all earlier
+ * releases, except that f6f3598a does not support the lines added in c388a25.
+ */
 export function hasLine(release: ReleaseName, { only = release }: CommandLine): boolean {
   if (only === "unreleased" || (release === "f6f3598a" && only === "c388a25")) return false;
   return releaseNames.indexOf(only) <= releaseNames.indexOf(release);
@@ -37,9 +45,12 @@ export function hasLine(release: ReleaseName, { only = release }: CommandLine): 
 
 type Session = {
   readonly folder: string;
-  /** Values for `{name}`. */
+  /** The values to substitute for `{name}` placeholders. */
   readonly values: Record<string, unknown>;
-  /** Waits until `cluster up` has printed this since the last call. */
+  /**
+   * Waits until `cluster up` prints a match for `pattern`. The search starts at the previous call's
+   * match.
+   */
   readonly waitForEvent: (pattern: RegExp) => Promise<void>;
   readonly supervisorExited: Promise<unknown>;
 };
@@ -56,7 +67,7 @@ const clientSteps: readonly Step[] = [
   "client put a 1",
   ...only(
     "c388a25",
-    // The values that old fields print are accepted by the old flags.
+    // The old flags must accept the values that are printed in the old output fields.
     "client put a 2 --if-rev {index}",
     "client get a",
     "client put a 3 --if-rev={rev}",
@@ -168,7 +179,8 @@ const clusterSteps: readonly Step[] = [
   "cluster restart 1",
   ({ waitForEvent }) => waitForEvent(/"event":"leader"/),
   ...only("f6f3598a", { line: "cluster doctor", mayBeDegraded: true }, "cluster rotate-secret"),
-  // Faults of a learner cause no election, after which the files would differ from run to run.
+  // Inject the faults into a learner so that they cause no election. An election would make the
+  // data files differ from run to run.
   "cluster add --learner",
   "cluster pause 2",
   "cluster resume 2",
@@ -283,19 +295,19 @@ export type LineResult = CommandLine & {
   readonly stderr: string;
 };
 
-/** The lines of a stream that are JSON objects. */
+/** Parses the lines of `text` that are JSON objects, and skips all other lines. */
 export const objectsIn = (text: string): readonly Record<string, unknown>[] =>
   text.split("\n").flatMap((line) => (line.startsWith('{"') ? [JSON.parse(line)] : []));
 
 /**
- * Runs the lines of a release, or all lines if `release` is null, in an empty folder. Uses the
- * ports from `basePort - 1` to `basePort + 9`. The last result is that of `cluster up`.
+ * Runs the command lines that `release` supports, or all lines if it is null, in an empty folder.
+ * Uses ports `basePort - 1` through `basePort + 9`. The last result is from `cluster up`.
  */
 export async function runCommandLines(options: {
   readonly program: string;
   readonly release: ReleaseName | null;
   readonly basePort: number;
-  /** Called while the cluster runs. */
+  /** Called once while the cluster is running, after the client commands. */
   readonly whileRunning?: () => Promise<void>;
 }): Promise<readonly LineResult[]> {
   const { program, release, basePort } = options;
@@ -313,7 +325,7 @@ export async function runCommandLines(options: {
       env: { ...jitVariables, PATH: process.env["PATH"], RUSTY_BOAT_JSON: "1", ...environment },
       stdin: new Blob([fill(stdin)]),
       stderr: "pipe",
-      // Ends a command that hangs.
+      // Kill the command if it hangs.
       timeout: 600_000,
     });
     const running = { child, stdout: "" };
@@ -366,8 +378,9 @@ export async function runCommandLines(options: {
 }
 
 /**
- * If the HTTP server starts after the election, `cluster up` prints its address in a later event
- * instead of in `ready`. Every release has that race, so results are compared in the usual order.
+ * Moves the web UI's address into the `ready` event. If the HTTP server starts after the election,
+ * `cluster up` prints the address in a later `page` event instead. Every release has this race, so
+ * the output is normalized before it is compared.
  */
 function withPageInReadyEvent(stdout: string): string {
   const late = objectsIn(stdout).find(({ event }) => event === "page");

@@ -1,4 +1,4 @@
-/** The reference for the content hash of a store. */
+/** A reference implementation of the store's content hash. */
 import type { Revision } from "../../src/base/ids.ts";
 import { addToHash, hashItem, hashKey } from "../../src/store/keys/content-hash.ts";
 
@@ -8,7 +8,7 @@ type Contents = {
   >;
 };
 
-/** Calculates the hash from scratch, to verify the one that is updated incrementally. */
+/** Computes the hash from scratch, to verify the store's incrementally updated hash. */
 export function computeContentHash({ keys }: Contents): number {
   let sum = 0;
   for (const [key, { value, revision }] of keys) {

@@ -1,6 +1,6 @@
 /**
- * Final check of every scenario and random run: all faults end and all servers run. The cluster
- * must then elect a leader, agree on one log and commit a new command.
+ * The final check of every scenario and random run. After all faults are cleared and all servers
+ * are running again, the cluster must elect a leader, agree on one log and commit a new command.
  */
 import { assert } from "../../src/base/assert.ts";
 import { noIndex } from "../../src/base/ids.ts";
@@ -45,7 +45,9 @@ function formatServers(cluster: RaftCluster): string {
   return [...cluster.servers.values()].map((server) => formatServer(server)).join("\n");
 }
 
-/** Advances the clock to the next deadline of any server. */
+/**
+ * Advances the clock to the earliest deadline of any server, and ticks the servers that are due.
+ */
 function advanceToNextDeadline(cluster: RaftCluster): void {
   const due = [...cluster.servers.values()].map((server) => nextDeadline(server.live));
   const soonest = Math.min(...due);
@@ -55,7 +57,10 @@ function advanceToNextDeadline(cluster: RaftCluster): void {
   }
 }
 
-/** Delivers all packets, in the order of sending, until none is in flight. */
+/**
+ * Delivers packets in the order they were sent until none are in flight. Drops packets that cannot
+ * be delivered.
+ */
 export function deliverAll(cluster: RaftCluster): void {
   for (let count = 0; cluster.inFlight.length > 0; count++) {
     assert(count < limits.packetsPerMomentMax, "the servers stop sending messages");
@@ -65,7 +70,7 @@ export function deliverAll(cluster: RaftCluster): void {
   }
 }
 
-/** Returns a reason why the servers do not agree yet, or null. */
+/** Describes why the servers have not converged yet, or returns null if they have. */
 function describeDisagreement(cluster: RaftCluster): string | null {
   const states = [...cluster.servers.values()].map((server) => server.live);
   const leaders = states.filter((state) => state.role.kind === "leader");

@@ -1,7 +1,7 @@
 /**
- * Nodes and a client with their production drivers, sockets and channels, on a simulated clock,
- * network and disk. It counts the steps of a call that a real process pays for. A sync completes at
- * once, as on a fast disk.
+ * Runs nodes and a client with their production drivers, sockets and channels on a simulated clock,
+ * network and disk. For each call, it counts the steps that would be expensive in a real process.
+ * Syncs complete immediately, as they would on a fast disk.
  */
 import { spyOn } from "bun:test";
 import { type Address, formatAddress } from "../../src/base/address.ts";
@@ -27,8 +27,8 @@ import type { Operation } from "../../src/store/operations/command.ts";
 import { addressOf, clientAddress, cluster } from "./lone-replica.ts";
 
 /**
- * `sends` are system calls, or messages to the other thread. Each encryption is also decrypted by
- * its receiver. Each encoding allocates a buffer.
+ * The kinds of step that are counted. A send is a system call or a message to the other thread.
+ * Each encryption implies a decryption by the receiver, and each encoding allocates a buffer.
  */
 type Step = "turns" | "deferrals" | "timers" | "sends" | "encodings" | "encryptions" | "syncs";
 export type Steps = Partial<Record<Step, number>>;
@@ -42,13 +42,16 @@ export class CountedCluster {
   readonly clock = new SimClock();
   readonly replicas: Replica[] = [];
   #client: Client | null = null;
-  /** By process: 0 is the client. */
+  /** The step counts of each process, indexed by node ID. Index 0 is the client. */
   #steps: Steps[] = [];
   #running = 0;
   readonly #beforeInput: (() => void)[] = [];
   readonly #sockets = new Map<string, OnDatagram>();
 
-  /** "embedded": one node, and the client of its process. */
+  /**
+   * Starts a cluster and its client. An "embedded" cluster is a single node with a client in the
+   * same process.
+   */
   static async start(kind: "embedded" | "three nodes"): Promise<CountedCluster> {
     const counted = new CountedCluster();
     await counted.#start(kind === "embedded");
@@ -179,8 +182,8 @@ export class CountedCluster {
   }
 
   /**
-   * Submits the operations together, from outside a turn as the library does. Returns when all
-   * processes are idle again.
+   * Submits the operations together, from outside a client turn, as the library does. Returns when
+   * all processes are idle again.
    */
   call(...operations: readonly Operation[]): void {
     const deadline = addMs(this.clock.now(), 5000);
@@ -200,8 +203,8 @@ export class CountedCluster {
   }
 
   /**
-   * The steps that most of a series of calls take, so without heartbeats. `follower` is the one
-   * that the commit needs.
+   * Repeats a call and returns the step counts that most repetitions share, which filters out
+   * heartbeats. `follower` is the follower whose acknowledgement the commit needs.
    */
   stepsOf(...operations: readonly Operation[]): Record<string, Steps | undefined> {
     const spies = [

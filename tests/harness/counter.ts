@@ -1,4 +1,4 @@
-/** A second state machine for the replica: a counter. */
+/** A minimal counter state machine that the replica can run instead of the key-value store. */
 import { firstLevel } from "../../src/machine/feature-level.ts";
 import { deserializeSessions, serializeSessions } from "../../src/machine/session-blocks.ts";
 import {
@@ -47,7 +47,7 @@ export class Counter implements StateMachine<Command, "count", Reply> {
     if (decoded?.kind !== "add")
       return decoded && { kind: "number", value: registerSession(this.sessions, index, time) };
     const session = lookupRequest(this.sessions, decoded, time);
-    if (session.kind === "reply") return session.reply; // A retry is not applied again.
+    if (session.kind === "reply") return session.reply; // Do not apply a retry twice.
     this.count += decoded.by;
     cacheReply(this.sessions, session, decoded.sequence, this.query());
     return this.query();

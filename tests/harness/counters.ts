@@ -1,7 +1,8 @@
 /**
- * Clients that increment one counter each by compare-and-set, and clients that read the counters.
- * Acknowledged increments must not be lost, no increment may be applied twice, and reads must not
- * go back. Also measures the longest time without a successful write.
+ * A workload in which each writer increments its own counter with compare-and-set, while readers
+ * read the counters. It checks that no acknowledged increment is lost, that no increment is applied
+ * twice, and that reads never go backward. It also measures the longest gap between successful
+ * writes.
  */
 
 import { expect } from "bun:test";
@@ -12,19 +13,19 @@ import type { Client } from "../../src/connection/client.ts";
 import { getOperation, putOperation } from "../../src/store/operations/command.ts";
 import { isSoak, keyOf, request } from "./real-cluster.ts";
 
-/** State of one key. Only one client writes it: 1, 2, 3, … */
+/** The state of one counter key. A single writer sets it to 1, 2, 3 and so on. */
 type Counter = { readonly key: string; requested: number; acknowledged: number; lastRead: number };
 
 /**
- * Without a soak, each client pauses between its requests, so that the load does not take all CPU
- * time.
+ * Waits briefly between a client's requests, so that the workload does not saturate the CPU. Soak
+ * tests run without the delay.
  */
 const pause = (): Promise<void> | null => (isSoak ? null : Bun.sleep(30));
 
 export class CounterWorkload {
   writes = 0;
   reads = 0;
-  /** Longest time between two successful writes of any client. */
+  /** The longest interval between two consecutive successful writes, across all writers. */
   longestGapMs = 0;
   readonly #client: Client;
   readonly #counters: readonly Counter[];
@@ -46,7 +47,7 @@ export class CounterWorkload {
     ];
   }
 
-  /** Stops the clients and reads all counters. */
+  /** Stops the workload, and checks that each counter holds its last acknowledged value. */
   async verify(): Promise<void> {
     this.#running = false;
     await Promise.all(this.#work);
@@ -60,8 +61,8 @@ export class CounterWorkload {
   }
 
   /**
-   * Increments repeatedly. If the outcome is unknown, retries with the same request id until it is
-   * known.
+   * Increments the counter until the workload stops. If a write's outcome is unknown, retries it
+   * with the same request ID until the outcome is known.
    */
   async #increment(counter: Counter): Promise<void> {
     let retryOf: RequestId | null = null;
@@ -93,8 +94,8 @@ export class CounterWorkload {
   }
 
   /**
-   * Each value read must be between the highest acknowledged or previously read value and the
-   * highest requested one.
+   * Reads the counters until the workload stops. Each value must be at least the highest value that
+   * was already acknowledged or read, and at most the highest value requested.
    */
   async #readRepeatedly(): Promise<void> {
     for (let turn = 0; this.#running; turn++) {

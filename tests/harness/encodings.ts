@@ -1,4 +1,4 @@
-/** A text as editors and shells save it. */
+/** The encodings and line endings with which editors and shells save text files. */
 
 const utf16 = (text: string): Buffer => Buffer.from(text, "utf16le");
 const utf32 = (text: string): Buffer =>

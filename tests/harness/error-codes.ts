@@ -1,25 +1,26 @@
-/** The error codes of the library and the command line, found in the text of the source. */
+/** Finds the error codes of the library and the CLI by scanning the source code. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { findFiles } from "./find-files.ts";
 
 const src = join(import.meta.dir, "../../src");
 
-/** Each pattern captures a piece of source whose strings are codes. */
+/** Patterns that capture a fragment of source code in which the string literals are error codes. */
 const usesOfCodes = [
-  // `code: "a"`, `code = "a"`, `code: isX ? "a" : "b"`, and the columns of `errorTable`. An error
-  // of a disk has an `operation`.
+  // Matches `code: "a"`, `code = "a"`, `code: isX ? "a" : "b"`, and the columns of `errorTable`.
+  // Skips disk errors, whose code is followed by an `operation` field.
   /\b(?:code|library|commandLine)(?::| =)\s((?:[^,;{}()]|\([^()]*\))*)(?=[,;})])(?!, operation:)/g,
-  // The functions that take a code after their other arguments.
+  // Matches calls to the functions that take an error code after their other arguments.
   /\b(?:argumentError|fieldError|refuse)\([^;]*?,\s*("\w+(?:-\w+)+")(?:,\s*\w+)?,?\s*\);/g,
 ];
 
-/** Objects whose keys become codes. */
+/** Matches the object literals whose keys are used as error codes. */
 const tablesOfCodes =
   /const (?:invalidOperationReasons|operationProblems|refusalMessages)\b.*\{\n([\s\S]*?)\n\}/g;
 
 /**
- * The kind of a reply is its code, unless the reply has a reason or `errorTable` has another code.
+ * Extracts the error codes for replies from the source of client/failure.ts. A reply's kind is its
+ * code, unless the reply has a reason or `errorTable` maps the kind to a different code.
  */
 function replyCodes(failure: string): readonly string[] {
   const [, cases = ""] = /function explainReply\b([\s\S]*?)\n\}/.exec(failure)!;
@@ -28,9 +29,9 @@ function replyCodes(failure: string): readonly string[] {
     .filter((kind) => !failure.includes(`\n  "${kind}": {`));
 }
 
-/** `folders` selects the files below src. */
+/** Collects the error codes in the files whose path, relative to src, matches `folders`. */
 export function errorCodes(folders = /^/): {
-  /** Each code with a file that has it. */
+  /** Maps each error code to one of the files that use it. */
   readonly codes: ReadonlyMap<string, string>;
   readonly isInSource: (code: string) => boolean;
 } {
@@ -38,7 +39,7 @@ export function errorCodes(folders = /^/): {
     .filter((file) => !/^(simulator|raft|protocol|page|gateway\/etcd)\//.test(file))
     .filter((file) => folders.test(file))
     .map((file) => [file, readFileSync(join(src, file), "utf8")] as const);
-  // The events in the log of a node have codes too.
+  // Node log events also have a `code` field, so their codes must be filtered out.
   const events = readFileSync(join(src, "base/node-event.ts"), "utf8");
   const codes = new Map<string, string>();
   for (const [file, text] of files) {

@@ -1,4 +1,4 @@
-/** Calls of etcd's API as JSON, with a user's token. */
+/** A client for etcd's JSON API that can authenticate with a user's token. */
 
 export type EtcdAnswer = { readonly status: number; readonly body: Record<string, unknown> };
 
@@ -11,19 +11,22 @@ export class EtcdJson {
     this.#headers = token === undefined ? {} : { authorization: token };
   }
 
-  /** The same user at another server. */
+  /** Returns a client that talks to another server as the same user. */
   at = (address: string): EtcdJson => new EtcdJson(address, this.#headers["authorization"]);
 
   async attempt(path: string, request: object = {}): Promise<EtcdAnswer> {
     const response = await fetch(`http://${this.#address}/v3/${path}`, {
       ...{ method: "POST", body: JSON.stringify(request) },
-      // A connection that is kept could lead to a server that has ended.
+      // Keep-alive is off because a reused connection might point to a server that has since
+      // stopped.
       ...{ headers: this.#headers, keepalive: false },
     });
     return { status: response.status, body: await response.json() };
   }
 
-  /** Throws unless the call succeeds. Returns the response without its header. */
+  /**
+   * Calls the API and returns the response without its `header` field. Throws if the call fails.
+   */
   async call(path: string, request: object = {}): Promise<Record<string, unknown>> {
     const { status, body } = await this.attempt(path, request);
     if (status !== 200) throw new Error(`${path}: ${status} ${JSON.stringify(body)}`);
@@ -34,18 +37,20 @@ export class EtcdJson {
   put = (key: string, value: string): Promise<EtcdAnswer> =>
     this.attempt("kv/put", { key: btoa(key), value: btoa(value) });
 
-  /** With their versions, the revisions of their creation, and their leases. */
+  /**
+   * Lists all keys with their versions, creation revisions and leases, but without their values.
+   */
   allKeys = (): Promise<object> =>
     this.call("kv/range", { key: "AA==", range_end: "AA==", keys_only: true });
 
-  /** The password of a user is `NAME-password`. */
+  /** Logs in with the password `NAME-password`, and returns a client that uses the user's token. */
   async logIn(name: string): Promise<EtcdJson> {
     const { token } = await this.call("auth/authenticate", { name, password: `${name}-password` });
     return new EtcdJson(this.#address, `${token}`);
   }
 
   /**
-   * Adds a user with a role of the same name, which may read and write the keys below `folder/`.
+   * Adds a user, and a role with the same name that can read and write the keys under `folder/`.
    */
   async addUser(name: string, folder: string): Promise<void> {
     const perm = { permType: "READWRITE", key: btoa(`${folder}/`), range_end: btoa(`${folder}0`) };
@@ -55,14 +60,17 @@ export class EtcdJson {
     await this.call("auth/user/grant", { user: name, role: name });
   }
 
-  /** Adds the user root, and returns its connection. */
+  /** Adds the root user, enables authentication, and returns a client that is logged in as root. */
   async enableAuth(): Promise<EtcdJson> {
     await this.addUser("root", "root");
     await this.call("auth/enable");
     return this.logIn("root");
   }
 
-  /** All users with their roles, and all roles with their permissions. */
+  /**
+   * Returns the authentication status, all users with their roles, and all roles with their
+   * permissions.
+   */
   async usersAndRoles(): Promise<object> {
     const each = async (names: unknown, read: (name: string) => Promise<unknown>) =>
       Object.fromEntries(

@@ -1,6 +1,6 @@
 /**
- * Members that each serve etcd's API on a port of their own: nodes of rusty-boat, or etcd itself as
- * the reference.
+ * Runs a cluster whose members each serve the etcd API on their own port. The members are either
+ * rusty-boat nodes or, for comparison, real etcd servers.
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -13,8 +13,8 @@ import { eventually, executable, temporaryFolder } from "./real-cluster.ts";
 export type System = "etcd" | "rusty-boat";
 
 /**
- * Member `n` is named `node<n>`. It has port `basePort + n` for its peers, and that 10 above for
- * clients.
+ * A three-member cluster. Member `n` is named `node<n>`, and listens on port `basePort + n` for
+ * peers and on port `basePort + 10 + n` for clients.
  */
 export class EtcdMembers {
   readonly folder = temporaryFolder();
@@ -56,7 +56,7 @@ export class EtcdMembers {
   address = (n: number): string => `127.0.0.1:${this.#basePort + 10 + n}`;
   url = (n: number): string => `http://${this.address(n)}`;
 
-  /** Options are for rusty-boat. */
+  /** Starts member `n`. The options apply only to rusty-boat, and are ignored for etcd. */
   start(n: number, { program = executable, flags = [`--etcd=${this.address(n)}`] } = {}): void {
     const peers = this.numbers.map((one) => `${one}=${this.peerAddress(one)}`).join();
     const words = this.#etcdWords?.[n - 1] ?? [
@@ -93,7 +93,7 @@ export class EtcdMembers {
     return fetch(`${this.url(n)}/v3/${path}`, { method: "POST", body, ...init });
   }
 
-  /** The client URLs by the name of the member, as member `n` lists them. */
+  /** Asks member `n` for the member list, and returns the client URLs keyed by member name. */
   async clientUrls(n: number, request: object = {}, init: RequestInit = {}) {
     const response = await this.post(n, "cluster/member/list", request, init);
     const { members } = m.memberListResponse.messageFromJson(await response.json());

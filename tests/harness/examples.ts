@@ -1,4 +1,4 @@
-/** The examples of the documents, as programs. */
+/** Turns the code examples in the documentation into runnable programs. */
 import { join } from "node:path";
 
 const docs = join(import.meta.dir, "../../docs");
@@ -6,13 +6,13 @@ const docs = join(import.meta.dir, "../../docs");
 const blocksOf = (text: string): readonly string[] =>
   [...text.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
 
-/** The blocks of TypeScript in a document. */
+/** Returns the TypeScript code blocks in a documentation page. */
 export const examplesIn = async (document: string): Promise<readonly string[]> =>
   blocksOf(await Bun.file(join(docs, document)).text());
 
 /**
- * The pages whose blocks of TypeScript run as one program. A block can use the keys that earlier
- * ones have written.
+ * The documentation pages whose TypeScript blocks run together as one program. A block may use keys
+ * that earlier blocks wrote.
  */
 export const libraryPages = [
   "reference/package.md",
@@ -25,8 +25,9 @@ export const libraryPages = [
 ];
 
 /**
- * The examples of `libraryPages`, in order, as one program. On a simulated cluster, because it
- * needs none that runs. Another client writes the key that the example of `watch` waits for.
+ * Joins the examples from `libraryPages`, in order, into one program. The program uses a simulated
+ * cluster, so it does not need a running one. A second client writes the key that the `watch`
+ * example waits for.
  */
 export async function libraryProgram(): Promise<string> {
   const [first = "", ...others] = (await Promise.all(libraryPages.map(examplesIn))).flat();

@@ -1,8 +1,10 @@
 /**
- * Random runs of a cluster: lost, duplicated and reordered messages, timeouts, crashes with
- * partially completed writes, partitions, slow disks, client requests and membership changes. There
- * is no expected output; the safety checker runs after every input, and at the end the cluster must
- * converge. The same seed gives the same run.
+ * Runs a Raft cluster through a random sequence of events: lost, duplicated and reordered messages,
+ * timeouts, crashes with partially completed writes, partitions, slow disks, client requests and
+ * membership changes.
+ *
+ * There is no expected output. Instead, the safety checker runs after every input, and the cluster
+ * must converge at the end. The same seed always produces the same run.
  */
 import { logIndex, nodeId } from "../../src/base/ids.ts";
 import type { Random } from "../../src/base/random.ts";
@@ -17,7 +19,10 @@ import type { Server } from "./server.ts";
 
 export type Exploration = { readonly seed: number; readonly steps: number };
 
-/** Counts events, so that a test can check that the runs were not empty. */
+/**
+ * How often each event occurred in a run. Tests use the counts to check that the runs actually
+ * exercised these events.
+ */
 export type ExplorationCounts = {
   elections: number;
   committed: number;
@@ -39,7 +44,10 @@ type Run = {
   readonly cluster: RaftCluster;
   readonly random: Random;
   readonly counts: ExplorationCounts;
-  /** Relative frequency of each action, drawn for every run: some runs are quiet, some are not. */
+  /**
+   * The relative frequency of each action. The weights are chosen at random for each run, so that
+   * some runs are calm and others are chaotic.
+   */
   readonly weights: readonly (readonly [Action, number])[];
   readIds: number;
 };
@@ -97,8 +105,8 @@ function options(seed: number, random: Random): ClusterOptions {
 }
 
 /**
- * Usually all servers are voters. Sometimes there is a learner, a joint configuration, or servers
- * that are no members yet.
+ * Picks a random initial configuration. Usually all servers are voters, but sometimes there is a
+ * learner, a joint configuration, or servers that are not members yet.
  */
 function drawConfiguration(random: Random, servers: number): Configuration {
   const all = Array.from({ length: servers }, (_, at) => nodeId(at + 1));
@@ -143,7 +151,10 @@ function pick<T>(run: Run, from: readonly T[]): T | null {
   return from.length === 0 ? null : from[run.random.below(from.length)]!;
 }
 
-/** Usually the oldest packet, sometimes any. */
+/**
+ * Picks a deliverable packet, usually the oldest and sometimes a random one. Returns null if no
+ * packet can be delivered.
+ */
 function pickPacket(run: Run): Packet | null {
   const { cluster, random } = run;
   const arriving = cluster.inFlight.filter((packet) => cluster.canDeliver(packet));
@@ -157,7 +168,9 @@ function deliverSome(run: Run): void {
   }
 }
 
-/** Delivers all packets to one server in one batch, as after a pause of this server. */
+/**
+ * Delivers all of one server's pending packets as a single batch, as if the server had been paused.
+ */
 function deliverBatch(run: Run): void {
   const { cluster } = run;
   const packet = pickPacket(run);
@@ -185,12 +198,15 @@ const liveServers = (run: Run): Server[] =>
 
 function passTime(run: Run): void {
   const { cluster, random } = run;
-  // Sometimes a long pause, in which all timeouts end.
+  // Occasionally skip far enough ahead for timeouts to expire.
   cluster.wait(random.below(15) === 0 ? between(random, { min: 300, max: 1300 }) : 60);
   for (const server of liveServers(run)) if (random.below(3) > 0) cluster.tick(server.id);
 }
 
-/** Clients do not know the leader. They may send their requests to a deposed one. */
+/**
+ * Picks any server that believes it is the leader, because real clients can also send requests to a
+ * deposed leader.
+ */
 const anyLeader = (run: Run): Server | null =>
   pick(
     run,
@@ -202,7 +218,7 @@ function propose(run: Run): void {
   if (leader !== null) run.cluster.propose(leader.id);
 }
 
-/** At any server: a follower requests a read index from its leader. */
+/** Starts a read on a random server. A follower requests a read index from its leader. */
 function read(run: Run): void {
   const server = pick(run, liveServers(run));
   if (server === null) return;
@@ -240,7 +256,7 @@ function restartOne(run: Run): void {
   if (server !== null) cluster.restart(server.id);
 }
 
-/** Splits the cluster into two sides, or interrupts single links in one direction. */
+/** Splits the cluster into two groups, or cuts individual links in one direction. */
 function partitionSome(run: Run): void {
   const { cluster, random } = run;
   const ids = [...cluster.servers.keys()];
@@ -264,7 +280,7 @@ function transfer(run: Run): void {
   run.cluster.input(leader.id, { kind: "transfer-leadership", target });
 }
 
-/** Requests one or several random changes, valid or not. */
+/** Requests one to three random membership changes, which may be invalid. */
 function changeMembers(run: Run): void {
   const { cluster, random, counts } = run;
   const leader = anyLeader(run);
@@ -286,7 +302,7 @@ function changeMembers(run: Run): void {
   }
 }
 
-/** Compacts the log up to a random entry that is committed and on the disk. */
+/** Compacts a random server's log up to a random entry that is both committed and durable. */
 function compactOne(run: Run): void {
   const { cluster, random, counts } = run;
   const server = pick(run, liveServers(run));

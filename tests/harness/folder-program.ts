@@ -1,18 +1,19 @@
 /**
- * An application for tests/long/cluster/data-folder.test.ts. It answers each message of its parent.
+ * A sample application that tests/long/cluster/data-folder.test.ts runs as a child process. It
+ * executes each call that its parent sends, and replies with the result.
  */
 import type { OpenOptions } from "../../src/embedded.ts";
 import type { Boat } from "../../src/index.ts";
 
 export type Call =
   | { readonly kind: "open"; readonly options: OpenOptions; readonly uid: number | null }
-  /** `isSaved`: also waits until the backup has the write. */
+  /** Writes a key. If `isSaved` is true, also waits until the write has been backed up. */
   | { readonly kind: "put"; readonly key: string; readonly isSaved: boolean }
   | { readonly kind: "lock" | "list" | "dispose" };
 
 export type Answer = { readonly keys?: readonly string[]; readonly error?: string };
 
-// The built library starts faster than its source.
+// Load the built library, because it starts faster than the TypeScript source.
 const { open }: typeof import("../../src/embedded.ts") = await import(
   `${import.meta.dir}/../../dist/library/embedded.js`
 );

@@ -1,4 +1,7 @@
-/** A client of gRPC that sends single frames, so that a test can send what no library does. */
+/**
+ * A low-level gRPC client that sends individual HTTP/2 frames, so that tests can send input that no
+ * gRPC library would produce.
+ */
 import type { Duplex } from "node:stream";
 import { encodeHeaders, HeaderDecoder } from "../../src/gateway/etcd/grpc/hpack.ts";
 
@@ -19,7 +22,9 @@ export type Frame = {
   readonly headers: Readonly<Record<string, string>>;
 };
 
-/** A message with its prefix. `format`: 1 if it is compressed. */
+/**
+ * Adds the 5-byte gRPC prefix to a message. Set `format` to 1 to mark the message as compressed.
+ */
 export function grpcMessage(bytes: Uint8Array, format = 0): Buffer {
   const prefix = Buffer.from([format, 0, 0, 0, 0]);
   prefix.writeUInt32BE(bytes.length, 1);
@@ -62,7 +67,10 @@ export class GrpcPeer {
     this.#socket.write(Buffer.concat([header, payload]));
   }
 
-  /** Returns the id of the new stream. `encoded`: further headers. */
+  /**
+   * Opens a stream and returns its ID. `encoded` contains extra headers that are already
+   * HPACK-encoded.
+   */
   open(
     path: string,
     headers: Readonly<Record<string, string>> = {},
@@ -83,7 +91,7 @@ export class GrpcPeer {
     if (isLast) this.write(frameTypes.data, 1, stream, Buffer.alloc(0));
   }
 
-  /** Waits for the first such frame. */
+  /** Returns the first received frame that matches `isWanted`, waiting for it if necessary. */
   async find(isWanted: (frame: Frame) => boolean): Promise<Frame> {
     for (;;) {
       const frame = this.frames.find(isWanted);
@@ -93,8 +101,8 @@ export class GrpcPeer {
   }
 
   /**
-   * Waits for the end of the call. Returns its code and text, such as "4 context deadline
-   * exceeded".
+   * Waits for the call on stream `id` to end. Returns its status code and message, such as "4
+   * context deadline exceeded".
    */
   async status(id: number): Promise<string> {
     const { headers } = await this.find(
@@ -103,7 +111,10 @@ export class GrpcPeer {
     return `${headers["grpc-status"]} ${decodeURIComponent(headers["grpc-message"] ?? "")}`.trim();
   }
 
-  /** Resolves when the server has read all that was sent. */
+  /**
+   * Sends a ping and waits for the reply, which proves that the server has read everything sent so
+   * far.
+   */
   async sync(): Promise<void> {
     const earlier = new Set(this.frames);
     this.write(frameTypes.ping, 0, 0, Buffer.alloc(8));
