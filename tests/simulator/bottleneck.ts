@@ -1,6 +1,6 @@
 /**
- * Gives each link and direction a bandwidth, a queue and an MTU. What exceeds the queue or the MTU
- * is dropped silently.
+ * Limits the bandwidth, queue size and MTU of each link, separately for each direction. A datagram
+ * that overflows the queue or exceeds the MTU is dropped silently.
  */
 import type { Millis } from "../../src/base/ids.ts";
 import type { SentDatagram } from "../../src/simulator/network.ts";
@@ -13,16 +13,16 @@ export type Bottleneck = {
 
 export class LinkQueues {
   bottleneck: Bottleneck | null;
-  /** By name in the coverage report. */
+  /** The number of dropped datagrams, keyed by the counter's name in the coverage report. */
   readonly counts = { "queue-overflows": 0, "above-mtu": 0 };
-  /** When each link will have sent what is in its queue. */
+  /** The time at which each link's queue will be empty. */
   readonly #idleAt = new Map<string, number>();
 
   constructor(bottleneck: Bottleneck | null) {
     this.bottleneck = bottleneck;
   }
 
-  /** Returns the time until the datagram has passed the bottleneck; null if it is dropped. */
+  /** Returns the datagram's delay at the bottleneck in milliseconds, or null if it is dropped. */
   pass({ from, to, bytes }: SentDatagram, now: Millis): number | null {
     if (this.bottleneck === null) return 0;
     const { bytesPerMs, queueBytes, datagramBytesMax } = this.bottleneck;

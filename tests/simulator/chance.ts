@@ -1,4 +1,7 @@
-/** Random choices that only faults and workloads need, beside src/simulator/distributions.ts. */
+/**
+ * Random helpers that only faults and workloads need. They supplement
+ * src/simulator/distributions.ts.
+ */
 import { must } from "../../src/base/assert.ts";
 import type { Random } from "../../src/base/random.ts";
 import { pick } from "../../src/simulator/distributions.ts";
@@ -9,7 +12,7 @@ export const randomFraction = (random: Random): number => (random.below(2 ** 30)
 export const exponential = (random: Random, mean: number): number =>
   -Math.log(randomFraction(random)) * mean;
 
-/** Returns `count` random elements in their original order, or all if there are fewer. */
+/** Returns `count` random elements in their original order, or all elements if there are fewer. */
 export function sample<T>(random: Random, choices: readonly T[], count: number): readonly T[] {
   const rest = new Set(choices.keys());
   while (rest.size > Math.max(0, choices.length - count)) rest.delete(pick(random, [...rest]));
@@ -20,7 +23,7 @@ export function sample<T>(random: Random, choices: readonly T[], count: number):
 export const bernoulli = (random: Random, probability: number): boolean =>
   probability > 0 && randomFraction(random) <= probability;
 
-/** Returns a random choice; its probability is proportional to its weight. */
+/** Picks one of the choices at random, with a probability proportional to its weight. */
 export function pickWeighted<T extends string | number>(
   random: Random,
   weights: readonly (readonly [T, number])[],
@@ -35,7 +38,7 @@ export function pickWeighted<T extends string | number>(
   return must(weights.at(-1), "there is a choice")[0];
 }
 
-/** Returns a copy in which one random bit differs. */
+/** Returns a copy of `bytes` with one random bit flipped. */
 export function withFlippedBit(bytes: Uint8Array, random: Random): Uint8Array {
   const bit = random.below(bytes.length * 8);
   return bytes.with(bit >>> 3, bytes[bit >>> 3]! ^ (1 << (bit & 7)));

@@ -1,6 +1,6 @@
 /**
- * Converts client requests into a history for the linearizability checker, which knows nothing
- * about the log. It covers single keys; stale reads and lists are left out.
+ * Converts client requests into a history for the linearizability checker, which does not look at
+ * the log. The history covers only single-key operations, and omits stale reads and lists.
  */
 import { unreachable } from "../../../src/base/assert.ts";
 import { toBinaryString } from "../../../src/base/bytes.ts";
@@ -32,8 +32,8 @@ export function toHistory(requests: readonly RequestRecord[]): readonly HistoryO
     for (const operation of toRegisterOperations(request)) {
       const { key } = operation;
       if (key.startsWith(incrKeyPrefix)) continue;
-      // A lease can delete its keys at any time, which the register model does not support. A range
-      // deletes many keys at once.
+      // The register model cannot represent a lease, which may delete its keys at any time, or a
+      // range delete, which removes many keys together.
       if (leased.has(key) || deletedRanges.some((range) => isInRange(range, key))) continue;
       history.push({ process: client, operation, called: startedAt, returned });
     }
@@ -41,15 +41,15 @@ export function toHistory(requests: readonly RequestRecord[]): readonly HistoryO
   return history;
 }
 
-/** The operation and, if it is a transaction, all operations in it. */
+/** Returns the operation, followed by all nested operations if it is a transaction. */
 const withNested = (operation: Operation): readonly Operation[] =>
   operation.kind === "txn"
     ? [operation, ...[...operation.success, ...operation.failure].flatMap(withNested)]
     : [operation];
 
 /**
- * Treats the operations of a transaction as separate ones. The oracle checks from the log that they
- * are atomic.
+ * Converts a request into operations on single keys. The steps of a transaction become separate
+ * operations, because the oracle already checks their atomicity against the log.
  */
 function toRegisterOperations(request: RequestRecord): readonly RegisterOperation[] {
   const { operation, reply } = request;
@@ -104,7 +104,10 @@ function writeOfStep(step: Operation): readonly RegisterOperation[] {
   return [{ key: step.key, action: { kind: "delete", outcome: "unknown" } }];
 }
 
-/** Reads in a transaction are left out: they may return a value written by the same transaction. */
+/**
+ * Returns the writes that a transaction applied. Reads are omitted because they may return a value
+ * that the same transaction wrote.
+ */
 const appliedSteps = (
   { success, failure }: Extract<Operation, { kind: "txn" }>,
   { branch, replies }: Extract<Reply, { kind: "transacted" }>,
@@ -115,13 +118,16 @@ const appliedSteps = (
     return step.kind === "delete" && reply?.kind === "absent" ? [] : writeOfStep(step);
   });
 
-/** Values are unique, so a short identifier is enough. */
+/** Returns a short string that identifies a value. This is enough because values are unique. */
 const valueId = (value: Uint8Array): string =>
   value.length <= 64 ? toBinaryString(value) : `${value.length} bytes ${crc32(value)}`;
 
 export type SingleKeyOperation = Extract<Operation, { kind: "get" | "put" | "cas" | "delete" }>;
 
-/** `reply` is null if the outcome is unknown. Returns null if the result gives no information. */
+/**
+ * Converts an operation and its reply into an action of the register model. `reply` is null if the
+ * outcome is unknown. Returns null if the result reveals nothing about the register.
+ */
 export function toRegisterAction(
   operation: SingleKeyOperation,
   reply: Reply | null,
@@ -135,8 +141,8 @@ export function toRegisterAction(
       const value = valueId(operation.value);
       if (operation.condition.kind === "absent")
         return { kind: "cas", from: null, to: value, outcome: casOutcome(reply) };
-      // The register model has no revisions, so a write rejected because of one gives no
-      // information.
+      // The register model has no revisions, so it learns nothing from a write whose revision
+      // condition failed.
       return reply?.kind === "condition-failed" ? null : { kind: "write", value };
     }
     case "cas": {

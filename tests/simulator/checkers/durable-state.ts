@@ -1,6 +1,6 @@
 /**
- * Term, vote and log that would survive a power cut now. Read from the synced bytes with the
- * journal reader, not from the server's memory.
+ * Tracks the term, vote and log that would survive if a server lost power now. They are decoded
+ * from the synced bytes on disk with the journal reader, not taken from the server's memory.
  */
 
 import { must } from "../../../src/base/assert.ts";
@@ -31,10 +31,10 @@ import type { LogMatchingChecker } from "./log-matching.ts";
 import type { SnapshotChecker } from "./snapshots.ts";
 import { TermList } from "./term-list.ts";
 
-/** The active segment when the server stopped. */
+/** The state of the active journal segment at the time the server stopped. */
 type SegmentAtStop = {
   readonly file: SimFile | undefined;
-  /** The durable size, and the bytes after it. */
+  /** The offset at which the synced data ends. `tail` holds the unsynced bytes after it. */
   readonly durableEnd: number;
   readonly tail: Uint8Array;
 };
@@ -46,13 +46,13 @@ type Checkers = CommittedLog & {
 
 export class DurableState {
   hardState: HardState = { term: noTerm, votedFor: null };
-  /** Last index of the current snapshot; 0 if there is none. */
+  /** The last log index that the current snapshot covers, or 0 if there is no snapshot. */
   snapshotIndex = 0;
   /** The term of each log entry, and of the entry before the first one. */
   readonly #terms = new TermList(0, noTerm);
   readonly peers = new Map<NodeId, number>();
   readonly incarnation: number;
-  /** Segments started since this object was created. */
+  /** The number of segments started since this object was created. */
   rotations = -1;
   readonly #disk: SimDisk;
   readonly #node: NodeId;
@@ -60,7 +60,7 @@ export class DurableState {
   #lastTime = 0;
   #seenDurableVersion = -1;
   #file: SimFile | null = null;
-  /** The last entry of each closed segment. */
+  /** The index of the last entry in each closed segment. */
   readonly #segmentEnds = new WeakMap<SimFile, number>();
   #position: ReadPosition = startOfFile;
   #hasReadHeader = false;
@@ -82,7 +82,10 @@ export class DurableState {
     this.#hasReadExistingFiles = true;
   }
 
-  /** Returns the term of an entry, also if it is covered by the snapshot; null if there is none. */
+  /**
+   * Returns the term of an entry, even if the snapshot has replaced it. Returns null if there is no
+   * such entry.
+   */
   termAt(index: number): Term | null {
     const term = this.#terms.at(index);
     if (term !== undefined) return term;
@@ -93,25 +96,28 @@ export class DurableState {
     return this.#terms.lastIndex;
   }
 
-  /** The files were damaged. A repair keeps only these records of identities. */
+  /**
+   * Forgets the peer incarnations that are not in `readable`. After the files are damaged, a repair
+   * keeps only the records that can still be read.
+   */
   keepPeers(readable: ReadonlyMap<NodeId, number>): void {
     for (const id of [...this.peers.keys()]) if (!readable.has(id)) this.peers.delete(id);
   }
 
-  /** Reads records that have become durable. */
+  /** Reads the records that have become durable since the last call. */
   refresh(): void {
     if (this.#seenDurableVersion === this.#disk.durableVersion) return;
     this.#seenDurableVersion = this.#disk.durableVersion;
     const active = this.#disk.durableFiles.get(activeSegmentName(this.#node));
-    // During a segment rotation there is no active file, and nothing new.
+    // In the middle of a segment rotation there is no active file, so there is nothing new to read.
     if (active === undefined) return;
     this.#readNewRecords();
     if (active !== this.#file) this.#startFile(active);
   }
 
   /**
-   * The log in memory can be compacted without a snapshot, but a file may go only if a durable
-   * snapshot replaces it (I14).
+   * Checks that the named file may be removed (I14). The in-memory log can be compacted without a
+   * snapshot, but a file may be deleted only if a durable snapshot replaces it.
    */
   checkRemoval(name: string): void {
     this.refresh();
@@ -125,7 +131,10 @@ export class DurableState {
     throw new Violation("I14", `n${id} removes entry ${last}, which is in no durable snapshot`);
   }
 
-  /** Must be called before the disk loses its unsynced data. */
+  /**
+   * Records the state of the active segment when the server stops. Must be called before the disk
+   * loses its unsynced data.
+   */
   onStopped(): void {
     this.refresh();
     const disk = this.#disk;
@@ -137,14 +146,14 @@ export class DurableState {
     this.#atStop = { file: disk.durableFiles.get(name), durableEnd, tail };
   }
 
-  /** A start that fails may have changed the active segment. */
+  /** Discards the recorded state of the active segment, which a failed start may have modified. */
   onStartFailed(): void {
     this.#atStop = null;
   }
 
   /**
-   * Checks the state `after` a restart against this one: no durable data is lost, no unwritten data
-   * appears, and only an unsynced tail is truncated.
+   * Compares this state with the state `after` a restart. Durable data must not be lost, unwritten
+   * data must not appear, and only an unsynced tail may be truncated.
    */
   checkRecovery(after: DurableState): void {
     this.#checkHardState(after.hardState);
@@ -166,7 +175,10 @@ export class DurableState {
     throw new Violation("I11", `n${id} forgot its vote of term ${term} for n${votedFor}`);
   }
 
-  /** Opening the journal appends a batch header. Everything before it must be old content. */
+  /**
+   * Checks that the active segment still has its synced length and contains only bytes written
+   * before the stop, apart from the batch header that opening the journal appends.
+   */
   #checkTail({ durableEnd, tail }: SegmentAtStop): void {
     const id = this.#node;
     const name = activeSegmentName(id);
@@ -224,7 +236,7 @@ export class DurableState {
 
   #applySnapshot({ id, log }: SnapshotRecord): void {
     const { index, term } = id.last;
-    // Older snapshots were checked when they were new, and have been deleted.
+    // A snapshot that has since been deleted was already checked when it was new.
     if (this.#disk.durableFiles.has(snapshotName(this.#node, index)))
       this.#safety.snapshots.check(this.#disk, this.#node, id);
     else if (this.#hasReadExistingFiles) {
@@ -255,7 +267,8 @@ export class DurableState {
         `the disk of n${this.#node} lacks the entries before entry ${entry.index}`,
       );
     }
-    // The time of a replaced entry is not stored, so only the terms are compared.
+    // We do not keep the times of earlier entries, so if this entry replaces another, only the
+    // terms are compared.
     const time = replaces ? 0 : this.#lastTime;
     this.#safety.entries.checkEntry(entry, { term, time }, { node: this.#node, isDisk: true });
     this.#lastTime = entry.time;

@@ -1,4 +1,4 @@
-/** The invariants of a cluster. docs/verification.md explains them. */
+/** The invariants that a cluster must satisfy. They are explained in docs/verification.md. */
 
 export const invariants = {
   I1: "a term has at most one leader",

@@ -1,4 +1,7 @@
-/** Checks the feature level (I28). The model of the state machine checks the levels of commands. */
+/**
+ * Checks changes of the feature level (I28). The state machine model checks the level that each
+ * command requires.
+ */
 import type { FeatureLevel, NodeId } from "../../../src/base/ids.ts";
 import { firstLevel } from "../../../src/machine/feature-level.ts";
 import { memberIds } from "../../../src/raft/membership.ts";
@@ -9,13 +12,13 @@ import type { Coverage } from "../coverage.ts";
 import { Violation } from "./invariants.ts";
 
 export class LevelChecker {
-  /** The level at the end of the committed log. */
+  /** The feature level at the end of the committed log. */
   level: FeatureLevel = firstLevel;
   #hasCommands = false;
   #members: readonly NodeId[] = [];
   /**
-   * The highest level that each server has ever supported. A rollback can always follow its last
-   * answer to the leader.
+   * The highest feature level that each server has ever supported. The current level cannot be
+   * used, because a server may be rolled back right after it reports its level to the leader.
    */
   readonly #highestSupported = new Map<NodeId, number>();
   readonly #coverage: Coverage;
@@ -28,7 +31,7 @@ export class LevelChecker {
     this.#highestSupported.set(id, Math.max(supportedLevel, this.#highestSupported.get(id) ?? 0));
   }
 
-  /** A running server has this entry in its log after a step. */
+  /** Called after a step for each new entry in a running server's log. */
   onEntryAdded({ id, supportedLevel }: SimServer, entry: Entry): void {
     if (entry.kind === "level" && entry.body > supportedLevel)
       throw new Violation(

@@ -1,7 +1,10 @@
 /**
- * Liveness phase: heals a random majority (servers, links, disks, clocks) and leaves all other
- * faults in place. The majority must elect one leader, answer every request and agree on log and
- * store within the time limits, and then stay idle.
+ * The liveness phase of a run. It heals a random majority, called the core (its servers, links,
+ * disks and clocks), and leaves all other faults in place. The remaining servers are called
+ * outsiders.
+ *
+ * Within the time limits, the core must elect one leader, answer every request, and agree on the
+ * log and the store. It must then stay idle.
  */
 
 import { must } from "../../../src/base/assert.ts";
@@ -25,39 +28,44 @@ import type { SimulatedClients } from "../workload/clients.ts";
 import type { World } from "../world.ts";
 import { type Invariant, Violation } from "./invariants.ts";
 
-/** Time limits, in election timeouts (upper end of their range). */
+/** Time limits. Fields that end in `Timeouts` are multiples of the maximum election timeout. */
 const timeLimits = {
-  /** Until one leader has committed an entry of its term; includes split votes. */
+  /** The time allowed for a leader to commit an entry of its own term, including split votes. */
   leaderTimeouts: 40,
   /**
-   * Until every request is answered. `responseMs` is added because clients wait before they retry.
+   * The time allowed for answering every request. `responseMs` is added to it because clients wait
+   * before they retry.
    */
   responseTimeouts: 40,
   responseMs: 20_000,
-  /** How often a watcher may try all servers and wait for those that are no longer members. */
+  /**
+   * The number of times that a watcher may cycle through all servers, including the wait for
+   * servers that are no longer members.
+   */
   watchRounds: 2,
   agreementTimeouts: 20,
-  /** A sync that stalled before the healing may still depose its leader. */
+  /** The time during which a sync that stalled before the healing may still depose the leader. */
   stallTimeouts: 6,
   idleTimeouts: 5,
-  /** How long wiped servers without a quorum may try to form a new cluster. */
+  /** The time that wiped servers without a quorum are given to try to form a new cluster. */
   foundingTimeouts: 40,
 } as const;
 
 /**
- * Reasons why a run is exempt from the liveness check. A run with outsiders is exempt only until a
- * time limit passes: then they are cut off.
+ * The reasons why a run can be exempt from the liveness check. An exemption caused by outsiders
+ * (servers outside the healed majority) lasts only until a time limit expires, at which point they
+ * are disconnected.
  */
 export type LivenessExemption =
   /**
-   * A server outside the healed majority can send to it and does not use pre-vote: its higher terms
-   * depose every leader, or it collects votes without receiving them. Pre-vote prevents this
-   * (dissertation 9.6), but is off in this run.
+   * A server outside the healed majority can send messages to it, and pre-vote is disabled. That
+   * server can depose every leader with its higher terms, or win votes whose responses never reach
+   * it. Pre-vote would prevent this (dissertation 9.6).
    */
   | "outsider-without-pre-vote"
   /**
-   * A server outside the healed majority has unreliable links to it: it may be elected, lose its
-   * leadership again, or lead badly.
+   * A server outside the healed majority has unreliable links to it. That server may be elected and
+   * then lose its leadership or make little progress.
    */
   | "outsider-may-lead"
   /**
@@ -66,8 +74,8 @@ export type LivenessExemption =
    */
   | "voters-lost"
   /**
-   * The only nodes that a client knows have left the cluster and were lost, before it has learned
-   * the addresses of the new members. It needs another address from its user.
+   * All the nodes that a client knows left the cluster and were lost before the client learned the
+   * new members' addresses. The user would have to give the client another address.
    */
   | "client-without-nodes";
 
@@ -103,7 +111,10 @@ export class LivenessChecker {
     this.#workload.checkEnd();
   }
 
-  /** Wiped servers must not start a second history; World.checkWiped verifies that. */
+  /**
+   * Restarts the wiped servers and lets them run without a quorum. They must not start a second
+   * history, which `World.checkWiped` verifies.
+   */
   #runWithoutQuorum(): void {
     const world = this.#world;
     for (const server of world.servers) {
@@ -125,12 +136,15 @@ export class LivenessChecker {
     const agreement = () => this.#agreementProblem();
     this.#waitFor("L3", agreementMs, agreement);
     this.#waitFor("L2", answersMs, () => this.#readIndexProblem());
-    // Clients that hold locks go on writing while the members request their read indexes, so the
-    // servers must agree again.
+    // Clients that hold locks keep writing while the members request their read indexes, so we wait
+    // for the servers to converge again.
     this.#waitFor("L3", agreementMs, agreement);
   }
 
-  /** A sync that started before the healing can still fail, and stop its server. */
+  /**
+   * Reports a pending sync that is going to fail, or returns null. A sync that started before the
+   * healing can still fail and stop its server.
+   */
   #syncProblem(): string | null {
     const server = this.#core.find(({ disk }) =>
       [...disk.pendingSyncs.values()].some(({ fails }) => fails),
@@ -152,16 +166,18 @@ export class LivenessChecker {
   }
 
   /**
-   * A client asks one node at a time. It cannot know that a server has left an address, so each
-   * address change can cost two response timeouts: a node that has answered before is suspected
-   * after the second one. After the faults, the measured round trips can have raised the timeout to
-   * its maximum, and only a response lowers it. So no fixed limit can hold for any number of
-   * changes.
+   * Returns the extra time that clients are given to get their responses.
+   *
+   * The limit grows with the number of address changes. A client talks to one node at a time and
+   * cannot tell that a server has left an address. Each change can cost two response timeouts,
+   * because a node that has answered before is suspected only after the second. The round trips
+   * measured during the faults may also have raised the timeout to its maximum, and only a response
+   * lowers it.
    */
   #responseMs(): number {
     const changes = Math.min(this.#world.coverage.get("address-changes"), clientLimits.nodesMax);
-    const timeoutMs = 1.25 * clientTiming.timeoutMsMax; // With the largest random factor.
-    // A request has half of this time.
+    const timeoutMs = 1.25 * clientTiming.timeoutMsMax; // Includes maximum jitter.
+    // The wait is doubled because a request's deadline is half of the returned time.
     return timeLimits.responseMs + 2 * (2 * changes * timeoutMs);
   }
 
@@ -173,15 +189,16 @@ export class LivenessChecker {
       (server) =>
         !world.isLostPermanently(server.id) && !this.#faults.disks.isCorruptedPermanently(server),
     );
-    // A server with unconfirmed peers waits for them, so all servers must be healed.
+    // A server waits for any peers that it has not confirmed. In that case, all servers must be
+    // healed.
     const areConfirmed = world.haveAllPeersConfirmed();
     const { servers, spares } = world.plan;
     const minCoreSize = spares === 0 ? majority(servers) : 1;
     const minSize = areConfirmed ? Math.min(minCoreSize, candidates.length) : candidates.length;
     this.#core = this.#chooseCore(candidates, minSize, random);
     if (!this.#hasQuorum(candidates)) this.exemptions.push("voters-lost");
-    // A corrupted store hash stays until its process ends. As leader, that server would stop all
-    // others.
+    // A corrupted store hash persists until the process exits. If that server became leader, it
+    // would make all the other servers stop.
     for (const server of world.servers)
       if (world.safety.corruptedStores.has(server.id)) world.kill(server);
     for (const server of this.#core) this.#healServer(server);
@@ -191,8 +208,7 @@ export class LivenessChecker {
     const reachable = world.addressNames(candidates);
     if (!this.#workload.canReach(reachable)) this.exemptions.push("client-without-nodes");
     world.delivery.reliableEnds = new Set([...names, ...clients]);
-    // A server outside the core may lead, so the links between clients and all servers are made
-    // reliable.
+    // A server outside the core may be the leader, so clients need reliable links to all servers.
     world.delivery.fullyReliableEnds = new Set(clients);
     this.#dropInFlightDatagrams();
     this.#isolateOthers(random);
@@ -200,7 +216,8 @@ export class LivenessChecker {
   }
 
   /**
-   * Also outside the core: a server that waits for a peer with a stopped clock would wait forever.
+   * Restarts all frozen clocks, even outside the core. Otherwise, a server could wait forever for a
+   * peer whose clock has stopped.
    */
   #unfreezeClocks(): void {
     for (const server of this.#world.servers) {
@@ -208,7 +225,10 @@ export class LivenessChecker {
     }
   }
 
-  /** Draws a random core that has a majority in every configuration that may become effective. */
+  /**
+   * Picks a random set of servers to heal that has a majority in every configuration that may take
+   * effect.
+   */
   #chooseCore(
     candidates: readonly SimServer[],
     minSize: number,
@@ -222,7 +242,7 @@ export class LivenessChecker {
     return candidates;
   }
 
-  /** Whether these servers have a majority in every configuration that any log contains. */
+  /** Returns true if `core` has a majority in every configuration that may be in effect. */
   #hasQuorum(core: readonly SimServer[]): boolean {
     const { safety, servers: all } = this.#world;
     const ids = new Set(core.map(({ id }) => id));
@@ -238,7 +258,7 @@ export class LivenessChecker {
     return true;
   }
 
-  /** The healed servers that are members in the configuration of the newest leader. */
+  /** Returns the healed servers that are members of the newest leader's configuration. */
   #coreMembers(): readonly SimServer[] {
     const current = this.#world.newestLeader()?.membership.current ?? null;
     return current === null
@@ -249,8 +269,8 @@ export class LivenessChecker {
   }
 
   /**
-   * Drops datagrams that involve other servers or would arrive late: they could disturb the healed
-   * core.
+   * Drops in-flight datagrams that involve outsiders or would arrive late, because they could
+   * disrupt the healed servers.
    */
   #dropInFlightDatagrams(): void {
     const { cluster, delivery } = this.#world;
@@ -275,17 +295,20 @@ export class LivenessChecker {
     this.#restart(server);
   }
 
-  /** A sync that failed before the healing may still stop a server afterwards. */
+  /**
+   * Starts the server if it is down. A sync that failed before the healing can still stop a server
+   * afterward.
+   */
   #restart(server: SimServer): void {
     if (server.replica !== null) return;
     const { disks } = this.#faults;
-    // If the disk was corrupted, the first start fails and restores it, and the second one
+    // If the disk was corrupted, the first start fails and restores the disk, and the second start
     // succeeds.
     if (disks.start(server) === "runs" || disks.start(server) === "runs") return;
     throw new Violation("L1", `n${server.id} does not start on a healed disk`);
   }
 
-  /** The links between the other servers and the core stay broken in a random way. */
+  /** Picks a random way in which the links between the core and the other servers stay broken. */
   #isolateOthers(random: Random): void {
     const { plan } = this.#world;
     const choices: readonly OutsiderLinks[] = ["cut-off", "deaf", "mute", "as-they-are"];
@@ -313,7 +336,10 @@ export class LivenessChecker {
     if (how === "cut-off" || how === "mute") rules.add(dropOneWay(ends, core));
   }
 
-  /** Advances the time until `missing` returns null. */
+  /**
+   * Advances time until `missing` returns null. After `ms`, either disconnects the outsiders and
+   * keeps waiting, or reports a violation.
+   */
   #waitFor(invariant: Invariant, ms: number, missing: () => string | null): void {
     const { clock } = this.#world.cluster;
     let end = addMs(clock.now(), ms);
@@ -331,8 +357,9 @@ export class LivenessChecker {
   }
 
   /**
-   * If servers outside the core can be the reason for the problem, cuts them off. The core must
-   * then elect a leader and do everything that they have prevented.
+   * Disconnects the servers outside the core if they could be causing the problem, and otherwise
+   * reports a violation. The core must then elect a leader and finish the work that they were
+   * blocking.
    */
   #cutOffOutsiders(invariant: Invariant, problem: string): void {
     if (!this.#outsidersDisturb()) throw new Violation(invariant, problem);
@@ -344,8 +371,9 @@ export class LivenessChecker {
   }
 
   /**
-   * A server outside the core can keep its leadership by heartbeats while large datagrams are lost.
-   * Then it commits nothing for any time.
+   * Returns true if servers outside the core may be blocking progress. For example, such a server
+   * can stay leader through heartbeats while its large datagrams are lost, and then commit nothing
+   * indefinitely.
    */
   #outsidersDisturb(): boolean {
     if (this.exemptions.includes("outsider-without-pre-vote")) return true;
@@ -355,8 +383,9 @@ export class LivenessChecker {
   }
 
   /**
-   * If a server outside the core may lead, it counts only in the latest term: a server that is
-   * paused does not learn that it was replaced.
+   * Returns null if exactly one leader has committed an entry of its term, or else describes the
+   * problem. If a server outside the core is allowed to lead, it is counted only in the latest
+   * term, because a paused server does not learn that it was replaced.
    */
   #leaderProblem(): string | null {
     const leaders = this.#world.cluster.leaders().flatMap((server) => {
@@ -396,9 +425,10 @@ export class LivenessChecker {
   }
 
   /**
-   * Every member, also a learner, must be able to confirm a linearizable read. The requests of
-   * clients do not show that, because a client tries another server. With slow links, a read index
-   * takes up to an election timeout.
+   * Reports the members that have no recent read index, or returns null. Every member, including a
+   * learner, must be able to confirm a linearizable read. Client requests do not prove this,
+   * because a client would just try another server. On slow links, a read index takes up to an
+   * election timeout.
    */
   #readIndexProblem(): string | null {
     const silent = this.#coreMembers().filter(({ replica, localClock }) => {
@@ -411,14 +441,14 @@ export class LivenessChecker {
     return silent.length === 0 ? null : `${names} got no read index`;
   }
 
-  /** The store must contain exactly what the model contains. */
+  /** Checks that the server's store matches the model exactly. */
   #checkStore({ id, replica }: SimServer): void {
     const { machine, applied } = must(replica, "a healed server runs");
     const difference = this.#world.model.differenceOf(machine, applied);
     if (difference !== null) throw new Violation("L3", `the store of n${id} ${difference}`);
   }
 
-  /** In an idle cluster there are no elections, and hardly more datagrams than heartbeats. */
+  /** Checks that an idle cluster holds no elections and sends little besides heartbeats. */
   #checkIdle(): void {
     const world = this.#world;
     const { clock } = world.cluster;
@@ -432,8 +462,8 @@ export class LivenessChecker {
     if (world.coverage.get("elections") !== before) {
       throw new Violation("L4", "a leader was elected in an idle cluster");
     }
-    // A follower with watchers asks how old its store is. The leader sends a round of heartbeats
-    // before it answers.
+    // A follower with watchers requests read indexes to learn how stale its store is. The leader
+    // sends a round of heartbeats before it answers each request.
     const refreshes = world.messages.readIndexRequests - requestsBefore;
     const { heartbeatMs } = world.plan.timing;
     const retryMs = replicationLimits.resendHeartbeats * heartbeatMs;
@@ -442,15 +472,16 @@ export class LivenessChecker {
       throw new Violation("L4", `${refreshes} read index requests in ${ms} ms in an idle cluster`);
     }
     const rounds = ms / heartbeatMs + 2;
-    // A heartbeat and its response per server, and retries for servers that are down. A silent
-    // server is sent each heartbeat at every address that it may have (replica/peer-addresses.ts).
+    // The limit allows one heartbeat and one response per server, plus retries to servers that are
+    // down. If a server is silent, each heartbeat goes to all of its possible addresses
+    // (replica/peer-addresses.ts).
     const addresses = world.servers.length + world.coverage.get("address-changes");
     const most = 4 * rounds * addresses + 2 * refreshes * (addresses + 1);
     const count = world.messages.peerDatagrams - sentBefore;
     if (count > most)
       throw new Violation("L4", `${count} datagrams in ${ms} ms in an idle cluster`);
-    // Clients may still send requests. Without an input, a timer starts at most three steps per
-    // heartbeat interval.
+    // Clients may still be sending requests, so we count only steps without input. Timers may
+    // trigger at most three of these per server and heartbeat interval.
     const steps = world.timerSteps - timerStepsBefore;
     if (steps > 3 * rounds * world.servers.length)
       throw new Violation("L4", `timers started ${steps} steps in ${ms} ms in an idle cluster`);
@@ -462,9 +493,12 @@ export class LivenessChecker {
 }
 
 /**
- * Advances the time until no server has anything in progress. Returns what remains after the time
- * for which a server keeps a snapshot that a backup or a peer has fetched. Also in an idle cluster,
- * a lease can expire at any time, and its entry waits for the disk.
+ * Advances time until no server has work in progress, and returns null. Describes the remaining
+ * work if there still is some after the period for which a server keeps a snapshot that a backup or
+ * peer has fetched.
+ *
+ * A single check would not be enough: even in an idle cluster, a lease can expire at any time, and
+ * its log entry then waits for the disk.
  */
 function waitUntilIdle(
   clock: SimClock,
@@ -484,10 +518,11 @@ function waitUntilIdle(
 }
 
 /**
- * Returns what an idle server still holds, and would hold until its next restart. Pending writes do
- * not count: those of a deposed leader wait until the log has an entry at their index.
+ * Describes any state that an idle server still holds and would leak until its next restart, or
+ * returns null. Pending writes are ignored, because a deposed leader keeps them until its log has
+ * an entry at their index.
  *
- * `absentCount`: number of servers that may still be waited for, because they cannot be reached.
+ * `absentCount` is the number of unreachable servers that this server may still be waiting for.
  */
 export function idleProblem({ id, disk, replica }: SimServer, absentCount: number): string | null {
   if (replica === null) return "is down";

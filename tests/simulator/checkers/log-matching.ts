@@ -1,11 +1,12 @@
 /**
- * Log matching (§5.3): records every entry that was ever in a log, by index and term, together with
- * the term before it. If each pair identifies one entry and one predecessor, two logs that share a
- * pair share everything before it. So later checks compare terms instead of whole logs.
+ * Checks the log matching property (§5.3). Every entry that has ever been in a log is recorded by
+ * index and term, along with the term of the previous entry. If each (index, term) pair identifies
+ * one entry and one predecessor, then two logs that share a pair also share all earlier entries.
+ * Other checks can therefore compare terms instead of whole logs.
  *
  * Also checks that cluster time does not advance faster than the fastest server clock, so that no
- * lease expires early (I26). A clock jump may add at most two heartbeats; pauses, elections and
- * time without a leader add nothing.
+ * lease expires early (I26). A clock jump may add at most two heartbeat intervals. Pauses,
+ * elections and time without a leader may add nothing.
  */
 import { assert, must } from "../../../src/base/assert.ts";
 import { type Millis, millis, type NodeId, noTerm, type Term } from "../../../src/base/ids.ts";
@@ -15,23 +16,25 @@ import type { SimulationPlan } from "../plan.ts";
 import { Violation } from "./invariants.ts";
 import { valuesEqual } from "./store-model.ts";
 
-/** Time at which an entry was first seen in a log, and the number of clock jumps until then. */
+/** The time at which an entry was first seen in a log, and the number of clock jumps by then. */
 type Observation = { readonly at: Millis; readonly jumps: number };
 
 type KnownEntry = {
   readonly entry: Entry;
   readonly before: Term;
-  /** null if the entry was first seen on a disk, because it was created some time before. */
+  /** Null if the entry was first seen on a disk, in which case its creation time is unknown. */
   readonly observation: Observation | null;
 };
 
 /**
- * A run has fewer terms, so that index and term, counted from the start of the run, fit into one
- * exact number.
+ * An upper bound on the number of terms in a run. It lets an index and a term, both relative to the
+ * start of the run, be packed into one safe integer.
  */
 const termsMax = 2 ** 20;
 
-/** Entry times are truncated to milliseconds, and alarms are rounded up. */
+/**
+ * The tolerance for rounding. Entry times are truncated to milliseconds, and alarms are rounded up.
+ */
 const slackMs = 2;
 
 const beforeRun: Observation = { at: millis(0), jumps: 0 };
@@ -61,7 +64,10 @@ export class LogMatchingChecker {
     return must(this.#known.get(this.#keyOf(index, term)), "the entry was in some log").entry;
   }
 
-  /** `before` is the previous entry; null for the first one. */
+  /**
+   * Records an entry and checks it against the entries seen so far. `before` describes the previous
+   * entry, and is null for the first entry.
+   */
   checkEntry(
     entry: Entry,
     before: { readonly term: Term; readonly time: number } | null,
@@ -108,7 +114,7 @@ export class LogMatchingChecker {
     this.#clockJumps += 1;
   }
 
-  /** Forgets entries of terms that were lost in a power cut. */
+  /** Forgets the entries of terms that were lost in a power failure. */
   forgetTerms(terms: ReadonlySet<Term>): void {
     for (const [name, { entry }] of this.#known)
       if (terms.has(entry.term)) this.#known.delete(name);
@@ -126,6 +132,9 @@ export class LogMatchingChecker {
   }
 }
 
-/** Compares time and content. The caller has compared index and term. */
+/**
+ * Returns true if two entries have the same time and content. The caller must compare their index
+ * and term.
+ */
 export const entriesEqual = (a: Entry, b: Entry): boolean =>
   a === b || (a.kind === b.kind && a.time === b.time && valuesEqual(a.body, b.body));

@@ -1,7 +1,9 @@
 /**
- * Checks the configurations in the logs (I16; dissertation, chapter 4): the newest one is effective
- * as soon as it is appended, until it is truncated; quorums of consecutive configurations overlap;
- * a leader starts one change at a time, and only after it has committed an entry of its term.
+ * Checks the configurations in the logs (I16; dissertation, chapter 4):
+ *
+ * - The newest configuration is in effect from the time it is appended, unless it is truncated.
+ * - The quorums of consecutive configurations overlap.
+ * - A leader starts one change at a time, and only after committing an entry of its own term.
  */
 import { must } from "../../../src/base/assert.ts";
 import type { NodeId } from "../../../src/base/ids.ts";
@@ -14,7 +16,7 @@ type ConfigurationEntry = Extract<Entry, { readonly kind: "configuration" }>;
 
 export class MembershipChecker {
   readonly #coverage: Coverage;
-  /** The configurations in the log of each server. */
+  /** The configuration entries in each server's log. */
   readonly #logs = new Map<NodeId, ConfigurationEntry[]>();
   readonly #startedChanges = new Set<string>();
   #lastCommitted: ConfigurationEntry | null = null;
@@ -23,7 +25,7 @@ export class MembershipChecker {
     this.#coverage = coverage;
   }
 
-  /** The server has a new log: it has restarted, or a snapshot replaced its log. */
+  /** Called when a server has a new log, because it restarted or a snapshot replaced its log. */
   onStarted(id: NodeId): void {
     this.#logs.set(id, []);
   }
@@ -63,7 +65,7 @@ export class MembershipChecker {
     }
   }
 
-  /** The effective configuration must be the newest one in the log. */
+  /** Checks that the server uses the newest configuration in its log. */
   check(id: NodeId, { membership }: RaftState): void {
     const newest = this.#changesOf(id).at(-1);
     if (newest === undefined) return;
@@ -81,7 +83,10 @@ export class MembershipChecker {
     }
   }
 
-  /** `state` is the server that committed the entry first. */
+  /**
+   * Updates coverage for a committed configuration entry. `state` belongs to the first server that
+   * committed it.
+   */
   onCommitted(state: RaftState, entry: Entry): void {
     if (entry.kind !== "configuration") return;
     const { voters, outgoing } = entry.body;
@@ -93,13 +98,13 @@ export class MembershipChecker {
     if (voters.length === 1) this.#coverage.add("voters-1");
     if (voters.length >= 6) this.#coverage.add("voters-many");
     const { me } = state.settings;
-    // The first server to commit is a leader, but it may have stepped down by now.
+    // The first server to commit an entry is the leader, although it may have stepped down by now.
     if (!voters.includes(me)) this.#coverage.add("leaders-removed");
   }
 
   /**
-   * The configurations that may be effective: the newest committed one, and newer ones in these
-   * logs.
+   * Returns the configurations that may be in effect: the newest committed one, plus any newer ones
+   * that the servers in `states` use.
    */
   possibleConfigurations(
     first: Configuration,
@@ -115,7 +120,7 @@ export class MembershipChecker {
   }
 }
 
-/** Returns why `after` cannot follow `before`, or null. */
+/** Returns the reason why `after` cannot follow `before`, or null if the transition is valid. */
 export function configurationTransitionError(
   before: Configuration,
   after: Configuration,

@@ -1,6 +1,6 @@
 /**
- * Checks every sent message against the durable state of its sender (I12), its earlier votes (I11)
- * and the datagram limits (I24).
+ * Checks every outgoing message against the sender's durable state (I12), the sender's earlier
+ * votes (I11) and the datagram size limits (I24).
  */
 import { must } from "../../../src/base/assert.ts";
 import { logIndex, type NodeId, type Term } from "../../../src/base/ids.ts";
@@ -41,7 +41,7 @@ const kindsWithoutPromises: ReadonlySet<DatagramKind> = new Set([
 
 export class MessageChecker {
   peerDatagrams = 0;
-  /** Requests of followers for a read index. The leader sends a round of heartbeats for each. */
+  /** The number of read index requests from followers. Each one triggers a round of heartbeats. */
   readIndexRequests = 0;
   readonly #coverage: Coverage;
   readonly #datagramBytesMax: number;
@@ -61,7 +61,10 @@ export class MessageChecker {
     for (const datagram of datagrams) this.#checkOne(server, durableState, datagram);
   }
 
-  /** A server that repairs its journal may only request and answer repairs. */
+  /**
+   * Checks that a server that is repairing its journal sends only the kinds of datagrams allowed
+   * during a repair.
+   */
   checkRepairer(server: SimServer, datagrams: readonly DatagramToSend[]): void {
     for (const { kind } of datagrams) {
       if (allowedWhileRepairing.has(kind)) continue;
@@ -93,7 +96,8 @@ export class MessageChecker {
   }
 
   /**
-   * A confirmed incarnation must be durable before it is acknowledged: a crash must not undo it.
+   * Checks that a peer's incarnation is durable before the server confirms it, so that a crash
+   * cannot undo the confirmation.
    */
   #checkIdentityAnswer(
     { id, to }: { readonly id: NodeId; readonly to: NodeId },
@@ -114,7 +118,7 @@ export class MessageChecker {
   }
 
   #checkMessage(server: SimServer, durableState: DurableState, message: Message): void {
-    // Pre-votes name a term that has not started yet.
+    // Pre-vote messages carry a term that has not started yet, so it need not be on disk.
     if (message.kind === "pre-vote-request") return;
     if (message.kind === "pre-vote-response" && message.answer === "granted") return;
     const { term, votedFor } = durableState.hardState;
@@ -152,7 +156,7 @@ export class MessageChecker {
   ): void {
     if (message.answer.kind !== "accepted") return;
     const { index } = message.answer;
-    // Compacted entries are committed.
+    // If the entry was compacted, it is committed, so the committed log has its term.
     const ownTerm =
       server.replica?.state.log.termAt(logIndex(index)) ?? this.#safety.termAt(index) ?? null;
     if (index === 0 || durableState.termAt(index) === ownTerm) return;

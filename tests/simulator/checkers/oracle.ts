@@ -1,10 +1,10 @@
 /**
  * Checks every client response against the committed log, in linear time.
  *
- * The log gives the order of all operations, and the model (store-model.ts) the right reply to
- * each. What remains to check is that no operation takes effect before it was sent or after it was
- * answered. Together this is linearizability. A request that is retried with the same id is one
- * request, which starts with its first attempt.
+ * The log defines the order of all operations, and the model (store-model.ts) computes the correct
+ * reply to each. The oracle also checks that no operation takes effect before it was sent or after
+ * it was answered. Together, these checks establish linearizability. All attempts with the same
+ * request ID count as one request, which starts with the first attempt.
  */
 
 import { assert, must, unreachable } from "../../../src/base/assert.ts";
@@ -33,14 +33,14 @@ export type RequestRecord = {
   readonly client: number;
   readonly operation: Operation;
   readonly consistency: ReadConsistency;
-  /** Maximum age of a stale read; null: unlimited. */
+  /** The maximum age of a stale read, or null if there is no limit. */
   readonly ageMsMax: number | null;
   readonly startedAt: Millis;
-  /** Commit index of the cluster when the request started. */
+  /** The cluster's commit index when the request started. */
   readonly committedAtStart: number;
   requestId: RequestId | null;
   completedAt: Millis | null;
-  /** `outcome-expired`: the outcome cannot be determined any more. */
+  /** The request's outcome so far. `outcome-expired` means that it can no longer be determined. */
   outcome: "open" | "committed" | "rejected" | "unknown" | "outcome-expired";
   reply: Reply | null;
 };
@@ -52,9 +52,9 @@ export class Oracle {
   readonly #coverage: Coverage;
   readonly #safety: CommittedLog;
   readonly #model: StoreModel;
-  /** Upper limit of the simulated time that passes while a server's clock advances by one unit. */
+  /** The most simulated time that can pass while a server's clock advances by one unit. */
   readonly #maxClockSlowdown: number;
-  /** They get no times of keys. */
+  /** True if the run includes old clients, whose replies omit the keys' timestamps. */
   readonly #hasOldClients: boolean;
 
   constructor({
@@ -96,8 +96,8 @@ export class Oracle {
   onResult(request: RequestRecord, result: RequestResult, now: Millis): void {
     request.completedAt = now;
     if (result.kind === "node-response") return;
-    // An earlier attempt was refused, and replaced by a no-op. The front ends report such a retry
-    // as cancelled, so it must have no effect.
+    // If an earlier attempt was rejected and replaced by a no-op, the front ends report the retry
+    // as canceled. The request must then have no effect.
     const isCancelled =
       result.kind === "committed" &&
       result.reply.kind === "done" &&
@@ -166,7 +166,10 @@ export class Oracle {
     }
   }
 
-  /** The entries that were committed before a read show how much time had passed. */
+  /**
+   * Checks that a read does not return a key whose TTL had already expired. The entries committed
+   * before the read give a lower bound on the current time.
+   */
   #checkNotOverdue(request: RequestRecord, reply: Reply, index: number): void {
     const known = this.#model.outcomeAt(Math.min(request.committedAtStart, index))?.at;
     if (known === undefined) return;
@@ -186,7 +189,9 @@ export class Oracle {
     else this.#coverage.addIfKnown(reply.kind, 1);
   }
 
-  /** A read with a maximum age must contain everything that was committed before that time. */
+  /**
+   * Checks that a read with a maximum or reported age reflects every commit older than that age.
+   */
   #checkStaleness(request: RequestRecord, { index, ageMs }: Committed): void {
     if (request.ageMsMax !== null) this.#checkStalenessBound(request, index, request.ageMsMax);
     if (ageMs === undefined || ageMs === null) return;
@@ -206,7 +211,10 @@ export class Oracle {
     );
   }
 
-  /** A write must be in the log at the index of its reply, with the same operation. */
+  /**
+   * Checks that a logged request is in the log at the index in its reply, with the same ID and kind
+   * of operation, and that the reply is correct.
+   */
   #checkLogged(request: RequestRecord, result: Committed): void {
     this.#checkPosition(request, result);
     const model = this.#model;
@@ -250,8 +258,8 @@ export class Oracle {
   }
 
   /**
-   * At the end of a run: rejected requests had no effect, and the log contains no request that no
-   * client sent.
+   * Checks at the end of a run that rejected requests had no effect, and that every request in the
+   * log was sent by a client.
    */
   checkEnd(): void {
     const asked = new Map<string, RequestRecord>();
@@ -261,7 +269,7 @@ export class Oracle {
       const effect = this.#model.effectIndexOf(request.requestId);
       asked.set(name, request);
       if (request.outcome !== "rejected" || effect === null) continue;
-      // A client cancels a refused write by a no-op with the same id.
+      // A client cancels a rejected write by sending a no-op with the same ID.
       const { command } = must(this.#model.outcomeAt(effect), "an effect has a command");
       const isNoop = command.kind === "request" && command.operation.kind === "noop";
       if (isNoop && request.operation.kind !== "noop") continue;
@@ -275,7 +283,7 @@ export class Oracle {
   }
 }
 
-/** `what` continues a sentence that begins with the request. */
+/** Creates a violation whose message names the request and continues with `what`. */
 function violation(invariant: Invariant, request: RequestRecord, what: string): Violation {
   const name = request.requestId === null ? "" : ` ${formatRequestId(request.requestId)}`;
   const asked = `${request.consistency} ${request.operation.kind}${name}`;

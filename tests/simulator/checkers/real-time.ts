@@ -1,7 +1,10 @@
 /**
- * Compares the real time of the store with the true time at which the leader has appended each
- * entry (I31). Every TTL, delay and window is a difference of two real times. So if the error never
- * grows, nothing ends early, and if it falls little, nothing ends much too late.
+ * Compares the store's real time clock with the true time at which the leader appended each entry
+ * (I31).
+ *
+ * Every TTL, delay and window is the difference between two readings of that clock. If the clock's
+ * error never increases, nothing expires early. If the error decreases only slightly, nothing
+ * expires much too late.
  */
 import { indexBefore, millis } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/types.ts";
@@ -19,24 +22,30 @@ import { hasClockFaults } from "../plan.ts";
 import type { World } from "../world.ts";
 import { Violation } from "./invariants.ts";
 
-/** The drift that the leader ignores, and the skew of the clocks that are right. */
+/**
+ * The allowed error. It covers the drift that the leader ignores and the skew between correct
+ * clocks.
+ */
 const toleranceMs = 250;
 /**
- * Cluster time follows monotonic clocks, which then run at up to twice the speed, or jump by
- * seconds.
+ * The allowed error in runs with clock faults. Cluster time follows the monotonic clocks, which in
+ * these runs can go at up to twice the normal speed or jump by seconds.
  */
 const faultyToleranceMs = 30 * 60_000;
 
 export class RealTimeChecker {
   readonly #world: World;
-  /** By term and index: the true time of the step that has appended the entry. */
+  /** The true time at which each entry was appended, keyed by term and index. */
   readonly #appendedAt = new Map<string, number>();
   #clock = unsetClock;
-  /** Up to this much downtime may not have counted, because the leader did not know the time. */
+  /** The most downtime that may have gone uncounted because the leader did not know the time. */
   #doubtMs = 0;
-  /** The lowest and highest error at a request that can have begun a duration. */
+  /** The lowest and highest clock error seen at any request that could have started a duration. */
   #errors = { min: Number.POSITIVE_INFINITY, max: Number.NEGATIVE_INFINITY };
-  /** A single voter trusts its machine, also if its clock is wrong. */
+  /**
+   * True if the cluster has ever had a single voter, which trusts its own clock even if it is
+   * wrong.
+   */
   #isTrusting: boolean;
 
   constructor(world: World) {
@@ -46,7 +55,10 @@ export class RealTimeChecker {
       server.hooks.push({ afterStep: () => this.#noteAppended(server) });
   }
 
-  /** Whatever the role is: a leader can append an entry and step down in one turn. */
+  /**
+   * Records the true time for each new entry in the server's log. This applies to every role,
+   * because a leader can append an entry and step down in the same turn.
+   */
   #noteAppended({ replica }: SimServer): void {
     if (replica === null) return;
     const { log, role, membership } = replica.state;
