@@ -1,13 +1,13 @@
 /**
- * The differences that a release may have from earlier ones, each with the reason why the old
- * result was wrong.
+ * Lists the intentional differences in behavior from earlier releases. Each entry explains why the
+ * old result was wrong.
  */
 import type { ReleaseName } from "../../scripts/shared/releases.ts";
 
 export type Accepted = {
-  /** The releases that have the old result. */
+  /** The releases that produce the old result. */
   readonly releases: readonly ReleaseName[];
-  /** Matches the text of the difference, as the check prints it. */
+  /** Matches the description of the difference, as printed by `formatDifference`. */
   readonly pattern: RegExp;
   readonly reason: string;
 };

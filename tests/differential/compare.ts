@@ -1,4 +1,4 @@
-/** Runs all probes against the library of a release and against a later one. */
+/** Runs all probes against two versions of the library and reports the differences. */
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -18,15 +18,15 @@ export type Kind = (typeof kinds)[number];
 
 export type Comparison = {
   readonly old: ReleaseName;
-  /** null: this checkout. */
+  /** The later release, or null to use the current checkout. */
   readonly new: ReleaseName | null;
-  /** For the programs and the cron expressions. */
+  /** Seeds for generating the random programs and cron expressions. */
   readonly seeds: readonly number[];
   readonly kinds?: readonly Kind[];
 };
 
 export type Report = {
-  /** For each kind, the number of probes that the old release has not refused. */
+  /** The number of probes of each kind that the old release did not reject. */
   readonly counts: Partial<Record<Kind, number>>;
   readonly breaks: string[];
   readonly accepted: Map<Accepted, string[]>;
@@ -62,7 +62,7 @@ const acceptedBetween = ({ old, new: later }: Comparison): readonly Accepted[] =
 export async function compareReleases(comparison: Comparison): Promise<Report> {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-differential-"));
   const { emitWarning } = process;
-  // A new warning breaks no program.
+  // // placeholder
   process.emitWarning = () => undefined;
   try {
     const old = await install(comparison.old, join(folder, "old"));

@@ -1,4 +1,4 @@
-/** Random cron expressions, and the first time at which each one runs. */
+/** Probes that generate random cron expressions and record when each is first scheduled to run. */
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { pick } from "../../src/simulator/distributions.ts";
 import { outcomeOf, type Probes } from "./probe.ts";
@@ -11,11 +11,16 @@ const fields = [
   { first: 0, last: 7, names: ["MON", "mon-fri", "SUN", "5L", "2#3", "?"] },
 ] as const;
 
-/** An ordinary day, and the evenings before the clocks change in Berlin. */
+/**
+ * Start times: an ordinary day, and the nights when daylight saving time starts and ends in Berlin.
+ */
 const starts = ["2030-01-09T10:20:30Z", "2030-03-30T23:59:30Z", "2030-10-27T00:59:30Z"];
 const timeZones = ["UTC", "Europe/Berlin"];
 
-/** Half of the numbers are at or next to a limit of the field. */
+/**
+ * Generates a random cron field. Half of the bounds in ranges and lists are at or next to the
+ * field's minimum or maximum.
+ */
 function drawField(random: Random, { first, last, names }: (typeof fields)[number]): string {
   const any = (): number => first + random.below(last - first + 1);
   const low = (): number => pick(random, [first, first + 1, any(), any()]);
@@ -43,7 +48,8 @@ export const cronProbes =
     const cluster = await testCluster({ nodes: 1 });
     const boat = await cluster.connect();
     for (const [round, start] of starts.entries()) {
-      // A release without a time of day has no schedules either.
+      // Errors are ignored, because a release that lacks `setTimeOfDay` does not support schedules
+      // either.
       await outcomeOf(() => cluster.setTimeOfDay(new Date(start)));
       for (const seed of seeds) {
         const random = seededRandom(seed * starts.length + round);

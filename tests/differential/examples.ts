@@ -1,6 +1,6 @@
 /**
- * Runs the examples of a release's manual on a simulated cluster. The outcome is what they print
- * and store.
+ * Runs the examples from a release's manual on a simulated cluster and records what they print and
+ * store.
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -9,13 +9,16 @@ import { type Build, outcomeOf, type Probes } from "./probe.ts";
 
 export type Example = { readonly page: string; readonly name: string; readonly code: string };
 
-/** An example that waits for another program is given up after this simulated time. */
+/**
+ * Timeout for one example, in simulated time. Some examples wait for another program and never
+ * finish.
+ */
 const exampleMs = 20_000;
 const importLine = /^import (.*) from "(.*)";?.*$/gm;
 const knownModules =
   /^(rusty-boat(\/testing|\/embedded)?|node:(test|assert\/strict|timers\/promises))$/;
 
-/** An example may leave parts out. Then it is no program. */
+/** Returns whether the example parses. Examples that omit parts of the code may not. */
 function isValidSyntax({ code }: Example): boolean {
   try {
     new Bun.Transpiler({ loader: "ts" }).scan(code);
@@ -25,7 +28,10 @@ function isValidSyntax({ code }: Example): boolean {
   }
 }
 
-/** The generated reference has only signatures. */
+/**
+ * Extracts the code examples from the docs and the README. Skips the internals and the generated
+ * reference, which contains only signatures.
+ */
 export function readExamples(tree: string): Example[] {
   const pages = [...new Bun.Glob("docs/**/*.md").scanSync(tree), "README.md"].sort();
   return pages
@@ -45,7 +51,10 @@ const isRunnable = ({ code }: Example): boolean =>
   !/^export /m.test(code) &&
   [...code.matchAll(importLine)].every(([, , module = ""]) => knownModules.test(module));
 
-/** The imports and the free variables of the example become parameters. */
+/**
+ * Wraps the example in a module that exports one function. The example's imports and free variables
+ * become parameters of that function.
+ */
 function asModule({ code }: Example): string {
   const body = code.replaceAll(importLine, (_, names: string, module: string) =>
     names.startsWith("type ")
@@ -85,7 +94,10 @@ async function runExample(build: Build, cluster: TestCluster, example: Example):
   return await outcomeOf(() => seen).finally(() => boat.close());
 }
 
-/** The examples of a page share a cluster, because one can use the keys of an earlier one. */
+/**
+ * Creates the probes that run the examples. Examples from the same page share a cluster, because an
+ * example may use keys that an earlier one wrote.
+ */
 export const exampleProbes =
   (examples: readonly Example[]): Probes =>
   async (build) => {

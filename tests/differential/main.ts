@@ -1,6 +1,6 @@
 /**
- * `bun run verify differential`: do the programs of a release give the same results with a later
- * one?
+ * `bun run verify differential`: checks that programs written for one release produce the same
+ * results on a later release.
  */
 import { choice, integer, parseCommandLine } from "../../scripts/shared/command-line.ts";
 import { releaseNames } from "../../scripts/shared/releases.ts";

@@ -1,15 +1,17 @@
 /**
- * Gives each option of the main calls a range of ordinary and unusual values, and watches the
- * effect. The old build names its options in the error for an unknown one, so a new option needs no
- * entry.
+ * Passes a range of ordinary and unusual values to each option of the main API calls and records
+ * the effect.
+ *
+ * The option names are parsed from the error that the old build throws for an unknown option, so
+ * new options do not need to be listed here.
  */
 import type { Boat } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
 import { type Build, isRefusal, outcomeOf, type Probes } from "./probe.ts";
 
 /**
- * Makes the call, and returns a function that describes its effect. The options are meant to be
- * wrong, too.
+ * Makes an API call and returns a function that describes its effect. `options` is typed as `never`
+ * because the probes also pass invalid values on purpose.
  */
 type Scenario = (boat: Boat, options: never) => Promise<Effect>;
 type Effect = () => Promise<unknown>;
@@ -18,7 +20,7 @@ async function showKey(boat: Boat): Promise<unknown> {
   return { value: (await boat.get("k"))?.text(), ttlMs: await boat.ttl("k") };
 }
 
-/** The first attempt of the job fails. */
+/** Adds a job and starts a worker whose handler fails on the first attempt. */
 async function runJob(boat: Boat, { add = {}, work = {} }): Promise<Effect> {
   const queue = boat.queue("q");
   const { id } = await queue.add(1, add);
@@ -35,7 +37,7 @@ async function runJob(boat: Boat, { add = {}, work = {} }): Promise<Effect> {
 
 const once = (outcome: unknown) => async () => outcome;
 
-/** `required` has the options without which the call is refused. */
+/** The calls to probe. `required` contains the options that a call cannot do without. */
 const scenarios: Readonly<Record<string, { required?: object; run: Scenario }>> = {
   put: { run: (boat, options) => boat.put("k", "1", options).then(() => () => showKey(boat)) },
   increment: {
@@ -61,13 +63,16 @@ const scenarios: Readonly<Record<string, { required?: object; run: Scenario }>> 
 };
 
 /**
- * The effect of a short timeout depends on the number of round trips, and that of a revision on the
- * bookkeeping.
+ * Options whose effect legitimately differs between releases. A short timeout depends on the number
+ * of round trips, and revisions depend on the library's internal writes.
  */
 const skippedOptions = ["timeoutMs", "at", "ifRevision", "lease"];
 const numbers = [-1000, -2, -1, 0, 0.5, 1, 2, 100, 150.5, 2000, 60_000, 2 ** 31, 1e15];
 
-/** Each value is created anew for each call. */
+/**
+ * Returns the values to try, by description. They are factories so that each call gets a fresh
+ * value.
+ */
 function valuesFor(cluster: TestCluster): Map<string, () => unknown> {
   const constants = [...numbers, Number.NaN, Number.POSITIVE_INFINITY, "1", true, false, null];
   const countdown = (fromMs: number) => {
@@ -86,7 +91,7 @@ function valuesFor(cluster: TestCluster): Map<string, () => unknown> {
   ]);
 }
 
-/** Values that a program can pass by mistake in the place of all options. */
+/** Values that an application might pass by mistake instead of an options object. */
 const otherArguments: Readonly<Record<string, () => unknown>> = {
   "a Date": () => new Date(0),
   "a Map": () => new Map([["ttlMs", 100]]),
@@ -96,7 +101,10 @@ const otherArguments: Readonly<Record<string, () => unknown>> = {
   "an object without a prototype": () => Object.create(null),
 };
 
-/** Halfway between the durations above, also after they are doubled. */
+/**
+ * Delays before each observation of the effect. They are chosen to fall well between the durations
+ * in `numbers`, even when those are doubled.
+ */
 const lookAfterMs = [600, 2700] as const;
 
 async function watch(cluster: TestCluster, start: () => Promise<Effect>): Promise<unknown> {

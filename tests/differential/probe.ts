@@ -1,37 +1,49 @@
 /**
- * A probe is a small program that runs against two builds of the library. This file compares what
- * it has seen.
+ * A probe is a small program that runs against two builds of the library. This file compares the
+ * outcomes of the two runs.
  */
 import type * as Library from "../../src/index.ts";
 import type * as Testing from "../../src/testing.ts";
 
 export type Build = {
-  /** A project that has the package of this build installed. */
+  /** Path of a project in which this build's package is installed. */
   readonly project: string;
   readonly library: typeof Library;
   readonly testCluster: typeof Testing.testCluster;
 };
 
-/** What each probe has seen, by its name. An outcome is JSON. */
+/** The outcome of each probe as a JSON value, keyed by probe name. */
 export type Outcomes = ReadonlyMap<string, unknown>;
 
-/** `earlier` is null for the old build. For the new one, it has the outcomes of the old one. */
+/**
+ * Runs a set of probes against a build. `earlier` is null for the old build, and contains the old
+ * build's outcomes for the new build.
+ */
 export type Probes = (build: Build, earlier: Outcomes | null) => Promise<Outcomes>;
 
 export type Difference = {
   readonly probe: string;
-  /** The first field that differs, such as `.job.state`. */
+  /** Path of the first field that differs, such as `.job.state`. */
   readonly path: string;
   readonly before: unknown;
   readonly after: unknown;
 };
 
-/** Two releases need different numbers of round trips for a call. */
+/**
+ * Allowed difference between times, because two releases may need different numbers of round trips
+ * for the same call.
+ */
 const toleranceMs = 90;
-/** Text for people may change, and revisions also count the bookkeeping of queues and locks. */
+/**
+ * Fields that are not compared. Human-readable text may change, and revisions depend on the
+ * internal writes of queues and locks.
+ */
 const ignoredFields = ["message", "stack", "worker", "revision", "created", "token", "lease"];
 
-/** An error becomes `{ error: code }`, and a random job id a constant. */
+/**
+ * Runs `call` and returns its result as a JSON value. An error becomes `{ error: code, message }`,
+ * and random job IDs are replaced with a constant.
+ */
 export async function outcomeOf(call: () => unknown): Promise<unknown> {
   try {
     const json = JSON.stringify((await call()) ?? null, (_, value) =>
@@ -45,8 +57,8 @@ export async function outcomeOf(call: () => unknown): Promise<unknown> {
 }
 
 /**
- * The build does not know the call or its argument. No working program contains it, so a later
- * build may accept it.
+ * Returns whether the outcome means that the build does not support the call or its arguments. No
+ * working application can contain such a call, so a later build is free to accept it.
  */
 export function isRefusal(outcome: unknown): boolean {
   const code = (outcome as { readonly error?: unknown } | null)?.error;
@@ -55,7 +67,10 @@ export function isRefusal(outcome: unknown): boolean {
   );
 }
 
-/** Fields that only `after` has are additions. */
+/**
+ * Returns the first difference between two outcomes, or null. Fields that exist only in `after` are
+ * compatible additions and are ignored.
+ */
 function findChange(
   before: unknown,
   after: unknown,

@@ -1,6 +1,6 @@
 /**
- * Plays the random programs of the library's model through the public `testCluster`, which every
- * release has. Faults are left out, because two releases do not send the same datagrams.
+ * Runs the random programs from tests/model through the public `testCluster` API, which exists in
+ * every release. No faults are injected, because two releases do not send the same datagrams.
  */
 import type { Boat, Job, Mirror, Worker } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
@@ -11,8 +11,9 @@ import type { Step } from "../model/programs/program.ts";
 import { type Build, isRefusal, outcomeOf, type Probes } from "./probe.ts";
 
 /**
- * Each step begins at a fixed time, so both builds see the same deadlines pass. The durations of a
- * program are multiples of 500 ms, so no deadline falls on the start of a step.
+ * Each step starts at a fixed time so that the same deadlines have passed in both builds. All
+ * durations in a program are multiples of 500 ms, so no deadline coincides with the start of a
+ * step.
  */
 const timing = { firstMs: 10_150, stepMs: 5100, settleMs: 2250 } as const;
 
@@ -22,10 +23,13 @@ class Player {
   readonly #boat: Boat;
   readonly #other: Boat;
   #mirror: Mirror | null = null;
-  /** Which of two workers gets a job depends on their timing, so a program has one at a time. */
+  /**
+   * The current worker. A program runs only one at a time, because timing would decide which of two
+   * workers claims a job.
+   */
   #worker: Worker | null = null;
   readonly #finishers = new Map<string, () => void>();
-  /** The attempts that have begun since the last step. */
+  /** The job attempts that have started since the previous step. */
   readonly starts: string[] = [];
 
   constructor(build: Build, cluster: TestCluster, [boat, other]: readonly [Boat, Boat]) {
@@ -37,7 +41,8 @@ class Player {
 
   async take(step: Step): Promise<unknown> {
     if ("call" in step) return await this.take(step.call);
-    // The other form of the model lists all days, which 0.4.0 misread. cron.ts compares those.
+    // The model's other cron expression lists every day explicitly, which 0.4.0 misinterpreted.
+    // cron.ts covers such expressions.
     if (step.kind === "repeat" && step.isCron && step.seconds !== 5)
       return await this.take({ ...step, seconds: 5 });
     if (step.kind === "listJobs" && step.group !== undefined) return null;
@@ -66,7 +71,7 @@ class Player {
       case "fillStore":
       case "freeStore":
       case "manyRateNames":
-      // The releases up to 0.4.0 lack these calls.
+      // These calls do not exist in 0.4.0 and earlier.
       case "selected":
       case "pauseGroup":
       case "resumeGroup":
@@ -81,7 +86,7 @@ class Player {
           { boat: this.#boat, other: this.#other, mirror, timeOfDay },
           step,
         );
-        // Any of the racing transactions may win.
+        // The racing transactions may commit in any order, so their results are sorted.
         return step.kind === "race" ? (reply as number[]).toSorted((a, b) => a - b) : reply;
       }
     }
@@ -118,7 +123,8 @@ class Player {
 type StepOutcome = { readonly kind: string; readonly reply: unknown; readonly starts: unknown };
 
 /**
- * The new build leaves out the steps that the old one has refused, so that the states stay equal.
+ * Runs the program for `seed` and returns the outcome of each step. The new build skips steps that
+ * the old build rejected, so that both stores stay in the same state.
  */
 async function play(build: Build, seed: number, earlier?: readonly StepOutcome[]) {
   const cluster = await build.testCluster({ nodes: 1, seed });
@@ -129,7 +135,8 @@ async function play(build: Build, seed: number, earlier?: readonly StepOutcome[]
     const startMs = timing.firstMs + at * timing.stepMs;
     await cluster.advance(Math.max(0, startMs - cluster.now));
     const isSkipped = isRefusal(earlier?.[at]?.reply);
-    // The write of another client has happened before the refusal.
+    // On the old build, the other client's write took effect before the transaction was rejected,
+    // so it must still run here.
     const taken = isSkipped ? (step.kind === "transact" ? step.meanwhile : undefined) : step;
     const reply = taken && (await outcomeOf(() => player.take(taken)));
     await cluster.advance(Math.max(0, startMs + timing.settleMs - cluster.now));

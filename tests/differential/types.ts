@@ -1,6 +1,7 @@
 /**
- * Compiles programs against the declarations of a build: the type tests and the examples of the old
- * release, and a grid that passes valid values in many ways to each call that has a type parameter.
+ * Compiles programs against a build's type declarations. The programs are the old release's type
+ * tests and examples, plus a generated grid that passes valid values, typed in various ways, to
+ * each generic call.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,7 +9,9 @@ import { root } from "../../scripts/shared/programs.ts";
 import type { Example } from "./examples.ts";
 import type { Probes } from "./probe.ts";
 
-/** A declared type, and an expression whose value is valid for it after JSON. */
+/**
+ * Pairs of a declared type and an expression whose value matches that type after a JSON round trip.
+ */
 const shapes = [
   ["number", "1"],
   ['"a" | "b"', '"a"'],
@@ -24,7 +27,7 @@ const shapes = [
   ['{ items: { tag: "a" }[] }', '{ items: [{ tag: "a" }] }'],
 ] as const;
 
-/** Statements that leave the value in `value`, each with another static type. */
+/** Ways to declare the variable `value`, each of which gives it a different static type. */
 const ways: Readonly<Record<string, (type: string, literal: string) => string>> = {
   inferred: (_, literal) => `let value = ${literal};`,
   declared: (type) => `const value = some<${type}>();`,
@@ -43,7 +46,10 @@ const uses: Readonly<Record<string, (type: string) => string>> = {
   progress: () => 'await boat.queue("q").work((_, { progress }) => progress(value));',
 };
 
-/** One function in each line, after the line with the declarations. */
+/**
+ * Every combination of shape, declaration and call. Each becomes a one-line function in grid.mts,
+ * starting at line 2.
+ */
 const grid = shapes.flatMap(([type, literal]) =>
   Object.entries(ways).flatMap(([way, bind]) =>
     Object.entries(uses).map(([call, use]) => ({
@@ -63,7 +69,7 @@ function readTypeTests(tree: string): Map<string, string> {
   return new Map(names.map((name) => [`tests/types/${name}`, read(name)]));
 }
 
-/** Returns the errors as `file:line` with their text. */
+/** Compiles the files with tsc and returns the error messages, keyed by `file:line`. */
 async function compile(folder: string, files: ReadonlyMap<string, string>) {
   mkdirSync(folder, { recursive: true });
   for (const [name, text] of files) writeFileSync(join(folder, name), text);
@@ -73,7 +79,7 @@ async function compile(folder: string, files: ReadonlyMap<string, string>) {
   const child = Bun.spawn([tsc, ...flags.split(" "), ...types, ...files.keys()], { cwd: folder });
   const output = await child.stdout.text();
   const errors = [...output.matchAll(/^(\S+)\((\d+),\d+\): error (TS(\d+).*)$/gm)];
-  // After a syntax error or a wrong option, the compiler checks no types.
+  // The compiler skips type checking after a syntax error or an invalid option.
   const stopped = errors.some(([, , , , code]) => /^1\d{3}$/.test(code!));
   if (stopped || /^error/m.test(output)) throw new Error(`tsc has stopped early: ${output}`);
   return new Map(errors.map(([, file, line, text]) => [`${file}:${line}`, text!]));

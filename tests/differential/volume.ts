@@ -1,4 +1,7 @@
-/** Repeats cheap operations far more often than most programs do, to find a new limit. */
+/**
+ * Repeats cheap operations far more often than most applications do, to detect newly introduced
+ * limits.
+ */
 import type { Boat } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
 import { outcomeOf, type Probes } from "./probe.ts";

@@ -1,7 +1,9 @@
 /**
- * A node for Maelstrom's lin-kv workload: `bun tests/maelstrom/adapter.ts [FOLDER]`. Reads and
- * writes lines of JSON on stdin and stdout; log lines go to stderr. The journal is stored in
- * FOLDER, or in a temporary folder that is removed at the end. The node stops at the end of stdin.
+ * A node for Maelstrom's lin-kv workload: `bun tests/maelstrom/adapter.ts [FOLDER]`.
+ *
+ * The node reads JSON lines from stdin, writes JSON lines to stdout and logs to stderr. It stops
+ * when stdin closes. The journal is stored in FOLDER, or in a temporary folder that is removed on
+ * exit.
  *
  *   maelstrom test -w lin-kv --bin <a script that runs this file> --node-count 3 --concurrency 4n \
  *     --rate 30 --time-limit 60 --nemesis partition --nemesis-interval 10
@@ -32,8 +34,8 @@ function onLine(line: string): void {
   const { src, dest, body } = message;
   if (body["type"] === "init") return onInit(message);
   if (node !== null) return node.receive(src, body);
-  // Before `init`, messages of other nodes are dropped, and requests get an error that says that
-  // nothing was done.
+  // Until `init` arrives, the node drops messages from other nodes and answers requests with an
+  // error that means they had no effect.
   const id = body["msg_id"];
   if (id === undefined) return;
   const answer = errorBody(errorCodes.temporarilyUnavailable, "the node has not been initialized");

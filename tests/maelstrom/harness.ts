@@ -1,9 +1,12 @@
 /**
- * Runs the lin-kv workload against nodes that speak Maelstrom's protocol. For each key and node,
- * one client reads, and one writes and compares-and-swaps values 0 to 4, while partitions come and
- * go. The recorded history is checked for linearizability. A request with a definite error is left
- * out of the history. After an indefinite error or no response the request may still be applied,
- * and the client continues under a new name.
+ * Runs the lin-kv workload against nodes that speak Maelstrom's protocol, and checks the recorded
+ * history for linearizability.
+ *
+ * There are two clients for each key and node. One reads, and the other writes and
+ * compare-and-swaps the values 0 to 4. The network is repeatedly partitioned and healed.
+ *
+ * A request that fails with a definite error is left out of the history. After an indefinite error
+ * or a timeout, the request may still be applied, so the client continues under a new name.
  */
 import type { Random } from "../../src/base/random.ts";
 import { checkHistory, formatResult } from "../simulator/linearizability/check.ts";
@@ -13,11 +16,13 @@ import { errorCodes, isIndefinite, type JsonObject } from "./protocol.ts";
 
 export type WorkloadOptions = {
   readonly keys: number;
-  /** The workload ends after this many partitions and successful requests. */
+  /**
+   * The workload runs until it reaches both this many partitions and `okMin` successful requests.
+   */
   readonly partitionsMin: number;
   readonly okMin: number;
   readonly partitionEveryMs: number;
-  /** Maximum pause of a client between two requests. */
+  /** Maximum delay between two requests from the same client. */
   readonly restMsMax: number;
   readonly random: Random;
 };
@@ -33,7 +38,7 @@ export type Outcome = {
 };
 
 const values = 5;
-/** Maelstrom's clients wait at least a second. */
+/** Request timeout. Maelstrom's own clients wait at least one second. */
 const answerMsMax = 1000;
 
 type Run = WorkloadOptions & {
@@ -41,7 +46,7 @@ type Run = WorkloadOptions & {
   readonly history: HistoryOperation[];
   readonly counts: { ok: number; refused: number; definite: number; indefinite: number };
   isRunning: boolean;
-  /** Counter that orders calls and returns. */
+  /** Logical clock that orders calls and returns. */
   clock: number;
   names: number;
 };
@@ -73,8 +78,7 @@ export async function runWorkload(
 }
 
 /**
- * Alternates between a partition and a healed network, and ends healed. Returns the number of
- * partitions.
+ * Repeatedly partitions and heals the network, leaving it healed. Returns the number of partitions.
  */
 async function runPartitions({ network, random, counts, ...run }: Run): Promise<number> {
   const { partitionEveryMs, partitionsMin, okMin } = run;
@@ -176,13 +180,17 @@ function completedAction(request: LinKvRequest, body: JsonObject): RegisterActio
   }
 }
 
-/** Two errors reveal the state of the key. */
+/**
+ * Returns the history action for the two errors that reveal the key's state (missing key and failed
+ * comparison), or null for any other error.
+ */
 function failedAction(request: LinKvRequest, code: number): RegisterAction | null {
   if (request.type === "read") {
     return code === errorCodes.keyDoesNotExist ? { kind: "read", value: null } : null;
   }
   if (request.type !== "cas") return null;
-  // An absent key is a stronger observation than a failed comparison.
+  // A missing key is recorded as a read, because that says more about the state than a failed
+  // comparison does.
   if (code === errorCodes.keyDoesNotExist) return { kind: "read", value: null };
   if (code !== errorCodes.preconditionFailed) return null;
   return { kind: "cas", from: `${request.from}`, to: `${request.to}`, outcome: "refused" };

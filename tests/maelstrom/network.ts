@@ -9,7 +9,7 @@ import { type JsonObject, type Message, readMessage } from "./protocol.ts";
 
 type Adapter = Bun.Subprocess<"pipe", "pipe", "pipe">;
 
-/** Body of the response, or `silence` if none arrived in time. */
+/** The response body, or `silence` if no response arrived in time. */
 export type Answer =
   | { readonly kind: "answer"; readonly body: JsonObject }
   | { readonly kind: "silence" };
@@ -18,7 +18,10 @@ export type NetworkOptions = {
   readonly nodes: number;
   readonly folder: string;
   readonly random: Random;
-  /** Program and arguments. The folder of the node is appended. */
+  /**
+   * The adapter's executable and arguments. The node's data folder is appended as the last
+   * argument.
+   */
   readonly adapter: readonly string[];
 };
 
@@ -29,11 +32,13 @@ export class MaelstromNetwork {
   readonly counts = { carried: 0, lost: 0 };
   readonly #random: Random;
   readonly #adapters = new Map<string, Adapter>();
-  /** Partition of each node. Only nodes with equal numbers can communicate. */
+  /**
+   * The side of the partition that each node is on. Only nodes on the same side can communicate.
+   */
   #groups = new Map<string, number>();
   readonly #pending = new Map<number, (answer: Answer) => void>();
   #messageCount = 0;
-  /** Protocol errors of the nodes; empty if there were none. */
+  /** Descriptions of the nodes' protocol violations and unexpected exits. */
   readonly protocolErrors: string[] = [];
   #isEnding = false;
 
@@ -79,7 +84,7 @@ export class MaelstromNetwork {
     });
   }
 
-  /** Partitions the network into groups until the next call. */
+  /** Splits the nodes into groups that cannot reach each other, replacing any earlier partition. */
   partition(groups: readonly (readonly string[])[]): void {
     this.#groups = new Map(groups.flatMap((group, side) => group.map((name) => [name, side])));
   }
@@ -88,7 +93,7 @@ export class MaelstromNetwork {
     this.partition([]);
   }
 
-  /** Writes any line to a node, to test its error handling. */
+  /** Writes a raw line to a node's stdin. Tests use this to send malformed input. */
   writeLine(node: string, line: string): void {
     const stdin = this.#adapters.get(node)?.stdin;
     stdin?.write(`${line}\n`);
@@ -133,7 +138,7 @@ export class MaelstromNetwork {
     if (this.#adapters.has(message.dest)) return this.#forward(message);
     const id = message.body["in_reply_to"];
     if (typeof id !== "number") return this.#addProtocolError(from, line);
-    // A late response is ignored.
+    // A response that arrives after its request has timed out is ignored.
     this.#pending.get(id)?.({ kind: "answer", body: message.body });
   }
 
@@ -141,7 +146,10 @@ export class MaelstromNetwork {
     this.protocolErrors.push(`${from} wrote what is no message: ${line.slice(0, 200)}`);
   }
 
-  /** A message is lost if a partition separates the nodes when it would arrive. */
+  /**
+   * Delivers a message after a random delay, or drops it if a partition separates the two nodes at
+   * that time.
+   */
   #forward(message: Message): void {
     this.counts.carried += 1;
     setTimeout(

@@ -1,10 +1,10 @@
 /**
- * A node under Maelstrom: a complete server (replica, journal, files, ReplicaDriver) and a
- * ClientCore that sends the requests of Maelstrom's clients to the leader. Instead of UDP,
- * datagrams travel in messages of Maelstrom's network, which delays and drops them.
+ * A Maelstrom node. It consists of a complete server (replica, journal, files, ReplicaDriver) and a
+ * ClientCore that forwards the requests from Maelstrom's clients to the leader. Datagrams are sent
+ * as Maelstrom messages instead of over UDP, so Maelstrom can delay and drop them.
  *
- * The node with index i in the sorted names has the id i + 1. The port of an address identifies the
- * endpoint: port i + 1 is the server, port 1000 + i + 1 its client.
+ * The node at index i in the sorted list of names has ID i + 1. The port in an address identifies
+ * the endpoint: port i + 1 is the node's server, and port 1000 + i + 1 is its client.
  *
  *   {"type": "datagram", "from": 2, "to": 1001, "bytes": "<base64>"}
  */
@@ -31,12 +31,12 @@ import type { Operation } from "../../src/store/operations/command.ts";
 import type { JsonObject } from "./protocol.ts";
 import { parseRequest, responseTo } from "./workload.ts";
 
-/** Shorter than in production, so that a short test contains many elections. */
+/** These timeouts are shorter than in production, so that even a short test sees many elections. */
 const timing: RaftTiming = { heartbeatMs: 40, electionMsMin: 400, electionMsMax: 800 };
 
 const limits = {
   datagramBytesMax: 60_000,
-  /** Maelstrom's clients wait at least a second for a response. */
+  /** Request deadline. It is below one second, the minimum time that Maelstrom's clients wait. */
   answerMs: 800,
   nodesMax: 999,
 } as const;
@@ -47,7 +47,7 @@ const host = "127.0.0.1";
 export type NodeOptions = {
   readonly name: string;
   readonly names: readonly string[];
-  /** Folder of the journal. */
+  /** The folder that stores the journal. */
   readonly folder: string;
   readonly send: (to: string, body: JsonObject) => void;
   readonly log: (sentence: string) => void;
@@ -57,7 +57,7 @@ export type NodeOptions = {
 export class MaelstromNode {
   readonly #options: NodeOptions;
   readonly #names: readonly string[];
-  /** Index among the sorted names, starting at 1. */
+  /** This node's 1-based position in the sorted list of names. */
   readonly #number: number;
   readonly #driver: ReplicaDriver;
   readonly #core: ClientCore;
@@ -169,8 +169,8 @@ export class MaelstromNode {
   }
 
   /**
-   * The port identifies the endpoint and `src` the sending node. If they do not match, the datagram
-   * is dropped.
+   * Handles a datagram from another node. Drops it if its source port does not belong to `src`, the
+   * node that sent the message.
    */
   #receiveDatagram(src: string, { from, to, bytes }: JsonObject): void {
     if (typeof from !== "number" || typeof to !== "number" || typeof bytes !== "string") return;
@@ -191,7 +191,10 @@ export class MaelstromNode {
     }
   }
 
-  /** Delivers datagrams to this node directly and to other nodes through Maelstrom's network. */
+  /**
+   * Sends datagrams through Maelstrom's network, or delivers them directly if they are addressed to
+   * this node.
+   */
   #forward(from: number, datagrams: readonly OutgoingDatagram[]): void {
     for (const { to, bytes } of datagrams) {
       const name = this.#nameAt(to.port);

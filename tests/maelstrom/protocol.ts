@@ -1,16 +1,22 @@
 /**
- * The part of Maelstrom's protocol that a lin-kv node needs: one JSON object per line,
- * `{src, dest, body}`. A body has a `type`. A request has a `msg_id`, and its response repeats it
- * as `in_reply_to`. Keys and values are any JSON.
+ * The subset of Maelstrom's protocol that a lin-kv node needs. Each line is one JSON object,
+ * `{src, dest, body}`, and every body has a `type`. A response echoes its request's `msg_id` as
+ * `in_reply_to`. Keys and values can be any JSON value.
  *
  *   request                          response       errors
  *   init   node_id, node_ids         init_ok
  *   read   key                       read_ok value  20 the key does not exist
  *   write  key, value                write_ok
- *   cas    key, from, to             cas_ok         20, 22 the key has another value
+ *   cas    key, from, to             cas_ok         20, 22 the key has a different value
  *
- * Errors of all requests: 0 unknown outcome, 10 not supported, 11 not applied because no node can
- * do it now, 12 malformed, 13 unknown outcome after a crash, 14 not applied and never will be.
+ * Any request can also fail with one of these codes:
+ *
+ * - 0: the outcome is unknown
+ * - 10: not supported
+ * - 11: not applied, because no node can currently handle it
+ * - 12: malformed
+ * - 13: the outcome is unknown after a crash
+ * - 14: not applied, and never will be
  */
 
 export type Json = null | boolean | number | string | readonly Json[] | JsonObject;
@@ -32,8 +38,8 @@ export const errorCodes = {
 export type ErrorCode = (typeof errorCodes)[keyof typeof errorCodes];
 
 /**
- * After these errors the request may have been applied, or may still be. After all others it has no
- * effect.
+ * Returns whether a request that failed with this code may have been applied, or may be applied
+ * later. All other codes mean that the request had no effect.
  */
 export const isIndefinite = (code: number): boolean => code === 0 || code === 13 || code >= 1000;
 
@@ -60,7 +66,7 @@ export const errorBody = (code: ErrorCode, text: string): JsonObject => ({
   text,
 });
 
-/** Canonical JSON: equal values have equal bytes, because object keys are sorted. */
+/** Serializes a value with its object keys sorted, so that equal values produce identical bytes. */
 export const canonicalJson = (value: Json): string =>
   JSON.stringify(value, (_, part: Json) =>
     isObject(part)

@@ -16,7 +16,10 @@ import {
   type JsonObject,
 } from "./protocol.ts";
 
-/** The operation of a request, or the response if there is none. */
+/**
+ * The store operation for a request, or an error response if the request is malformed or
+ * unsupported.
+ */
 export type ParsedRequest =
   | { readonly kind: "operation"; readonly operation: Operation }
   | { readonly kind: "answer"; readonly body: JsonObject };
@@ -58,7 +61,7 @@ const refusal = (code: ErrorCode, text: string): ParsedRequest => ({
 const missingField = (what: string): ParsedRequest =>
   refusal(errorCodes.malformedRequest, `the request has no ${what}`);
 
-/** The response to the request with this operation. */
+/** Converts the result of a store operation to a lin-kv response body. */
 export function responseTo(operation: Operation, result: RequestResult): JsonObject {
   switch (result.kind) {
     case "committed":
@@ -74,7 +77,10 @@ export function responseTo(operation: Operation, result: RequestResult): JsonObj
   }
 }
 
-/** All these errors are definite: a rejected request has no effect and never will. */
+/**
+ * Returns the error code for a rejected request. All of these codes are definite, because a
+ * rejected request never takes effect.
+ */
 function codeOf(reason: Rejection): ErrorCode {
   switch (reason.kind) {
     case "unreachable":

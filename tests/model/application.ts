@@ -1,6 +1,6 @@
 /**
- * What a process does with the library: a real `Boat` in a namespace, with a mirror, a worker,
- * locks, and calls at random.
+ * A simulated application process. It uses a real `Boat` in a namespace to keep a mirror, run
+ * workers, hold locks and make random calls.
  */
 import { emptyBytes } from "../../src/base/bytes.ts";
 import { Client } from "../../src/connection/client.ts";
@@ -13,14 +13,17 @@ import { check, rate } from "./model.ts";
 import { Process } from "./process.ts";
 import type { Run } from "./run.ts";
 
-/** What the applications were told. It is compared with the log at the end. */
+/**
+ * The results that the library reported to the applications. They are checked against the committed
+ * log at the end of the run.
+ */
 export class Claims {
-  /** Whether the write with this id was applied. */
+  /** Whether each write was reported as applied, keyed by write ID. */
   readonly commits = new Map<string, boolean>();
   readonly jobs = new Set<string>();
   readonly cancelled = new Set<string>();
   readonly mirrors: { revision: number; text: string }[] = [];
-  /** The entries of locks that a writer has changed on purpose. */
+  /** Keys of the lock entries that the test deliberately deleted or overwrote. */
   readonly displaced = new Set<string>();
   readonly holders: Holders;
   allowed = 0;
@@ -35,19 +38,19 @@ export const textOf = (entries: readonly { key: string; text(): string }[]): str
 
 export class Application {
   readonly process: Process;
-  /** Calls that have not ended. */
+  /** The number of calls in progress. */
   pending = 0;
   mirror: Mirror | null = null;
   readonly #run: Run;
   readonly #claims: Claims;
-  /** The signals of the jobs whose handler has run. */
+  /** The abort signals of the jobs whose handler has already run at least once. */
   readonly #begun = new WeakSet<AbortSignal>();
-  /** The jobs that have blocked this process. */
+  /** Names of the jobs whose handler has blocked this process. */
   readonly #blocking = new Set<string>();
   #root!: Boat;
-  /** A namespace. Closing it has no effect. */
+  /** A namespace view of `#root`. Closing the view has no effect. */
   #boat!: Boat;
-  /** For writes that the library does not offer. */
+  /** A low-level client for writes that the library's API does not support. */
   #client: Client | null = null;
 
   constructor(run: Run, claims: Claims) {
@@ -64,7 +67,10 @@ export class Application {
     });
   }
 
-  /** Returns whether the call has succeeded. It is also pending while a pause delays its start. */
+  /**
+   * Starts `work` and returns an object whose `isOk` becomes true if it succeeds. The call counts
+   * as pending even while a process pause delays its start.
+   */
   call(work: (boat: Boat) => Promise<unknown>): { isOk: boolean } {
     const result = { isOk: false };
     this.pending += 1;
@@ -125,7 +131,7 @@ export class Application {
       (isSlow = this.process.random.below(3) === 0) =>
         this.#transact(async (tx) => {
           const bank = await tx.list({ prefix: "bank/" });
-          // A slow audit loses to the transfers, and then reserves the accounts.
+          // A slow audit keeps conflicting with the transfers, which makes it reserve the accounts.
           if (isSlow) await this.process.sleep(150);
           tx.put("audit", textOf(bank));
         }),
@@ -156,7 +162,10 @@ export class Application {
     this.mirror = mirror;
   }
 
-  /** An account without money has no key, so keys of the range come and go. */
+  /**
+   * Moves one unit between two random accounts. An account with a zero balance is deleted, so keys
+   * in the range appear and disappear.
+   */
   async #transfer(tx: Tx): Promise<void> {
     const { random } = this.process;
     const from = random.below(4);
@@ -191,7 +200,10 @@ export class Application {
     );
   }
 
-  /** `write` puts the id into the key "commit". */
+  /**
+   * Runs a write under a new ID and records whether it was applied. `write` must store the ID in
+   * the key "commit".
+   */
   async #write(write: (id: string) => Promise<unknown>): Promise<void> {
     const { commits } = this.#claims;
     const id = this.#run.newId();
@@ -206,8 +218,8 @@ export class Application {
   }
 
   /**
-   * Notes are the keys that imports and restores of a prefix may change. Some versions differ only
-   * in their lease.
+   * Writes or deletes a random note. Notes are the keys that imports and prefix restores are
+   * allowed to change. Some versions of a note differ only in their lease.
    */
   #changeNote(): Promise<unknown> {
     const { random } = this.process;
@@ -216,7 +228,10 @@ export class Application {
     return this.#boat.put(key, `${random.below(2)}`, pick(random, [{}, { ttlMs: 3_600_000 }]));
   }
 
-  /** Its TTL can be shorter than a stall of its grant. */
+  /**
+   * Acquires a lease and holds it briefly. The TTL may be shorter than the time that a stalled
+   * grant takes.
+   */
   async #useLease(): Promise<void> {
     const { process } = this;
     const ttlMs = pick(process.random, [storeLimits.leaseMsMin, this.#run.ttlMs]);
@@ -228,8 +243,9 @@ export class Application {
   }
 
   /**
-   * Only BoatErrors leave the library: as rejections (`#attempt`), through `onError`, and as the
-   * reasons of signals.
+   * Records a bug if the signal is aborted with anything other than a BoatError. The library must
+   * only expose BoatErrors, whether as rejections (see `#attempt`), through `onError` or as abort
+   * reasons.
    */
   #checkReason(signal: AbortSignal): void {
     signal.addEventListener("abort", () => {
@@ -285,7 +301,10 @@ export class Application {
     );
   }
 
-  /** The jobs of a schedule, and others that keep the limit busy. */
+  /**
+   * Starts a worker for the rate-limited queue, which contains scheduled jobs plus other jobs that
+   * keep the limit saturated.
+   */
   #workTimed(): Promise<unknown> {
     const { site, bugs, ttlMs } = this.#run;
     const onError = (error: unknown): void => void (error instanceof BoatError || bugs.push(error));
@@ -298,7 +317,8 @@ export class Application {
   async #changeQueue(): Promise<unknown> {
     const { random } = this.process;
     const [jobs, timed] = [this.#boat.queue("jobs"), this.#boat.queue("timed")];
-    // Without its id, nothing but the schedule prevents a second job of a moment.
+    // The IDs of completed jobs are not kept, so only the schedule itself can prevent two jobs for
+    // the same scheduled run.
     const timing = {
       ...pick(random, [{ everyMs: 400 }, { everyMs: 400 }, { cron: "* * * * * *" }]),
       keepIdMs: 0,
@@ -316,7 +336,10 @@ export class Application {
     ])();
   }
 
-  /** The change meets the job in any state. */
+  /**
+   * Adds a job, then cancels or reschedules it after a random delay, so that the job may be in any
+   * state by then.
+   */
   async #addAndChangeJob(): Promise<void> {
     const { process } = this;
     const { random } = process;
@@ -367,7 +390,8 @@ export class Application {
     };
     let hasEnded = false;
     const start = (): void => void (hasEnded || holders.onStart(holder));
-    // After a conflict, a handler runs again at once, like the rest of a handler after a pause.
+    // After a conflict, the handler reruns immediately. Like a handler that resumes after a pause,
+    // it is checked only once the process is awake.
     if (this.#begun.has(signal)) process.whenAwake(start);
     else {
       start();
@@ -382,7 +406,10 @@ export class Application {
     };
   }
 
-  /** A job with an id that is kept is added several times. Two ids are used again and again. */
+  /**
+   * Adds a random job. A job whose ID is kept for the whole run is added three times to test
+   * deduplication. Two other IDs are reused constantly.
+   */
   async #addJob(): Promise<void> {
     const { random } = this.process;
     const name = this.#run.newId();
@@ -423,7 +450,10 @@ export class Application {
     ])();
   }
 
-  /** It goes on for a while after its signal is aborted, so that the next holder meets it. */
+  /**
+   * Holds a lock for a random time. It keeps running for a while after its signal is aborted, so
+   * that it overlaps with the next holder.
+   */
   async #use(name: string, limit: number, { signal, token, isHeld }: Held): Promise<void> {
     const { process } = this;
     const { random } = process;
@@ -446,14 +476,15 @@ export class Application {
         await this.#attempt(() =>
           this.#boat.txn({ if: [isHeld], do: [{ put: `fenced/${name}`, value: `${token}` }] }),
         );
-      // If the holder is never told, its call does not end.
+      // If the library never notifies a holder that lost its lock, this loop keeps the call
+      // pending, which fails the run.
       while (holder.isOver() && !signal.aborted && !process.isDead) await process.sleep(50);
     } finally {
       holders.onEnd(holder);
     }
   }
 
-  /** Another client deletes the entry, or writes it again with its lease. */
+  /** Uses a second client to delete the lock entry, or to overwrite it while keeping its lease. */
   #displace(key: string): void {
     const client = this.#client!;
     const operation = pick<Operation>(this.process.random, [

@@ -1,14 +1,16 @@
 /**
- * Checks the signals of all that hold a lock or run a job. When the next holder starts, the signal
- * of the previous one is aborted, and no holder starts with a quiet signal after its turn is over.
+ * Checks the abort signals of lock holders and job handlers. By the time the next holder starts,
+ * the previous holder's signal must be aborted. A holder that starts after it has already lost its
+ * lock or job must also see an aborted signal.
  *
- * - A paused process runs no code, so its signal is quiet until it continues. The signal is aborted
- *   when the timers that are then due have run.
- * - The clocks of the nodes must be exact. The holder's clock may be slow: by a third for a lock,
- *   but not at all for a job.
- * - A job that has blocked its process gets a longer lease there. Otherwise it would never commit.
- * - If another writer changes the entry of a lock, the next holder does not wait. The holder is
- *   told later (application.ts).
+ * - A paused process runs no code, so its signal cannot be aborted until it resumes. The check
+ *   waits until the timers that are then due have fired.
+ * - The nodes' clocks must be accurate. A lock holder's clock may run up to a third slow, but a job
+ *   handler's clock must not run slow at all.
+ * - A job that has blocked its process must get a longer lease in that process. Otherwise it would
+ *   never commit.
+ * - If another writer changes a lock entry, the next holder does not wait. The previous holder is
+ *   notified later, which application.ts checks.
  */
 import { Violation } from "../simulator/checkers/invariants.ts";
 import { hasClockFaults } from "../simulator/plan.ts";
@@ -17,19 +19,22 @@ import type { Run } from "./run.ts";
 
 export type Holder = {
   readonly process: Process;
-  /** The lock or the job. */
+  /** The name of the lock or job. */
   readonly name: string;
   readonly kind: "lock" | "job";
   readonly signal: AbortSignal;
-  /** Whether the log shows that its turn is over. */
+  /** Returns whether the log shows that the holder has lost the lock or job. */
   readonly isOver: () => boolean;
-  /** Of a job: the key that its last renewal has written. */
+  /** Returns the key written by the job's latest lease renewal. Only set for jobs. */
   readonly leaseKey?: () => string | undefined;
-  /** Of a job: the length of its lease. */
+  /** Returns the duration of the job's lease. Only set for jobs. */
   readonly leaseMs?: () => number;
-  /** An earlier run of the job has blocked this process beyond its lease. */
+  /** Whether an earlier run of the job blocked this process for longer than its lease. */
   readonly hasBlocked?: boolean;
-  /** Whether a fault has taken its entry or its store. */
+  /**
+   * Returns whether the checks do not apply, for example because a fault removed the holder's entry
+   * or replaced its store.
+   */
   readonly isExempt: () => boolean;
 };
 
@@ -43,7 +48,10 @@ export class Holders {
     this.#run = run;
   }
 
-  /** `limit` holders may run at a time. */
+  /**
+   * Registers a new holder and checks it against the existing ones. Up to `limit` holders may run
+   * concurrently.
+   */
   onStart(holder: Holder, limit = 1): void {
     const rivals = [...this.#running].filter(({ name }) => name === holder.name);
     this.#running.add(holder);
@@ -74,8 +82,9 @@ export class Holders {
   }
 
   /**
-   * The next holder can start at the end of the lease, whether one is ready or not. `key` was
-   * written no later than `seenAt`.
+   * Polls a job's lease and checks that the signal is aborted by the time the lease expires.
+   * Another worker could claim the job from then on, even if none happens to be ready. `key` was
+   * written at or before `seenAt`.
    */
   #followLease(holder: Holder, key: string | undefined, seenAt: number): void {
     const { site, ttlMs } = this.#run;
