@@ -1,6 +1,7 @@
 /**
- * What the log must show of the jobs of a run (model.ts): where each one is after each entry, and
- * why it has moved. It knows the keys and values of jobs, but no code of the recipes.
+ * Checks the jobs in the committed log of a run (see model.ts). It tracks each job's state after
+ * every entry and checks that each transition is justified. It depends on how jobs are stored in
+ * keys and values, but uses no code from the recipes.
  */
 
 import { realTimeMin } from "../../src/store/operations/time.ts";
@@ -12,16 +13,16 @@ export type JobData = {
   throws: number;
   addsJob: boolean;
   transfers: boolean;
-  /** The producer may cancel the job, or give it this delay anew. */
+  /** Whether the producer may cancel the job, or reschedule it with a delay of `movedMs`. */
   isCancellable?: boolean;
   movedMs?: number;
 };
 
-/** The time of an entry on each scale. */
+/** The time of a log entry, in both cluster time and real time. */
 export type EntryTime = Readonly<Record<"cluster" | "real", number>>;
 
 export const queuePrefix = "queue/app/jobs/:";
-/** This queue has a limit, and a schedule. */
+/** Key prefix of the queue that has a rate limit and a schedule. */
 export const timedPrefix = "queue/app/timed/:";
 export const jobLimit = { jobs: 2, windowMs: 600 };
 
@@ -51,7 +52,10 @@ type Place = {
 
 type Keys = ReadonlyMap<string, { readonly text: string | null }>;
 
-/** By the name of the job; in the queue with the schedule, by its id. */
+/**
+ * Returns the state of each job under `prefix`. The map is keyed by job name, or by job ID for the
+ * queue with the schedule.
+ */
 function placesIn(keys: Keys, prefix: string): Map<string, Place> {
   const places = new Map<string, Place>();
   for (const [key, { text }] of keys) {
@@ -68,23 +72,23 @@ function placesIn(keys: Keys, prefix: string): Map<string, Place> {
 }
 
 export class JobsModel {
-  /** The time at which each job may start. */
+  /** The earliest time at which each job may start. */
   readonly earliest = new Map<
     string,
     { readonly scale: "cluster" | "real"; readonly time: number }
   >();
   readonly completed = new Set<string>();
   readonly cancelled = new Set<string>();
-  /** All jobs, also those that a restore has removed. */
+  /** Every job that was added, including jobs that a restore later removed. */
   readonly added = new Set<string>();
   readonly everCancelled = new Set<string>();
-  /** The jobs that began in this store. */
+  /** The jobs that were added to this store directly rather than restored from a backup. */
   readonly native = new Set<string>();
   readonly counts = {
     ...{ expiries: 0, retries: 0, failed: 0, cancelled: 0, cancelledRunning: 0, rescheduled: 0 },
     ...{ heldByPause: 0, passedByPriority: 0, ticks: 0, limitedStarts: 0 },
   };
-  /** The length of the last lease of each job. */
+  /** The duration of each job's latest lease. */
   readonly leasesMs = new Map<string, number>();
   #places = new Map<string, Place>();
   #timed = new Map<string, Place>();
@@ -92,8 +96,8 @@ export class JobsModel {
   #now: EntryTime = { cluster: 0, real: 0 };
   readonly #ticks = new Set<string>();
   /**
-   * For the queue with the limit: when each job was first taken, and those times for the jobs that
-   * have started.
+   * When each job in the rate-limited queue was first claimed. `#started` holds these times for the
+   * jobs whose handlers have started.
    */
   readonly #takenAt = new Map<string, number>();
   #started: number[] = [];
@@ -110,7 +114,7 @@ export class JobsModel {
     this.completed.add(name);
   }
 
-  /** The jobs of the restored store begin anew. */
+  /** Resets the model to the jobs in a store that has just been restored. */
   onRestored(keys: Keys): void {
     for (const table of [
       this.earliest,
@@ -128,7 +132,10 @@ export class JobsModel {
     for (const name of this.#places.keys()) this.earliest.set(name, { scale: "cluster", time: 0 });
   }
 
-  /** After `onCompleted` for the writes of the entry. */
+  /**
+   * Checks the job transitions caused by a log entry. Call `onCompleted` for the entry's writes
+   * first.
+   */
   onEntry(keys: Keys, now: EntryTime): void {
     const [before, after] = [this.#places, placesIn(keys, queuePrefix)];
     const isPaused = keys.has(`${queuePrefix}waiting/!paused`);
@@ -157,7 +164,10 @@ export class JobsModel {
     this.#followTimed(placesIn(keys, timedPrefix));
   }
 
-  /** Its admission lies between the first time that the job was taken and now. */
+  /**
+   * Checks the rate limit when a job's handler starts. The limiter admitted the job at some point
+   * between its first claim and now.
+   */
   onLimitedStart(id: string): void {
     const takenAt = this.#takenAt.get(id);
     if (takenAt === undefined) return;
@@ -208,7 +218,8 @@ export class JobsModel {
     check(this.#now[scale] >= time, `job ${name} starts before its delay has passed`);
     check(!isPaused, `job ${name} is taken from a paused queue`);
     for (const { record: other } of this.#dueJobs()) {
-      // A worker takes one suspect at a time, and other jobs pass the remaining ones.
+      // A worker runs only one suspect job at a time, so other jobs may overtake the remaining
+      // suspects.
       if (other.expiries >= 2) continue;
       const lead = (other.priority ?? 0) - (record.priority ?? 0);
       check(lead >= 0, `job ${name} passes ${other.data.name}, which has a lower priority`);

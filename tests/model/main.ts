@@ -1,6 +1,7 @@
 /**
- * `bun run verify recipes`: the library in the simulator, on many seeds. Most seeds are short
- * programs that a model checks (programs/). A few are concurrent runs (world.ts).
+ * `bun run verify recipes`: runs the library in the simulator with many seeds. Most seeds generate
+ * a short program that is checked against a model (programs/). A few generate a concurrent run
+ * (world.ts).
  */
 import { readFileSync } from "node:fs";
 import {
@@ -32,11 +33,14 @@ manual. Exit code 1: a seed fails, or two features never met.`,
   },
 });
 
-/** A concurrent run takes as long as about 50 programs. */
+/** One in this many seeds is a concurrent run, which takes about as long as 50 programs. */
 const seedsPerConcurrentRun = 250;
-/** From so many runs on, each pair must have met, and each counted situation must have happened. */
+/**
+ * The number of runs at which coverage is enforced: every pair of features must have been exercised
+ * together, and every counted situation must have occurred.
+ */
 const coveringRuns = { programs: 3000, concurrent: 100 };
-/** The share of the programs that may end without a verdict. */
+/** The maximum fraction of programs that may end without a verdict. */
 const undecidedShareMax = 0.02;
 
 const print = (lines: string): void => void process.stdout.write(`${lines}\n`);
@@ -55,7 +59,10 @@ const situations: Record<string, number> = {};
 const runs = { programs: 0, concurrent: 0 };
 const shrunkKinds = new Set<string>();
 
-/** Returns whether the seed passes. The first failure of each kind is shrunk. */
+/**
+ * Runs the program for a seed and returns whether it passes. Shrinks the first failure of each
+ * kind.
+ */
 function runProgram(seed: number): boolean {
   runs.programs += 1;
   const program = drawProgram(seed);

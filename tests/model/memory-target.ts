@@ -1,8 +1,11 @@
-/** A target for backups that keeps its files in memory. */
+/** An in-memory backup target. */
 import { BackupTarget } from "../../src/backup/target.ts";
 import { concat } from "../../src/base/bytes.ts";
 
-/** `reach` runs before each access. It can be slow, or throw. */
+/**
+ * Creates a backup target backed by `files`. `reach` runs before every access, and can delay it or
+ * throw to simulate a fault.
+ */
 export const memoryTarget = (
   files: Map<string, Uint8Array>,
   reach: () => Promise<void>,

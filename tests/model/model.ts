@@ -1,7 +1,7 @@
 /**
- * What the committed log of a run with recipes (world.ts) must show. It applies the log to a store,
- * and checks the promises of the recipes on the keys after each entry, with the entry's time. It
- * knows the values of jobs, but no code of the recipes.
+ * Checks the committed log of a concurrent run (world.ts). It applies the log to its own store, and
+ * after each entry it checks that the keys satisfy the recipes' guarantees at that entry's time. It
+ * depends on the stored format of jobs, but uses no code from the recipes.
  */
 import { parseRestoreMark } from "../../src/client/restore-mark.ts";
 import type { Entry } from "../../src/raft/types.ts";
@@ -15,12 +15,12 @@ import { check, isJobKey, JobsModel, queuePrefix } from "./jobs-model.ts";
 
 export { check };
 
-/** `text` null: the key was deleted. */
+/** One version of a key. `text` is null if the key was deleted. */
 type Version = {
   readonly key: string;
   readonly revision: number;
   readonly text: string | null;
-  /** 0: the key has no lease. */
+  /** The TTL of the key's lease, or 0 if it has no lease. */
   readonly ttlMs: number;
 };
 
@@ -29,25 +29,31 @@ export const lockPattern = /^(lock|elect|semaphore)\//;
 export const rate = { limit: 3, windowMs: 700 };
 
 export class RecipesModel implements MachineModel {
-  /** The accounts as text, from each revision on. */
+  /** The history of the account balances, as one string per revision. */
   readonly banks = [{ revision: 0, text: "" }];
-  /** The ids of the calls of `transact` that have committed. */
+  /** The IDs of the `transact` calls that have committed. */
   readonly commits = new Set<string>();
   readonly jobs = new JobsModel();
   readonly admissions: number[] = [];
   readonly counts = { audits: 0, reservations: 0 };
-  /** Grows when a restore of all keys begins, and when it ends. */
+  /**
+   * Incremented when a full restore starts and again when it finishes, so it is odd during a
+   * restore.
+   */
   epoch = 0;
   readonly #machine: StoreMachine;
-  /** The store whose backup is restored into this one. */
+  /** The model of the store whose backup is restored into this store, if any. */
   readonly #saved: RecipesModel | null;
   readonly #versions: Version[] = [];
   readonly #current = new Map<string, Version>();
-  /** The entries of the locks that began in this store. */
+  /** The lock entries that were created in this store rather than restored from a backup. */
   readonly #native = new Set<string>();
-  /** The last token that was written under each lock. */
+  /** The latest fencing token written under each lock. */
   readonly #tokens = new Map<string, number>();
-  /** A restore replaces the rate limit, so earlier admissions do not count. */
+  /**
+   * Index of the first admission that counts toward the rate limit. A restore replaces the
+   * limiter's state, so earlier admissions do not count.
+   */
   #windowStart = 0;
   readonly #hashes = [{ index: 0, hash: 0 }];
 
@@ -91,8 +97,8 @@ export class RecipesModel implements MachineModel {
   }
 
   /**
-   * A write that the leader has accepted before it applied the mark follows the mark in the log.
-   * The restore then replaces it.
+   * Records writes that commit during a restore. If the leader accepts a write before it applies
+   * the restore mark, the write follows the mark in the log, and the restore then overwrites it.
    */
   #onWhileRestoring(changes: readonly Version[]): void {
     for (const { key, text } of changes) {
@@ -104,8 +110,9 @@ export class RecipesModel implements MachineModel {
   }
 
   /**
-   * The store must equal the saved one, except for keys that expire meanwhile. Its jobs begin anew,
-   * and the leases of running ones end.
+   * Checks that the restored store equals the backed-up store, except for keys that may have
+   * expired in the meantime and the leases of running jobs, which a restore ends. Then resets the
+   * job model.
    */
   #onRestored(mark: string): void {
     const { revision } = parseRestoreMark(mark)!;
@@ -124,7 +131,10 @@ export class RecipesModel implements MachineModel {
     this.jobs.onRestored(this.#current);
   }
 
-  /** Compares all keys, because the store can have compacted the changes already. */
+  /**
+   * Returns the changes made by the latest revision. It scans all keys, because the store may
+   * already have compacted its history.
+   */
   #readChanges(): readonly Version[] {
     const { keys, leases } = this.#machine.store;
     const { revision } = keys;
@@ -151,7 +161,10 @@ export class RecipesModel implements MachineModel {
       : "has other keys";
   }
 
-  /** A member that is down keeps the quota at its last size. */
+  /**
+   * Whether the quota is below 1 MB. A member that is down holds the quota at the size it last
+   * reported.
+   */
   get hasLowQuota(): boolean {
     const { memoryBytes = Number.POSITIVE_INFINITY, diskBytes = memoryBytes } =
       this.#machine.store.quota ?? {};
@@ -166,13 +179,19 @@ export class RecipesModel implements MachineModel {
     return this.#current.get(key)?.revision ?? 0;
   }
 
-  /** Each renewal replaces this key. */
+  /**
+   * Returns the key of a running job, or undefined if the job is not running. Every lease renewal
+   * replaces this key.
+   */
   runningKeyOf(job: string): string | undefined {
     const keys = this.keys(`${queuePrefix}running/`);
     return keys.find((key) => JSON.parse(this.textOf(key)).data.name === job);
   }
 
-  /** The keys with their values, and whether they have a lease. */
+  /**
+   * Returns one string for each key at `revision`, containing the key, its value and whether it has
+   * a lease.
+   */
   keysAt(revision: number): string[] {
     const versions = this.#versions.filter((version) => version.revision <= revision);
     return [...new Map(versions.map((version) => [version.key, version])).values()]
@@ -193,7 +212,8 @@ export class RecipesModel implements MachineModel {
   }
 
   /**
-   * While a job or the note of its completion has an id, a second job with that id must be refused.
+   * Checks that a deleted ID key is not still in use. As long as a job or its completion record has
+   * that ID, the queue must reject another job with the same ID.
    */
   #checkUnused(idKey: string): void {
     const id = idKey.slice(`${queuePrefix}id/`.length);

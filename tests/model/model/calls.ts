@@ -1,13 +1,19 @@
-/** The public calls that the model knows, as data. Keys and names are below one namespace. */
+/**
+ * The public API calls that the model supports, represented as data. All keys and names are in a
+ * single namespace.
+ */
 
-/** A duration, or the moment at this distance from the time of day of the store. */
+/**
+ * A duration. If `isMoment` is set, it is passed as a timestamp: the store's wall-clock time plus
+ * `ms`.
+ */
 export type When = { readonly ms: number; readonly isMoment?: true };
 
 export type Put = {
   readonly kind: "put";
   readonly key: string;
   readonly value: number;
-  /** The value is padded to this length. */
+  /** The length to which the value is padded. */
   readonly bytes?: number;
   readonly expiry?: When;
   readonly only?: "ifAbsent" | "keepLease";
@@ -28,7 +34,10 @@ export type KeyCall =
   | { readonly kind: "ttl"; readonly key: string }
   | { readonly kind: "count" | "deleteRange" | "readMirror"; readonly prefix: string }
   | { readonly kind: "txn"; readonly ifExists: string; readonly do: Write; readonly else: Write }
-  /** So many transactions at once, of two clients, which each read the key and write one more. */
+  /**
+   * Runs `count` concurrent transactions from two clients. Each reads the key and writes back its
+   * value plus one.
+   */
   | { readonly kind: "race"; readonly key: string; readonly count: number };
 
 export type Rate = { readonly name: string; readonly limit: number; readonly windowMs: number };
@@ -37,16 +46,16 @@ export type RateCall =
   | ({ readonly kind: "rateLimit" | "refund"; readonly cost: number } & Rate)
   | { readonly kind: "resetRate"; readonly name: string };
 
-/** The data of a job tells its handler what to do. */
+/** A job's payload, which tells the handler how to behave. */
 export type JobData = {
-  /** Tells jobs with the same id apart. */
+  /** Distinguishes jobs that have the same ID. */
   readonly mark: number;
-  /** The number of attempts that throw. */
+  /** The number of attempts that throw, or "permanent" to throw a `PermanentError`. */
   readonly throws?: number | "permanent";
-  /** It increments the key `doneKey` through its transaction. */
+  /** If set, the handler increments `doneKey` in the job's transaction. */
   readonly writes?: true;
   readonly resultBytes?: number;
-  /** It adds a further job through its transaction. */
+  /** If set, the handler adds a follow-up job in the job's transaction. */
   readonly next?: "same id" | "new id";
 };
 
@@ -82,7 +91,7 @@ export type Repeat = JobRules & {
   readonly kind: "repeat";
   readonly name: string;
   readonly data: JobData;
-  /** A divisor of a minute. */
+  /** The interval between runs. Must be a divisor of 60. */
   readonly seconds: number;
   readonly isCron?: true;
   readonly overlap?: "skip" | "wait";
@@ -100,7 +109,7 @@ export type QueueCall =
   | Cancel
   | ScheduleCall
   | { readonly kind: "reschedule"; readonly id: string; readonly delay: When }
-  /** Without an id: all failed jobs. */
+  /** Applies to all failed jobs if `id` is omitted. */
   | { readonly kind: "retry" | "discard"; readonly id?: string }
   | { readonly kind: "getJob"; readonly id: string }
   | { readonly kind: "listJobs"; readonly state: ShownState; readonly group?: string }
@@ -121,11 +130,11 @@ export type QueueCall =
 export type Transact = {
   readonly kind: "transact";
   readonly steps: readonly (Read | Write | Add | Cancel)[];
-  /** Each `add` is made so often, with a suffix for its id. */
+  /** How many times each `add` step is repeated. The repeats get a suffix on their job ID. */
   readonly times?: number;
-  /** All steps are `add`, and one call of `addMany` makes them, in one commit. */
+  /** If set, all steps are `add` steps, and a single `addMany` call commits them together. */
   readonly isAddMany?: true;
-  /** Another client writes this after the first step of the first run. */
+  /** A write that another client makes after the first step of the transaction's first attempt. */
   readonly meanwhile?: Put;
   readonly throws?: true;
 };
@@ -137,16 +146,22 @@ export type WorkerOptions = {
   readonly attempts: number;
   readonly backoffMs: number;
   /**
-   * In place of `backoffMs`, a function that returns -1: always, or as the time until a moment that
-   * has just passed.
+   * Replaces `backoffMs` with a function that returns -1, either as a constant or as the time
+   * remaining until a timestamp that has just passed.
    */
   readonly minusOne?: "constant" | "passed";
   readonly limit?: JobLimit;
-  /** Its handlers return at once. Those of other workers wait for the program. */
+  /**
+   * If set, handlers return immediately. Otherwise they wait until the program tells them to
+   * finish.
+   */
   readonly isQuick?: true;
 };
 
-/** What the handlers report. `at` is real time, and `run` counts the starts of all workers. */
+/**
+ * An event reported by a job handler. `at` is in real time, and `run` numbers the handler
+ * invocations across all workers.
+ */
 export type HandlerEvent = {
   readonly at: number;
   readonly worker: number;

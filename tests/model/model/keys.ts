@@ -1,4 +1,4 @@
-/** Keys and their TTLs, as docs/guides/keys.md promises them. All values are numbers. */
+/** Models keys and TTLs as specified in docs/guides/keys.md. All values are numbers. */
 import type { KeyCall, Put } from "./calls.ts";
 import { Any, error } from "./replies.ts";
 import { after, type Clock, type Deadline, deadlineOf, hasPassed, msUntil } from "./time.ts";
@@ -7,7 +7,7 @@ type Stored = { readonly value: number; readonly bytes: number; readonly expiry:
 
 export type Keys = Map<string, Stored>;
 
-/** No read or condition sees a key after its TTL. */
+/** Deletes expired keys, because no read or condition may see a key after its TTL. */
 export function expireKeys(keys: Keys, clock: Clock): void {
   for (const [key, { expiry }] of keys) if (hasPassed(clock, expiry)) keys.delete(key);
 }
@@ -18,11 +18,11 @@ export const entriesOf = (keys: Keys, prefix: string): [string, number][] =>
     .sort()
     .map((key) => [key, keys.get(key)!.value]);
 
-/** As the quota counts them, without their TTLs. */
+/** Returns the number of bytes that the keys count toward the quota, excluding their TTLs. */
 export const bytesOf = (keys: Keys, namespace: string): number =>
   [...keys].reduce((sum, [key, { bytes }]) => sum + bytes + 2 * (namespace + key).length + 160, 0);
 
-/** Returns the reply. */
+/** Applies a key call to the model and returns the expected reply. */
 export function callKeys(keys: Keys, clock: Clock, call: KeyCall): unknown {
   switch (call.kind) {
     case "get":
@@ -52,7 +52,7 @@ export function callKeys(keys: Keys, clock: Clock, call: KeyCall): unknown {
       return succeeded;
     }
     case "race": {
-      // Serializable transactions each see another number.
+      // The transactions are serializable, so each must read a different value.
       const first = keys.get(call.key)?.value ?? 0;
       const seen = Array.from({ length: call.count }, (_, turn) => first + turn);
       put(keys, clock, { kind: "put", key: call.key, value: first + call.count });
@@ -62,7 +62,7 @@ export function callKeys(keys: Keys, clock: Clock, call: KeyCall): unknown {
   }
 }
 
-/** A put without an expiry makes the key permanent. */
+/** Applies a put. Without an expiry or `keepLease`, it makes the key permanent. */
 function put(keys: Keys, clock: Clock, { key, value, bytes, expiry, only }: Put): unknown {
   const stored = keys.get(key);
   if (only === (stored === undefined ? "keepLease" : "ifAbsent")) return error("condition-failed");
@@ -75,7 +75,7 @@ function put(keys: Keys, clock: Clock, { key, value, bytes, expiry, only }: Put)
   return undefined;
 }
 
-/** The expiry applies only if the key is created. */
+/** Increments a key and returns the new value. `expiry` applies only if this creates the key. */
 export function increment(keys: Keys, key: string, expiry: Deadline | null): number {
   const stored = keys.get(key) ?? { value: 0, expiry };
   const value = stored.value + 1;

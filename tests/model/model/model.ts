@@ -1,6 +1,7 @@
 /**
- * What the manual promises a program, in code that shares nothing with src/. This file has the
- * calls, quotas, restores, and what must happen next. The files beside it have one feature each.
+ * A model of the behavior that the manual guarantees, sharing no code with src/. This file covers
+ * call dispatch, quotas, restores and liveness. The other files in this folder each model one
+ * feature.
  */
 import { type Call, stepsOf, type Transact } from "./calls.ts";
 import { bytesOf, callKeys, expireKeys } from "./keys.ts";
@@ -23,13 +24,16 @@ import { type Bytes, hasAmpleRoom, namespace, type State, type Store } from "./s
 import { at, type Clock, type Deadline, followMoments, mayHavePassed } from "./time.ts";
 import { abandon, isLost, revoke, roomOf, situationOf } from "./workers.ts";
 
-/** The reply of a call whose process has died. */
+/** Placeholder for the reply to a call whose process died before receiving it. */
 export const unseen = Symbol("unseen");
 
-/** The parts of a reply that the library is free to choose. */
+/** The parts of a reply that the manual leaves up to the library. */
 type Chosen = { id: string; nextAt: number; ids: string[]; isMeanwhileFirst: boolean };
 
-/** What happens without a call. The store moves the moments of keys, and a worker those of jobs. */
+/**
+ * Applies the changes that happen as time passes. After a clock change, the store adjusts the
+ * wall-clock deadlines of keys, but those of jobs are adjusted only if a worker is active.
+ */
 export function expire(state: State): void {
   const { store, clock, workers } = state;
   followMoments(clock, keyDeadlines(state));
@@ -40,13 +44,13 @@ export function expire(state: State): void {
   expireFailed(store.queue, clock);
 }
 
-/** Applies a call, and throws if the manual does not allow its reply. */
+/** Applies a call to the model, and throws if the manual does not allow the actual reply. */
 export function onReply(state: State, call: Call, reply: unknown): void {
   const { store, clock, room } = state;
   if (isRefusedByGroupCap(state, call, reply)) return;
   const isRefused = matches(error("store-full"), reply);
   const before = { keyBytes: bytesOf(store.keys, namespace), jobs: [...store.queue.jobs.values()] };
-  // A refused write has no effect.
+  // A rejected write must have no effect, so it is applied to a copy.
   const changed = isRefused ? structuredClone(store) : store;
   const expected = apply(changed, clock, call, Object(reply));
   const growth = growthOf(call, before, changed);
@@ -55,22 +59,26 @@ export function onReply(state: State, call: Call, reply: unknown): void {
   if (isRefused) return demand(mayBeRefused, "results", "a write is refused although it has room");
   demand(growth.least <= Math.max(0, room.most), "results", "a write exceeds the quota");
   if (reply !== unseen) demandReply(expected, reply);
-  // Jobs that have started under other limits need not count for the new ones.
+  // Jobs that started under the old limits do not have to count toward the new limits.
   if (call.kind === "setLimits" || call.kind === "removeQueue")
     for (const start of state.starts.times) start.windows = [];
-  // A group that has had no job for a moment has lost its turn.
+  // These calls can leave a group briefly empty, which resets its round-robin position.
   if (changesQueue(call)) state.starts.passedBy.clear();
 }
 
 const changesQueue = ({ kind }: Call): boolean =>
   ["cancel", "reschedule", "transact", "setLimits", "selected", "removeQueue"].includes(kind);
 
-/** A call that would exceed `waitingPerGroup` has no effect. */
+/**
+ * Returns whether the call was rejected with `group-full`, and so had no effect. Checks that this
+ * happens exactly when the call would exceed `waitingPerGroup`.
+ */
 function isRefusedByGroupCap({ store, clock }: State, call: Call, reply: unknown): boolean {
   const isRefused = matches(error("group-full"), reply);
   const mayAdd = call.kind === "add" || call.kind === "transact";
   if (!isRefused && (!mayAdd || store.queue.limits.waitingPerGroup === undefined)) return false;
-  // The manual does not say whether a job that the same transaction cancels still counts.
+  // The manual does not specify whether a job that is canceled in the same transaction counts
+  // toward the limit.
   if (call.kind === "transact" && call.steps.some(({ kind }) => kind === "cancel"))
     return isRefused;
   const changed = structuredClone(store);
@@ -111,15 +119,16 @@ export const isKeyCall = (call: Call): boolean =>
     : "key" in call || "prefix" in call || call.kind === "txn";
 
 /**
- * A transaction is serializable: its steps see one state and their own writes, and take effect
- * together, or not at all if it throws. One that writes comes after the write of the other client.
+ * Applies a transaction and returns the expected replies. Its steps see one consistent state plus
+ * their own writes, and take effect atomically, or not at all if it throws. A transaction that
+ * writes must be ordered after the other client's write.
  */
 function transact(store: Store, clock: Clock, call: Transact, chosen: Chosen): unknown {
   const { meanwhile, throws } = call;
   const steps = stepsOf(call);
   const isCancelled = (at: number, id?: string): boolean =>
     steps.slice(at).some((later) => matches({ kind: "cancel", id }, later));
-  // A job that is added and then cancelled is no write.
+  // Adding a job and then canceling it does not count as a write.
   const isWrite = (step: (typeof steps)[number], at: number): boolean =>
     step.kind === "add"
       ? !isCancelled(at, step.id)
@@ -130,7 +139,8 @@ function transact(store: Store, clock: Clock, call: Transact, chosen: Chosen): u
   const changed = throws ? structuredClone(store) : store;
   const replies = steps.map((step, at) => {
     const reply = apply(changed, clock, step, { ...chosen, id: chosen.ids?.[at] ?? `${at}` });
-    // Only a job that is committed can be reported as a duplicate.
+    // An add can be reported as a duplicate only if it is committed, so any reply is allowed
+    // otherwise.
     if (step.kind === "add") return throws || isCancelled(at, step.id) ? anything : reply;
     return ["get", "list", "cancel"].includes(step.kind) ? reply : undefined;
   });
@@ -139,7 +149,8 @@ function transact(store: Store, clock: Clock, call: Transact, chosen: Chosen): u
 }
 
 /**
- * The manual gives the size of keys exactly, and says of the rest only that it is stored in keys.
+ * Returns bounds on how much the call grew the store. The manual gives the exact size of keys, but
+ * says only that everything else is stored in keys.
  */
 function growthOf(call: Call, before: { keyBytes: number; jobs: Job[] }, after: Store): Bytes {
   const keyBytes = bytesOf(after.keys, namespace) - before.keyBytes;
@@ -163,7 +174,7 @@ function growthOf(call: Call, before: { keyBytes: number; jobs: Job[] }, after: 
   };
 }
 
-/** The answer that `result` must give for this job. undefined: it must go on waiting. */
+/** Returns the reply that `result` must give for this job, or undefined if it must keep waiting. */
 export function outcomeOf({ store }: State, job: Job | undefined): unknown {
   if (job === undefined) return error("job-unknown");
   const isKept = store.queue.jobs.get(job.id) === job;
@@ -180,15 +191,15 @@ export const backUp = ({ store, clock }: State): Backup => ({
 });
 
 /**
- * The manual does not say what a restore does with a duration if the clocks were set back since the
- * backup.
+ * Returns whether the model can predict the result of restoring this backup. The manual does not
+ * specify what happens to durations if the clocks were set back after the backup.
  */
 export const canRestore = ({ clock }: State, { leadMs }: Backup): boolean =>
   Math.abs(clock.real - clock.timeOfDay - leadMs) < 1;
 
 /**
- * Deadlines keep their time of day. The jobs that ran at the backup return, and those that run are
- * lost.
+ * Restores the model from a backup. Deadlines keep their wall-clock times. Jobs that were running
+ * at the time of the backup are requeued, and handlers that are running now lose their jobs.
  */
 export function restore(state: State, backup: Backup): void {
   for (const worker of state.workers.keys()) revoke(state, worker);
@@ -211,14 +222,14 @@ const jobDeadlines = ({ store }: State): Deadline[] =>
     job.state === "queued" ? job.due : (job.keptUntil ?? []),
   );
 
-/** The times at which jobs become old enough for the selector of a call. */
+/** Returns the times at which jobs become old enough to match the call's `olderThanMs` selector. */
 export function ageDeadlines({ store, clock }: State, call: Call): Deadline[] {
   const ms = call.kind === "selected" ? call.selector.olderThanMs : undefined;
   if (ms === undefined) return [];
   return [...store.queue.jobs.values()].map((job) => reachesAge(job, clock, ms));
 }
 
-/** All times at which a reply can change without a call. */
+/** Returns every deadline at which the passage of time alone can change a reply. */
 export function deadlinesOf(state: State): Deadline[] {
   const { store, clock, starts, workers } = state;
   const rates = [store.queue.limits.rate, ...[...workers.values()].map((one) => one.options.limit)];
@@ -233,10 +244,13 @@ export function deadlinesOf(state: State): Deadline[] {
   ];
 }
 
-/** Something that must happen within `withinMs`. Without room, it may never: then that is null. */
+/**
+ * Something that the library must do within `withinMs`. `withinMs` is null if the store is so full
+ * that it may never happen.
+ */
 export type Duty = { readonly text: string; readonly withinMs: number | null };
 
-/** A worker is woken, and does not poll. */
+/** How quickly a worker must react. This is short because workers are notified and do not poll. */
 const reactionMs = 900;
 
 export function dutiesOf(state: State, leaseMs: number): Duty[] {
@@ -245,8 +259,8 @@ export function dutiesOf(state: State, leaseMs: number): Duty[] {
   const duties: Duty[] = [];
   const owe = (text: string, withinMs: number | null) => void duties.push({ text, withinMs });
   const awake = [...workers].filter(([, { isPaused }]) => !isPaused);
-  // A store or a named key without room still works on its jobs, until large results fill the
-  // reserve.
+  // Jobs keep running when the store or a named key has reached its quota, until large results also
+  // fill the reserve.
   const hasReserve = room.least > -30_000;
   for (const [run, { job, worker }] of runs)
     if (isLost(state, run) && !workers.get(worker)?.isPaused)

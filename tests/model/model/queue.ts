@@ -1,4 +1,4 @@
-/** The jobs of one queue and the calls that change them, as docs/guides/jobs.md promises them. */
+/** Models a queue's jobs and the calls that change them, as specified in docs/guides/jobs.md. */
 import type {
   Add,
   JobData,
@@ -21,10 +21,12 @@ import {
 } from "./time.ts";
 
 /**
- * queued      waiting or delayed
- * running     its handler runs, and has the lease
- * ending      its handler has returned or thrown, and the store may not know that yet
- * abandoned   its worker has lost it; it counts as running until a worker returns it
+ * The state of a job in the model:
+ *
+ * - queued: the job is waiting or delayed.
+ * - running: its handler is running and holds the lease.
+ * - ending: its handler has returned or thrown, but the store may not have recorded that yet.
+ * - abandoned: its worker has lost it. It is shown as running until a worker requeues it.
  */
 export type JobState = "queued" | "running" | "ending" | "abandoned" | "failed" | "completed";
 
@@ -35,23 +37,26 @@ export type Job = {
   readonly schedule?: { readonly name: string; readonly overlap: "skip" | "wait" | undefined };
   readonly added: Stamp;
   /**
-   * The times of day at which its last run began, returned, and was stored, as far as it has got.
+   * The wall-clock times at which the latest run started, returned and was recorded in the store.
+   * Contains only the stages reached so far.
    */
   lastRun: number[];
   state: JobState;
   due: Deadline;
-  /** Orders the jobs that one call makes due together. null: a worker has queued the job. */
+  /** Sequence number that orders jobs with the same due time. Null if a worker queued the job. */
   arrival: number | null;
-  /** From this real time on, each worker that asks finds the job in the queue. */
+  /** The real time from which the job is guaranteed to be visible to every worker. */
   queuedAt: number;
   failures: number;
   lostLeases: number;
-  /** The lost leases that surely count as crashes: its worker was killed. */
+  /** The number of lost leases that definitely count as crashes, because the worker was killed. */
   crashes: number;
   wasRetried: boolean;
-  /** Of a failed or completed job. null: for ever. */
+  /** When a failed or completed job is deleted, or null if it is kept forever. */
   keptUntil: Deadline | null;
-  /** A store without room completes a job without its data and its result. */
+  /**
+   * Whether the job may lack its data and result, which a full store drops when the job finishes.
+   */
   mayBeBare: boolean;
 };
 
@@ -76,13 +81,16 @@ export function shownState(job: Job, clock: Clock): ShownState {
 }
 
 /**
- * The age of a failed or completed job counts from its end, and that of any other from when it was
- * added.
+ * Returns when the job becomes `ms` old. The age of a failed or completed job is measured from when
+ * it finished, and the age of any other job from when it was added.
  */
 export const reachesAge = (job: Job, clock: Clock, ms: number): Deadline =>
   atAge(clock, isOpen(job) ? job.added : job.lastRun.slice(1), ms);
 
-/** False if their times are too close to tell. */
+/**
+ * Returns whether `a` is definitely due before `b`. Returns false if their due times are too close
+ * to tell.
+ */
 export function isDueBefore(a: Job, b: Job): boolean {
   if (a.due.to < b.due.from) return true;
   const isTogether = a.due.from === b.due.from && a.due.to === b.due.to;
@@ -90,15 +98,15 @@ export function isDueBefore(a: Job, b: Job): boolean {
 }
 
 /**
- * The jobs without a group take turns as one group. So do the runs of a schedule that may not
- * overlap.
+ * Returns the group under which the job takes part in round-robin scheduling. All ungrouped jobs
+ * form one group, and so do the runs of a schedule that forbids overlap.
  */
 export const laneOf = ({ rules, schedule }: Job): string =>
   schedule?.overlap === undefined ? (rules.group ?? "") : `schedule ${schedule.name}`;
 
 /**
- * The lowest priority starts first. Within a group, the order is then that in which the jobs became
- * due.
+ * Returns whether `a` must start before `b`. Lower priority values start first. Jobs with the same
+ * priority and group start in the order in which they became due.
  */
 export function isAheadOf(a: Job, b: Job): boolean {
   if (priorityOf(a) !== priorityOf(b)) return priorityOf(a) < priorityOf(b);
@@ -110,7 +118,7 @@ export function expireFailed(queue: Queue, clock: Clock): void {
     if (hasPassed(clock, keptUntil)) queue.jobs.delete(id);
 }
 
-/** While the queue knows an id, another job with it is not added. */
+/** Adds a job and returns true, or returns false if the queue already has a job with that ID. */
 export function addJob(
   { jobs }: Queue,
   job: Pick<Job, "id" | "data" | "rules" | "schedule" | "due" | "arrival" | "queuedAt" | "added">,
@@ -130,7 +138,10 @@ export function addJob(
   return true;
 }
 
-/** `chosenId` is the one that the library has reported. */
+/**
+ * Applies an `add` call and returns the expected reply. `chosenId` is the ID that the library
+ * reported, and is used if the call specifies none.
+ */
 export function add(queue: Queue, clock: Clock, call: Add, chosenId: string): unknown {
   const { id = chosenId, data, delay = { ms: 0 } } = call;
   const due = deadlineOf(clock, delay);
@@ -140,14 +151,17 @@ export function add(queue: Queue, clock: Clock, call: Add, chosenId: string): un
   return { id, added };
 }
 
-/** A retried job goes to the end of the queue, with all its attempts. */
+/**
+ * Deletes or retries a job. A retried job goes to the back of the queue with its attempt count
+ * reset.
+ */
 function change(queue: Queue, clock: Clock, job: Job, call: "cancel" | "retry" | "discard"): void {
   if (call !== "retry") return void queue.jobs.delete(job.id);
   const again = { state: "queued", due: after(clock, 0), arrival: null, keptUntil: null };
   Object.assign(job, again, { failures: 0, crashes: 0, wasRetried: true });
 }
 
-/** Whether a group that has got one of these jobs is above `waitingPerGroup`. */
+/** Returns whether the group of any job in `added` exceeds `waitingPerGroup`. */
 export const exceedsGroupCap = (queue: Queue, added: readonly Job[]): boolean =>
   added.some(
     ({ rules: { group } }) =>
@@ -158,7 +172,7 @@ export const exceedsGroupCap = (queue: Queue, added: readonly Job[]): boolean =>
 
 type JobCall = Exclude<QueueCall, Add | ScheduleCall>;
 
-/** Returns the reply. */
+/** Applies a queue call to the model and returns the expected reply. */
 export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
   const { jobs } = queue;
   const shown = (state: ShownState, group?: string) =>
@@ -256,7 +270,7 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
 const longestWaitMs = (waiting: readonly Job[], clock: Clock): number =>
   Math.max(0, ...waiting.map(({ due }) => clock.real - due.from + 1000));
 
-/** A handler returns text of this length. */
+/** Returns the length of the string that the job's handler returns. */
 export const resultOf = ({ data }: Job): number => data.resultBytes ?? 1;
 
 function describe(job: Job, clock: Clock): unknown {

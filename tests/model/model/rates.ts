@@ -1,8 +1,11 @@
-/** Rate limits, as docs/guides/rate-limits.md promises them. */
+/** Models rate limits as specified in docs/guides/rate-limits.md. */
 import type { RateCall } from "./calls.ts";
 import { after, type Clock, type Deadline, hasPassed, msUntil } from "./time.ts";
 
-/** One for each unit of cost that was allowed, the oldest first. It counts until `end`. */
+/**
+ * One unit of cost that was allowed. It counts toward the limit until `end`. Admissions are stored
+ * oldest first.
+ */
 export type Admission = {
   readonly name: string;
   readonly windowMs: number;
@@ -15,15 +18,15 @@ export function expireRates(rates: Rates, clock: Clock): void {
   for (const admission of rates) if (hasPassed(clock, admission.end)) rates.delete(admission);
 }
 
-/** Returns the reply. */
+/** Applies a rate limit call to the model and returns the expected reply. */
 export function callRates(rates: Rates, clock: Clock, call: RateCall): unknown {
   const named = [...rates].filter(({ name }) => name === call.name);
   if (call.kind === "resetRate") return named.filter((one) => rates.delete(one)).length > 0;
   const { name, limit, windowMs } = call;
-  // Each window counts only its own calls.
+  // Calls with different window lengths are counted separately.
   const counted = named.filter((one) => one.windowMs === windowMs);
   if (call.kind === "refund") for (const one of counted.splice(-call.cost)) rates.delete(one);
-  // A look, and the reply of a refund, tell whether a call with the cost 1 would be allowed.
+  // A refund or a call with cost 0 reports whether a call with cost 1 would be allowed.
   const isLook = call.kind === "refund" || call.cost === 0;
   const excess = counted.length + (isLook ? 1 : call.cost) - limit;
   const allowed = excess <= 0;

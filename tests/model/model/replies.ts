@@ -1,4 +1,4 @@
-/** What the model expects of a reply, and how a run fails. */
+/** Matchers for expected replies, and the errors that end a run. */
 
 export type Check = "results" | "order" | "progress" | "leftovers";
 
@@ -15,10 +15,13 @@ export function demand(isTrue: boolean, check: Check, problem: string): asserts 
   if (!isTrue) throw new Broken(check, problem);
 }
 
-/** The manual allows two outcomes that the program cannot tell apart, so the run has no verdict. */
+/**
+ * Thrown when the manual allows two outcomes that the program cannot distinguish. The run ends
+ * without a verdict.
+ */
 export class Undecided extends Error {}
 
-/** Stands for several values in an expected reply. */
+/** A matcher that accepts a range of values in an expected reply. */
 export class Any {
   readonly text: string;
   readonly allows: (actual: never) => boolean;
@@ -43,7 +46,9 @@ export const oneOf = (...choices: unknown[]): Any =>
 
 export const error = (code: string): { error: string } => ({ error: code });
 
-/** Fields that the expected object lacks are not compared. */
+/**
+ * Returns whether `actual` matches `expected`. Fields that are missing from `expected` are ignored.
+ */
 export function matches(expected: unknown, actual: unknown): boolean {
   if (expected instanceof Any) return expected.allows(actual as never);
   if (typeof expected !== "object" || expected === null) return expected === actual;

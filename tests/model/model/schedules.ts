@@ -1,4 +1,4 @@
-/** Schedules, as docs/reference/jobs.md promises them. Their times are times of day. */
+/** Models schedules as specified in docs/reference/jobs.md. Schedules use wall-clock time. */
 import type { Repeat, ScheduleCall } from "./calls.ts";
 import { addJob, isOpen, type Job, type Queue } from "./queue.ts";
 import { Any, demand, Undecided } from "./replies.ts";
@@ -10,15 +10,15 @@ export type Schedule = {
   lastAt: number | undefined;
   skipped: number;
   /**
-   * It has followed clocks that were set back. After their correction, it returns to its earlier
-   * moments.
+   * Whether the schedule has adjusted to clocks that were set back. Once the clocks are corrected,
+   * it returns to its original run times.
    */
   wasRewound: boolean;
 };
 
 export type Schedules = Map<string, Schedule>;
 
-/** An item of `schedules()`. */
+/** One element of the array that `schedules()` returns. */
 export type SeenSchedule = {
   readonly name: string;
   readonly nextAt: number;
@@ -32,13 +32,15 @@ export const isDue = ({ nextAt }: Schedule, clock: Clock): boolean =>
   nextAt - slackMs <= clock.timeOfDay;
 
 /**
- * After the clocks were set back by more than a minute, the workers must correct the next moment.
+ * Returns whether the next run is more than a minute away. This happens when the clocks are set
+ * back, and the workers must then correct the run time.
  */
 export const isAdrift = ({ nextAt }: Schedule, clock: Clock): boolean =>
   nextAt > clock.timeOfDay + 60_000;
 
 /**
- * After a step back, the next moment can be the one that has run last, which gets no second job.
+ * Returns whether the next run is at most one period away. Two periods are allowed after the clocks
+ * were set back, because the nearest run may already have happened and must not be repeated.
  */
 const isSoon = (schedule: Schedule, clock: Clock): boolean =>
   schedule.nextAt <= clock.timeOfDay + periodOf(schedule) * (schedule.wasRewound ? 2 : 1) + slackMs;
@@ -46,7 +48,10 @@ const isSoon = (schedule: Schedule, clock: Clock): boolean =>
 export const runsOf = ({ jobs }: Queue, name: string): Job[] =>
   [...jobs.values()].filter((job) => job.schedule?.name === name && isOpen(job));
 
-/** Returns the reply. `chosenAt` is the next moment that the library has reported. */
+/**
+ * Applies a schedule call and returns the expected reply. `chosenAt` is the next run time that the
+ * library reported.
+ */
 export function callSchedules(
   schedules: Schedules,
   clock: Clock,
@@ -70,12 +75,12 @@ export function callSchedules(
     wasRewound: before !== undefined && (before.wasRewound || isAdrift(before, clock)),
   };
   schedules.set(call.name, schedule);
-  // If only the data or the options change, the next moment stays.
+  // Changing only the data or the options must not move the next run.
   if (keepsTiming && !isAdrift(before, clock)) return { changed, nextAt: before.nextAt };
   const sinceMs = clock.real - clock.calledAt;
   const leastMs = (call.isCron || keepsTiming ? 0 : periodOf(schedule)) - sinceMs - slackMs;
-  // A moment can have run early, on clocks that were ahead. For up to a minute, `cron` waits for
-  // it.
+  // A run may have happened early because the clocks were ahead. A cron schedule then waits up to a
+  // minute for the clocks to pass that run's time.
   const earlyMs = call.isCron ? Math.min((schedule.lastAt ?? 0) - clock.timeOfDay, 60_000) : 0;
   const isNext = (nextAt: number): boolean =>
     nextAt >= clock.timeOfDay + leastMs &&
@@ -86,8 +91,9 @@ export function callSchedules(
 }
 
 /**
- * Follows what the workers have done to a schedule since the real time `since`. Each moment adds
- * one job, and several moments without a worker add one, with the id of the first.
+ * Checks and applies the changes that workers have made to a schedule since the real time `since`.
+ * Each scheduled run adds one job. Runs that were missed while no worker was active add a single
+ * job, with the ID of the first missed run.
  */
 export function onSeen(
   schedule: Schedule,
@@ -128,12 +134,16 @@ export function onSeen(
     });
 }
 
-/** So many runs of a schedule that allows overlaps must cause a warning. */
+/**
+ * If a schedule allows overlap, a warning must be emitted once more than this many of its jobs have
+ * piled up.
+ */
 const pileJobs = 12;
 
 export function checkOverlap({ call }: Schedule, queue: Queue, isWarned: boolean): void {
   const { name, overlap } = call;
-  // A failed run that the program retries is open again, whatever came after it.
+  // Manually retried runs are excluded, because a retry reopens a failed run regardless of any
+  // later runs.
   const { length } = runsOf(queue, name).filter(
     ({ schedule, wasRetried }) => schedule!.overlap === overlap && !wasRetried,
   );

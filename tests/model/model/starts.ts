@@ -1,25 +1,34 @@
 /**
- * Which job may start next. The model sees a start a little after the store has decided it, so each
- * rule has two forms: what is surely forbidden, and what is surely allowed.
+ * Models which job may start next. The model observes a start slightly after the store decides on
+ * it, so each rule has two forms: one for what is definitely forbidden and one for what is
+ * definitely allowed.
  */
 import type { JobLimit } from "./calls.ts";
 import { isAheadOf, type Job, jobsIn, laneOf, priorityOf, type Queue } from "./queue.ts";
 import { runsOf } from "./schedules.ts";
 import { slackMs } from "./time.ts";
 
-/** The longest time from a decision of the store to the start of the handler. */
+/** The maximum delay between the store assigning a job and its handler starting. */
 export const replyMs = 50;
 
 export type Starts = {
-  /** Real times, with the windows that were in force. */
+  /**
+   * The real time of each job start, with the lengths of the rate limit windows in effect at that
+   * time.
+   */
   times: { readonly at: number; windows: readonly number[] }[];
-  /** The real time at which each lane last got a free place. */
+  /** The real time at which a slot last became free in each lane (see `laneOf`). */
   readonly freedAt: Map<string, number>;
-  /** For each lane that waits for its turn, the lanes that have started a job meanwhile. */
+  /**
+   * For each lane that is waiting for its round-robin turn, the lanes that have started a job ahead
+   * of it.
+   */
   readonly passedBy: Map<string, string[]>;
 };
 
-/** `limit` is that of the worker. */
+/**
+ * The inputs for deciding whether a worker may start a job. `limit` is the worker's own rate limit.
+ */
 export type Situation = {
   readonly queue: Queue;
   readonly starts: Starts;
@@ -31,7 +40,7 @@ export type Situation = {
 export const ratesOf = ({ queue, limit }: Situation): JobLimit[] =>
   [queue.limits.rate, limit].filter((rate) => rate !== undefined);
 
-/** Whether the limit of the job's group is reached by these jobs. */
+/** Returns whether the jobs in `holders` occupy all slots of the job's group. */
 function isLaneFull(job: Job, { limits }: Queue, holders: readonly Job[]): boolean {
   const { length } = holders.filter((other) => laneOf(other) === laneOf(job));
   if (job.schedule?.overlap === "wait") return length > 0;
@@ -44,11 +53,15 @@ const isInPausedGroup = ({ rules: { group } }: Job, { pausedGroups }: Queue): bo
   group !== undefined && pausedGroups.has(group);
 
 /**
- * A worker runs one suspect at a time. The model also counts leases that a graceful stop has ended.
+ * Returns whether the job may be suspected of crashing workers. A worker runs only one suspect at a
+ * time. This is an overestimate, because it also counts leases that ended in a graceful stop.
  */
 const maySuspect = ({ lostLeases }: Job): boolean => lostLeases >= 2;
 
-/** In a group with one slot, no job passes a suspect. */
+/**
+ * Returns whether the job may be a suspect or be queued behind one. In a group with a single slot,
+ * no job overtakes a suspect.
+ */
 function mayWaitForSuspect(job: Job, queue: Queue): boolean {
   const hasOneSlot =
     laneOf(job) !== "" &&
@@ -59,18 +72,21 @@ function mayWaitForSuspect(job: Job, queue: Queue): boolean {
   return lane.some(maySuspect);
 }
 
-/** Whether the job is due, and nothing holds back its group. */
+/** Returns whether the job is definitely due and nothing blocks its group. */
 function isSurelyReady(job: Job, { queue, at }: Situation, holders: readonly Job[]): boolean {
   if (job.due.to > at || isLaneFull(job, queue, holders) || isInPausedGroup(job, queue))
     return false;
   if (holders.some(maySuspect) && mayWaitForSuspect(job, queue)) return false;
-  // A run that waits for an earlier one also waits for the backoff of that one.
+  // A scheduled run that must wait for an earlier run also waits during that run's backoff.
   if (job.schedule?.overlap === undefined) return true;
   const [first, ...later] = runsOf(queue, job.schedule.name);
   return first === job && later.every((run) => isAheadOf(job, run));
 }
 
-/** Why no job need start: the first limit of the whole queue that may be reached. */
+/**
+ * Returns the first queue-wide limit that may currently prevent jobs from starting, or null if
+ * there is none.
+ */
 export function limitReached(situation: Situation): "pause" | "rate" | "running" | null {
   const { queue, starts, at } = situation;
   if (queue.isPaused) return "pause";
@@ -85,7 +101,7 @@ export function readyJobs(situation: Situation): Job[] {
   return jobsIn(situation.queue, "queued").filter((job) => isSurelyReady(job, situation, holders));
 }
 
-/** The jobs that the store had to consider when it chose the one that starts now. */
+/** Returns the other jobs that were definitely ready when the store chose `job`. */
 function rivalsOf(job: Job, situation: Situation): Job[] {
   const decidedAt = situation.at - replyMs;
   const wasThere = (rival: Job): boolean =>
@@ -95,7 +111,7 @@ function rivalsOf(job: Job, situation: Situation): Job[] {
   return readyJobs(situation).filter((rival) => rival !== job && wasThere(rival));
 }
 
-/** Returns why the job must not start now, or null. */
+/** Returns the reason why the job must not start now, or null if it may start. */
 export function objectionTo(job: Job, situation: Situation): string | null {
   const { queue, starts, at } = situation;
   if (queue.isPaused) return "in a paused queue";
@@ -110,7 +126,8 @@ export function objectionTo(job: Job, situation: Situation): string | null {
     );
     if (counted.length >= jobs) return `above the rate of ${jobs} in ${windowMs} ms`;
   }
-  // Jobs that were taken ahead go back if one has lost a lease. Their groups have had their turns.
+  // A worker releases its prefetched jobs if one of them has lost a lease before. The groups of
+  // those jobs have already used their turns.
   const mayHaveReturned =
     situation.takesAhead && jobsIn(queue, "queued").some(({ lostLeases }) => lostLeases > 0);
   for (const rival of rivalsOf(job, situation)) {
@@ -123,7 +140,7 @@ export function objectionTo(job: Job, situation: Situation): string | null {
   return null;
 }
 
-/** Groups take turns within one priority. */
+/** Returns the job's round-robin key. Groups take turns separately for each priority. */
 const turnOf = (job: Job): string => `${priorityOf(job)} ${laneOf(job)}`;
 
 export function noteStart(job: Job, situation: Situation): void {

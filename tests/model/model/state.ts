@@ -1,4 +1,4 @@
-/** All that the model knows. It is plain data, so a backup is a copy of `store`. */
+/** The model's complete state. It is plain data, so a backup is simply a copy of `store`. */
 import type { WorkerOptions } from "./calls.ts";
 import type { Keys } from "./keys.ts";
 import type { Job, Queue } from "./queue.ts";
@@ -14,29 +14,32 @@ export type Store = {
   readonly rates: Rates;
   readonly queue: Queue;
   readonly schedules: Schedules;
-  /** Other programs have used up the share of the quota for rate limits. */
+  /** Whether other applications have used up the part of the quota that rate limits may occupy. */
   isShareUsed: boolean;
 };
 
-/** A number of bytes that the model knows only within bounds. */
+/** Lower and upper bounds on a byte count that the model cannot know exactly. */
 export type Bytes = { readonly least: number; readonly most: number };
 
 export type State = {
   readonly clock: Clock;
   store: Store;
-  /** What the store, and the quota of the program's named key, leave free. */
+  /** The free space under both the store's quota and the quota of the program's named key. */
   room: Bytes;
   readonly starts: Starts;
   readonly workers: Map<number, { readonly options: WorkerOptions; isPaused: boolean }>;
-  /** The handlers that run. */
+  /** The handlers that are currently running, keyed by run number. */
   readonly runs: Map<number, { readonly worker: number; readonly job: Job; isRevoked: boolean }>;
-  /** For each ending job, when its handler has ended, and on which worker. */
+  /**
+   * For each job in the "ending" state, the time its handler finished and the options of its
+   * worker.
+   */
   readonly endings: Map<Job, { readonly at: number; readonly options: WorkerOptions }>;
 };
 
 export const unlimited: Bytes = { least: Infinity, most: Infinity };
 
-/** Whether a job surely has room for its result, its error and its successor. */
+/** Returns whether there is definitely enough space for a job's result, error and follow-up job. */
 export const hasAmpleRoom = ({ room }: State): boolean => room.least > 70_000;
 
 export const newState = (timeOfDay: number): State => ({

@@ -1,23 +1,27 @@
-/** Time, as docs/guides/time.md promises it. */
+/** Models time as specified in docs/guides/time.md. */
 import type { When } from "./calls.ts";
 import { type Any, between } from "./replies.ts";
 
 export type Clock = {
-  /** Counts all time, and never decreases. */
+  /** Real time, which includes downtime and never decreases. */
   real: number;
-  /** By a majority of the nodes. */
+  /** Wall-clock time according to a majority of the nodes. */
   timeOfDay: number;
-  /** By how much the clocks were set back, and not forward again. */
+  /** How far the clocks have been set back without being corrected. */
   setBackMs: number;
   /** The real time at which the current call began. */
   calledAt: number;
 };
 
-/** The store ignores a drift of 100 ms, and knows other clocks only within a round trip. */
+/**
+ * Tolerance for all time comparisons. The store ignores up to 100 ms of drift, and reads other
+ * nodes' clocks only to within a round trip.
+ */
 export const slackMs = 150;
 
 /**
- * A point of real time that lies between two bounds. `moment`: it was given as this time of day.
+ * A point in real time that is known to lie between `from` and `to`. `moment` is set if the
+ * deadline was specified as a wall-clock time.
  */
 export type Deadline = { from: number; to: number; readonly moment?: number };
 
@@ -26,7 +30,10 @@ export function pass(clock: Clock, ms: number): void {
   clock.timeOfDay += ms;
 }
 
-/** A step forward is time that has passed, unless it corrects at least half of a step back. */
+/**
+ * Moves the wall clocks by `stepMs`. A forward step counts as elapsed time, unless it corrects at
+ * least half of an earlier backward step.
+ */
 export function setClocks(clock: Clock, stepMs: number): void {
   const isCorrection = 2 * stepMs >= clock.setBackMs;
   const notPassedMs = stepMs < 0 || isCorrection ? Math.min(stepMs, clock.setBackMs) : 0;
@@ -35,19 +42,22 @@ export function setClocks(clock: Clock, stepMs: number): void {
   clock.setBackMs -= notPassedMs;
 }
 
-/** After the clocks were set, a moment that has not come means what it says. */
+/**
+ * Recomputes pending wall-clock deadlines after a clock change, so that they still fall at the
+ * specified wall-clock time.
+ */
 export function followMoments(clock: Clock, deadlines: readonly Deadline[]): void {
   for (const deadline of deadlines) {
     if (deadline.moment === undefined || hasPassed(clock, deadline)) continue;
     const { from, to } = at(clock, deadline.moment);
     if (Math.abs(from - deadline.from) < 1) continue;
     deadline.from = from;
-    // If it lies in the past now, it comes at once.
+    // A deadline that is now in the past is due immediately.
     deadline.to = Math.max(to, clock.real + slackMs);
   }
 }
 
-/** The end of a duration that began between `since` and now. */
+/** Returns the deadline for a duration of `ms` that started sometime between `since` and now. */
 export function after(clock: Clock, ms: number, since = clock.calledAt): Deadline {
   const doubtMs = ms === 0 ? 0 : slackMs;
   return { from: since + ms - doubtMs, to: clock.real + ms + doubtMs };
@@ -58,11 +68,16 @@ export function at(clock: Clock, moment: number): Deadline {
   return { from: real - slackMs, to: real + slackMs, moment };
 }
 
-/** The time of day of a real time since which the clocks were not set. */
+/**
+ * Converts a real time to wall-clock time, assuming that the clocks have not been changed since
+ * then.
+ */
 export const timeOfDayAt = (clock: Clock, real: number): number =>
   clock.timeOfDay - (clock.real - real);
 
-/** An event happened between the earliest and the latest of these times of day. */
+/**
+ * Bounds on when an event happened: between the earliest and the latest of these wall-clock times.
+ */
 export type Stamp = readonly number[];
 
 export const stampSince = (clock: Clock, real: number): Stamp => [
@@ -70,7 +85,10 @@ export const stampSince = (clock: Clock, real: number): Stamp => [
   clock.timeOfDay,
 ];
 
-/** When the event is `ms` old. An age is a difference of times of day, so it follows the clocks. */
+/**
+ * Returns when an event becomes `ms` old. Ages are measured in wall-clock time, so clock changes
+ * affect them.
+ */
 export const atAge = (clock: Clock, stamp: Stamp, ms: number): Deadline => ({
   from: at(clock, Math.min(...stamp) + ms).from,
   to: at(clock, Math.max(...stamp) + ms).to,
@@ -84,6 +102,8 @@ export const hasPassed = (clock: Clock, deadline: Deadline | null): boolean =>
 
 export const mayHavePassed = (clock: Clock, { from }: Deadline): boolean => from <= clock.real;
 
-/** What a reply of the current call may give as the time until the deadline. */
+/**
+ * Returns a matcher for the time remaining until the deadline, as the current call may report it.
+ */
 export const msUntil = (clock: Clock, { from, to }: Deadline): Any =>
   between(from - clock.real, to - clock.calledAt);

@@ -1,4 +1,4 @@
-/** What workers do with jobs, as docs/reference/jobs.md promises it. */
+/** Models how workers process jobs, as specified in docs/reference/jobs.md. */
 import { doneKey, type HandlerEvent, successorOf, throwsIn, type WorkerOptions } from "./calls.ts";
 import { increment } from "./keys.ts";
 import { addJob, type Job, jobsIn, laneOf } from "./queue.ts";
@@ -18,14 +18,18 @@ export const situationOf = (state: State, { limit }: WorkerOptions, at: number):
 });
 
 /**
- * A run whose job is gone, or is no longer its own, must be aborted. Its writes are not committed.
+ * Returns whether a run's job has been removed or taken away from it. Such a run must be aborted,
+ * and its writes must not be committed.
  */
 export const isLost = ({ store, runs }: State, run: number): boolean => {
   const { job, isRevoked } = runs.get(run)!;
   return isRevoked || store.queue.jobs.get(job.id) !== job;
 };
 
-/** The handlers of a worker lose their jobs. These return to their places, which is no attempt. */
+/**
+ * Takes away the jobs that a worker is running. They return to their original positions in the
+ * queue, and the interrupted runs do not count as attempts.
+ */
 export function revoke(state: State, worker: number): void {
   for (const run of state.runs.values()) {
     if (run.worker !== worker || run.isRevoked) continue;
@@ -39,7 +43,10 @@ export function abandon(job: Job): void {
   job.lostLeases += 1;
 }
 
-/** The replies of different workers can pass each other, so any of the first events may be next. */
+/**
+ * Applies handler events in an order that the model allows, and throws if it finds none. Replies to
+ * different workers can be reordered, so the earliest event of any worker may come next.
+ */
 export function onEvents(state: State, events: readonly HandlerEvent[]): void {
   const left = [...events];
   const starters = new Set(
@@ -59,12 +66,12 @@ export function onEvents(state: State, events: readonly HandlerEvent[]): void {
     });
     if (next === undefined) throw new Broken("order", objection!);
     left.splice(left.indexOf(next), 1);
-    // The model cannot tell which group the store has served last.
+    // If several workers started jobs, the model cannot tell which group the store served last.
     if (starters.size > 1) state.starts.passedBy.clear();
   }
 }
 
-/** Returns an objection, or null if the event has taken effect. */
+/** Applies an event and returns null, or returns the reason why the event cannot happen yet. */
 function onEvent(state: State, event: HandlerEvent): string | null {
   if (event.kind === "start") return onStart(state, event);
   const { job, worker } = state.runs.get(event.run)!;
@@ -81,7 +88,8 @@ function onEvent(state: State, event: HandlerEvent): string | null {
 function onStart(state: State, event: HandlerEvent & { kind: "start" }): string | null {
   const { id, mark, attempt, worker, at } = event;
   const { jobs } = state.store.queue;
-  // The start shows that the store has the end of the last run, or of the run that added this job.
+  // This start proves that the store has recorded the end of the job's previous run, or of the run
+  // that added the job.
   for (const job of jobsIn(state.store.queue, "ending", "abandoned"))
     if (job.id === id || (!jobs.has(id) && successorOf(job.id, job.data).id === id))
       onReleased(state, job);
@@ -110,7 +118,7 @@ export const roomOf = ({ workers, runs }: State, worker: number): number =>
   workers.get(worker)!.options.concurrency -
   [...runs.values()].filter((run) => run.worker === worker).length;
 
-/** The store no longer shows an ending or abandoned job as running. */
+/** Updates an ending or abandoned job once the store has stopped showing it as running. */
 export function onReleased(state: State, job: Job): void {
   const { clock, store, endings } = state;
   const ending = endings.get(job);
@@ -135,7 +143,10 @@ export function onReleased(state: State, job: Job): void {
   store.queue.jobs.set(job.id, job);
 }
 
-/** The writes of a handler, and the jobs that it adds, are committed with its completion. */
+/**
+ * Completes a job. The handler's writes and the jobs that it added are committed together with the
+ * completion.
+ */
 function complete(state: State, job: Job, endedAt: number): void {
   const { clock } = state;
   const { keys, queue } = state.store;
@@ -152,7 +163,10 @@ function complete(state: State, job: Job, endedAt: number): void {
   addJob(queue, { id: id!, data, rules: {}, arrival: null, ...times });
 }
 
-/** The store no longer has a completed job. Without room, it need not keep one at all. */
+/**
+ * Handles the disappearance of a completed job, checking that it was not deleted early. A full
+ * store does not have to keep completed jobs at all.
+ */
 export function onForgotten({ store, clock }: State, job: Job): void {
   const mayGo = job.mayBeBare || mayHavePassed(clock, job.keptUntil!);
   demand(mayGo, "results", `the completed job ${job.id} is deleted early`);
