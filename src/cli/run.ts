@@ -1,6 +1,6 @@
 /**
- * Runs one command line: parses it, runs the command, prints any error to stderr, and returns the
- * exit code. It reads no global state, so tests can call it in-process.
+ * Parses and runs one command line, prints any error to stderr, and returns the exit code. This
+ * module reads no global state, so tests can run commands in-process.
  */
 import { must } from "../base/assert.ts";
 import { exitCodes } from "../base/error.ts";

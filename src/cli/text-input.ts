@@ -4,8 +4,8 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { EncodingError, TextFileDecoder } from "../base/text-file.ts";
 
 /**
- * Decodes the input and yields it as pieces of text. A piece never spans lines, so a line feed can
- * only be its last character. Throws at the first line that cannot be decoded.
+ * Decodes the input and yields the text in pieces. A piece never spans lines, so a line feed can
+ * only appear at the end of a piece. Throws at the first line that cannot be decoded.
  */
 export async function* readText(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
   const decoder = new TextFileDecoder();

@@ -3,7 +3,7 @@
  *
  * Even a rejected attempt consumes network bandwidth and memory. The leader needs these resources
  * to process accepted writes and to help lagging followers catch up. Without pacing, retries would
- * use up most of them.
+ * use up most of the bandwidth and memory.
  */
 import { addMs, distantPast, type Millis } from "../base/ids.ts";
 import { slowedWrites } from "../machine/slowdown.ts";
@@ -33,9 +33,9 @@ export class BusyLeader {
   }
 
   /**
-   * Decides whether a write may be sent yet. If so, counts it toward the pacing limits and returns
-   * `now`. Otherwise returns the time at which to check again. `isSlowed` is true if the leader's
-   * status reports that it is slowing writes down.
+   * Decides whether a write may be sent yet. If so, the method counts the write toward the pacing
+   * limits and returns `now`. Otherwise it returns the time at which the caller should check again.
+   * `isSlowed` is true if the leader's status reports a write slowdown.
    */
   pace(pending: PendingRequest, isSlowed: boolean, now: Millis): Millis {
     const bytes = commandBytes(pending);

@@ -1,14 +1,15 @@
 /**
- * The client's core logic. It finds the leader, retries unanswered requests, and uses a session so
- * that a retried write is applied only once. It is deterministic and performs no I/O: the caller
- * passes in datagrams and the current time. One instance can serve thousands of concurrent
- * requests.
+ * The client's core logic. The core finds the leader, retries unanswered requests, and uses a
+ * session so that a retried write is applied only once. It is deterministic and performs no I/O:
+ * the caller passes in datagrams and the current time. One instance can serve thousands of
+ * concurrent requests.
  *
  * After any call, the caller must call drainOutput(), send the datagrams and deliver the results.
- * It must also call tick() at `wakeAt`.
+ * The caller must also call tick() at `wakeAt`.
  *
- * A request stays queued until nextNode() finds a node for it, and then waits for the response.
- * After a timeout, or a response such as "not-leader" or "busy", the request is queued again.
+ * A request stays queued until nextNode() picks a node to send it to. The request then waits for
+ * that node's response. After a timeout, or a response such as "not-leader" or "busy", the request
+ * is queued again.
  */
 
 import type { Address } from "../base/address.ts";
@@ -89,8 +90,8 @@ type ClientCoreOptions = ClientTransportOptions & {
   /** Returns true while the node is known to be replaying its log at startup. See `Network`. */
   readonly isNodeReplaying?: (() => boolean) | undefined;
   /**
-   * The addresses of one or more nodes. They must be numeric rather than host names, because
-   * responses are matched to nodes by address.
+   * The addresses of one or more nodes. The client matches responses to nodes by address, so each
+   * address must be numeric rather than a host name.
    */
   readonly nodes: readonly NodeAddress[];
   /**
@@ -157,8 +158,9 @@ export class ClientCore {
   /** The session that new writes use. Null until one is registered. */
   #session: ClientSession | null = null;
   /**
-   * A second session, reserved for lock operations and lease renewals. These requests switch to it
-   * when the window of `#session` is full of writes that a busy leader is delaying.
+   * A second session, reserved for lock operations and lease renewals. When a busy leader delays
+   * writes, those writes can fill the window of `#session`. The client then sends lock operations
+   * and renewals in the spare session instead.
    */
   #spareSession: ClientSession | null = null;
   readonly #busyLeader = new BusyLeader();
@@ -175,8 +177,8 @@ export class ClientCore {
   /** The earliest time at which the backoff of a queued request ends. */
   #resumeAt: Millis = noDeadline;
   /**
-   * Requests that are held back until the client knows which feature level their node supports. For
-   * each of them, the client has sent a status request in place of the actual request.
+   * Requests that are held back until the client knows which feature level the destination node
+   * supports. In place of each held request, the client has sent a status request to the node.
    */
   readonly #waitingForLevel = new Set<PendingRequest>();
   /**
@@ -281,8 +283,9 @@ export class ClientCore {
    * unreachable).
    *
    * `address` is null if the socket does not say which address the error came from. In that case,
-   * any node with a recent unanswered request could be the cause. If there is only one such node,
-   * it is treated as down. If there are several, their requests are retried soon.
+   * any node with a recent unanswered request could be the cause. If only one node fits, the client
+   * treats that node as down. If several nodes fit, the client retries the requests to those nodes
+   * soon.
    */
   onConnectionRefused(address: Address | null, now: Millis): void {
     this.#advanceTo(now);
@@ -307,8 +310,8 @@ export class ClientCore {
   }
 
   /**
-   * Resends the pending requests to a node that has restarted. The restart destroyed its end of the
-   * encrypted channel, so it could not decrypt our most recent datagrams.
+   * Resends the pending requests to a node that has restarted. The node lost its end of the
+   * encrypted channel in the restart, so it could not decrypt the client's most recent datagrams.
    */
   onChannelLost(address: Address): void {
     const node = this.#transport.nodeAt(address);
@@ -325,8 +328,8 @@ export class ClientCore {
   }
 
   /**
-   * Requeues the requests that were sent to `node`, because it is not going to answer them. The
-   * attempts already sent remain in `openAttempts`, since they may have taken effect.
+   * Requeues the requests that were sent to `node`. Call this method when the node is not going to
+   * answer. The attempts already sent may have taken effect, so they remain in `openAttempts`.
    */
   #resendTo(node: Node): void {
     for (const pending of this.#requests.active) {
@@ -397,9 +400,9 @@ export class ClientCore {
   }
 
   /**
-   * Returns and clears the results of completed requests, without sending anything. If the caller
-   * delivers them before calling drainOutput(), any requests that their callbacks submit are sent
-   * by that same drainOutput() call.
+   * Returns and clears the results of completed requests, without sending anything. A result's
+   * callback may submit a new request. If the caller delivers the results before calling
+   * drainOutput(), that drainOutput() call already includes the new requests.
    */
   drainCompleted(): readonly CompletedRequest[] {
     const { completed } = this.#requests;
@@ -486,11 +489,12 @@ export class ClientCore {
   }
 
   /**
-   * Assigns the command a request ID and a body when possible, and returns whether it can be sent
-   * to the leader now.
+   * Assigns the command a request ID and a body when possible. Returns whether the command can be
+   * sent to the leader now.
    *
-   * Commands are only sent to a confirmed leader (`LeaderFinder.isConfirmed`). During an outage a
-   * write therefore usually stays unsent, and can be reported as rejected rather than unknown.
+   * The client only sends commands to a confirmed leader (`LeaderFinder.isConfirmed`). During an
+   * outage a write therefore usually stays unsent, so the client can report the write as rejected
+   * rather than unknown.
    */
   #prepareCommand(pending: PendingRequest, batch: SendBatch): boolean {
     let session: ClientSession | null = null;
@@ -513,8 +517,8 @@ export class ClientCore {
   }
 
   /**
-   * Decides whether a large command, which needs more than one datagram, can be sent now. If so,
-   * adds its size to the batch's total and returns true.
+   * Decides whether a large command (one that needs several datagrams) can be sent now. If so, the
+   * method adds the command's size to the batch's total and returns true.
    */
   #admitLargeCommand(pending: PendingRequest, batch: SendBatch): boolean {
     const bytes = commandBytes(pending);
@@ -654,7 +658,7 @@ export class ClientCore {
 
   /**
    * Handles a node status that cannot be parsed, by rejecting the requests that were waiting for
-   * it. Sending those requests would mean guessing the node's feature level.
+   * that status. To send those requests, the client would have to guess the node's feature level.
    */
   #onUnreadableStatus(node: Node): void {
     for (const pending of this.#waitingForLevel) {
@@ -715,9 +719,9 @@ export class ClientCore {
   #onFailedAttempt(node: Node, attempt: Attempt, outcome: Exclude<RequestOutcome, Replied>): void {
     const { pending, epoch } = attempt;
     // Each of these outcomes means that the node did not apply the request. However, the network
-    // may have duplicated the datagram, and the duplicate could still be applied. Only a permanent
-    // rejection rules that out. "Feature level too low" is not permanent, because the level can be
-    // raised before the duplicate arrives.
+    // may have duplicated the datagram, and the node could still apply the duplicate. Only a
+    // permanent rejection guarantees that the duplicate will fail too. "Feature level too low" is
+    // not permanent, because the cluster's level can be raised before the duplicate arrives.
     const isAlwaysRefused =
       outcome.kind === "refused" && rejectionOf(pending.spec, outcome.reason).kind === "refused";
     if (!isAlwaysRefused && attempt.mayArriveTwice) pending.mayHaveApplied = true;
@@ -733,8 +737,8 @@ export class ClientCore {
         node.reportedRole = { kind: "busy" };
         pending.wasBusy = true;
         this.#busyLeader.onBusy(this.#now);
-        // Fetch the node's status, which shows whether it is busy because of a restore, a write
-        // slowdown or an overload.
+        // Fetch the node's status to learn why the node is busy. The cause can be a restore, a
+        // write slowdown or an overload.
         if (pending.pauses >= 2 && this.#now - node.statusAt > clientTiming.busyStatusMs)
           this.#transport.requestMembers(node);
         if (isLastAttempt && !isForLeader) return this.#tryAnotherNode(node, pending);
@@ -753,8 +757,8 @@ export class ClientCore {
   }
 
   /**
-   * Retries a read on another node after a delay. Used when `node` cannot serve it because it has
-   * no leader or is overloaded.
+   * Retries a read on another node after a delay. The client calls this method when `node` cannot
+   * serve the read because the node has no leader or is overloaded.
    */
   #tryAnotherNode(node: Node, pending: PendingRequest): void {
     if (this.#readNode === node) this.#switchReadNode();
@@ -789,8 +793,9 @@ export class ClientCore {
     const previous = this.#leaderFinder.epoch;
     const knownCount = this.#nodes.all.length;
     const hint = this.#nodes.addFromHint(outcome, this.#now);
-    // The client did not know this leader, so the membership may have changed. Fetch the member
-    // list now, before the nodes that we do know leave the cluster.
+    // The response names a leader that the client did not know, so the membership may have changed.
+    // Fetch the member list now, in case the nodes that the client does know are about to leave the
+    // cluster.
     if (hint !== null && this.#nodes.all.length > knownCount) this.#transport.requestMembers(hint);
     this.#leaderFinder.onRedirect(epoch, hint, this.#now);
     if (this.#leaderFinder.epoch !== previous) this.#requeueLarge(node);
@@ -810,9 +815,9 @@ export class ClientCore {
   }
 
   /**
-   * Handles a permission denial. The denied attempt had no effect, but an earlier attempt of the
-   * same write may have been applied. The denial does not rule that out, because the store denied
-   * the request before looking for a cached reply.
+   * Handles a permission denial. The denied attempt had no effect. However, the store checks
+   * permissions before looking for a cached reply, so an earlier attempt of the same write may
+   * still have been applied.
    */
   #onDenied(pending: PendingRequest, denial: Denial, isLastAttempt: boolean): void {
     const isForOtherKey = denial.kind === "session" && pending.session !== null;
@@ -986,11 +991,12 @@ export class ClientCore {
   }
 
   /**
-   * Times out a request that has reached its deadline, and checks whether its node has gone silent.
+   * Times out a request that has reached its deadline. Also checks whether the node that the
+   * request was sent to has gone silent.
    *
-   * A dead node is normally detected when a request is retried. However, a request is never retried
-   * if its deadline is shorter than the response timeout. Without this check, a client that always
-   * uses such short deadlines would never detect a dead node.
+   * The client normally detects a dead node when retrying a request. However, a request is never
+   * retried if its deadline is shorter than the response timeout. Without the check in this method,
+   * a client that always uses such short deadlines would never detect a dead node.
    */
   #onDeadline(pending: PendingRequest): void {
     const { lastAttempt } = pending;
@@ -1005,14 +1011,14 @@ export class ClientCore {
   }
 
   /**
-   * Handles a node that has sent nothing since the given attempt: probes its port, and moves on to
-   * other nodes if it appears to be down.
+   * Handles a node that has sent nothing since the given attempt. The client probes the node's
+   * port. If the node appears to be down, the client moves on to other nodes.
    */
   #onSilence({ node, sentAt }: Attempt): void {
     this.#transport.probePort(node, this.#now);
     if (!this.#nodes.onTimeout(node, sentAt, this.#now)) return;
-    // A different cluster may now be running at this address and ignoring our requests. It would
-    // still answer the status request that `requestMembers` sends.
+    // A node of a different cluster may now be running at this address. Such a node would ignore
+    // our regular requests, but would still answer the status request that `requestMembers` sends.
     this.#transport.requestMembers(node);
     this.#abandonNode(node);
   }
@@ -1039,8 +1045,8 @@ export class ClientCore {
   }
 
   /**
-   * Stops using a node that appears to be down. Requests that are waiting for its response are
-   * requeued so that they can be sent to other nodes.
+   * Stops using a node that appears to be down. Requests that are waiting for the node's response
+   * are requeued, so that the client can send them to other nodes.
    */
   #abandonNode(node: Node): void {
     this.#transport.routes.cancel(node);
@@ -1058,8 +1064,8 @@ export class ClientCore {
     acknowledgeSequence(pending);
     const { session, requestId, spec, pin } = pending;
     if (pin !== undefined) pin.store ??= pending.store ?? undefined;
-    // This request was a retry (`retryOf`) of a write from our own session. That write's outcome is
-    // now known, so it no longer has to block the session window.
+    // This request was a retry (`retryOf`) of a write from the client's own session. The outcome of
+    // that write is now known, so the session window can advance past the write.
     if (session === null && requestId !== null && this.#session?.id === requestId.session) {
       this.#session.resolveUnknown(requestId.sequence);
     }
@@ -1120,9 +1126,9 @@ export class ClientCore {
   }
 
   /**
-   * Handles an internal request ("register" or "probe") that has reached its deadline. If other
-   * requests are still queued, they may depend on the internal request, so its deadline is extended
-   * to match the first of them. Otherwise it is dropped.
+   * Handles an internal request ("register" or "probe") that has reached its deadline. Queued
+   * requests may depend on the internal request, so the client extends the deadline to match the
+   * first queued request. If no request is queued, the client drops the internal request.
    */
   #extendInternal(pending: PendingRequest, kind: "register" | "probe"): void {
     const waiting = this.#requests.queue.find(
@@ -1167,8 +1173,8 @@ function addToBatch({ groups }: SendBatch, node: Node, request: OutgoingRequest)
 }
 
 /**
- * Classifies a request as a read or a command. A read is treated as a command, and goes through the
- * log, only if its consistency is "logged" or it reuses a request ID.
+ * Classifies a request as a read or a command. Commands go through the log. A read operation counts
+ * as a command only if its consistency is "logged" or it reuses a request ID.
  */
 function specOf({ operation, consistency, ageMsMax, retryOf }: Request): RequestSpec {
   if (isReadOperation(operation) && consistency !== "logged" && retryOf === null) {

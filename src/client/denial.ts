@@ -7,16 +7,15 @@ import type { KeyInterval } from "../store/operations/rights.ts";
 import { prefixOfInterval } from "../store/operations/rights.ts";
 
 /**
- * A permission denial, with the added flag `isOfChild`. The client sets the flag if its credential
- * is a child key derived from the key that the denial names. The flag is needed because nodes only
- * report the parent key's name (see own-key.ts).
+ * A permission denial, with the added flag `isOfChild`. When a node denies a child key, the node
+ * reports only the parent key's name (see own-key.ts). The client therefore sets the flag if its
+ * own credential is a child of the key named in the denial.
  */
 export type OwnDenial = Denial & { readonly isOfChild?: true };
 
 /**
- * Returns a message that says which credential was denied and which right it lacks. If the
- * credential is a child key, the message says so, because the parent key may have more rights or
- * expire later.
+ * Returns a message that names the denied credential and the missing right. The message points out
+ * when the credential is a child key, since the parent key may have more rights or expire later.
  */
 export function explainDenial(denial: OwnDenial): string {
   const named = denial.name === "" ? "this client's key" : `the key ${JSON.stringify(denial.name)}`;
@@ -55,8 +54,8 @@ const quote = (key: string): string =>
 
 export function formatInterval(interval: KeyInterval): string {
   const { from, to } = interval;
-  // The interval contains a single key. This is also the case if the bounds are equal, which
-  // happens when the key is so long that both bounds were truncated to the same string.
+  // Check whether the interval contains a single key. Equal bounds also indicate a single key: for
+  // a very long key, both bounds are truncated to the same string.
   if (to === `${from}\0` || (to === from && from !== "")) return quote(from);
   const prefix = prefixOfInterval(interval);
   if (prefix !== null) return prefix === "" ? "all keys" : `the keys under ${quote(prefix)}`;

@@ -1,6 +1,6 @@
 /**
- * Classifies failed requests. This is the only place that maps a result to an error, and it holds
- * the single table of error codes. The library, the CLI and the gateways each convert a `Failure`
+ * Classifies failed requests. This module holds the single table of error codes, and no other
+ * module maps a result to an error. The library, the CLI and the gateways each convert a `Failure`
  * into their own error type.
  */
 
@@ -49,8 +49,8 @@ type ErrorRow = {
 const { negative, notApplied, outcomeUnknown } = exitCodes;
 
 /**
- * The error codes used by the library and the CLI. Applications compare against these codes, so
- * they must never change. A code that is not listed here is the same in both.
+ * The error codes used by the library and the CLI. Applications compare against these codes, so a
+ * code must never change. A code that is not listed here is the same in the library and the CLI.
  */
 export const errorTable = {
   unreachable: {

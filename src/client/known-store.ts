@@ -2,9 +2,10 @@
  * Tracks which store a client is talking to. A different store can take over the same addresses
  * after a new installation, a restore or a recovery.
  *
- * Every batch of responses and every status identifies the node's store. Because a node can lag,
- * the client only switches to another store on a reply that required a quorum. Below feature level
- * 3, stores have no ID, so the nodes' data folders identify the store instead.
+ * Every batch of responses and every status identifies the sending node's store. A single node can
+ * lag, so the client only switches to another store after a reply that required a quorum. Below
+ * feature level 3, stores have no ID. The client then recognizes a store by the nodes' data
+ * folders.
  */
 import { addMs, type Millis, noRevision, noStore, type StoreId } from "../base/ids.ts";
 import type { Endpoint } from "../protocol/datagram.ts";
@@ -15,8 +16,8 @@ import { operandsOf } from "../store/operations/validation.ts";
 import { clientTiming } from "./timing.ts";
 
 /**
- * A store that the client has talked to. The same object is used for as long as the store stays the
- * same. `id` can change once, when an upgrade assigns an ID to a store that had none.
+ * A store that the client has talked to. The client keeps the same object until the store is
+ * replaced. `id` can change once, when an upgrade gives the store its first ID.
  */
 export type KnownStore = {
   id: StoreId;
@@ -33,8 +34,8 @@ const knownStoreOf = ({ id, unnamedUntil }: StoreTag): KnownStore => ({
 
 /**
  * A pin ties a set of requests and watches to a single store, so that they do not carry over to a
- * replacement store. Create one as an empty object. Its `store` field is then set to the first
- * store that replies.
+ * replacement store. Create a pin as an empty object. The client then sets the pin's `store` field
+ * to the first store that replies.
  */
 export type StorePin = { store?: KnownStore | undefined };
 
@@ -44,9 +45,10 @@ export type NodeStore = {
   /** Identifies the node's store. Null until the node reports it. */
   tag: StoreTag | null;
   /**
-   * True if the client cannot tell whether this node still has the same store. A store without an
-   * ID is recognized only by its nodes' data folders, so the doubt arises when a node appears with
-   * a new folder. The doubt ends when another node responds with an unchanged folder.
+   * True if the client cannot tell whether this node still has the same store. The client
+   * recognizes a store without an ID only by the nodes' data folders. The flag is therefore set
+   * when a node appears with a new folder, and cleared when another node responds with an unchanged
+   * folder.
    */
   isInDoubt: boolean;
 };
@@ -79,8 +81,9 @@ export class StoreTracker {
     if (known?.incarnation !== incarnation) {
       const isUnnamed = this.current?.id === noStore;
       // A node with a new data folder can mean that the whole cluster was reinstalled, or that only
-      // this member was replaced. To tell the two cases apart, the client must have heard from a
-      // second node earlier, so that it can check that node's folder too.
+      // this member was replaced. The client tells the two cases apart by checking whether a second
+      // node's folder has changed too. That check is only possible if the client has heard from a
+      // second node before.
       const isTelling = known !== undefined && (this.#byNode.size > 1 || this.#nodeCount() === 1);
       const isInDoubt = isUnnamed && (isTelling || this.#doubtSince !== null);
       if (isInDoubt) this.#doubtSince ??= now;
@@ -93,9 +96,9 @@ export class StoreTracker {
 
   /**
    * True if the client still needs a response from a second node. With only one node's data folder
-   * to go by, it cannot distinguish a reinstalled cluster from a replaced member. The distinction
-   * matters because a reinstalled cluster reuses session IDs, so a write could receive another
-   * client's reply.
+   * to go by, the client cannot distinguish a reinstalled cluster from a replaced member. A
+   * reinstalled cluster reuses session IDs. If the client missed the reinstallation, a write could
+   * therefore receive another client's reply.
    */
   get needsSecondNode(): boolean {
     return this.current?.id === noStore && this.#byNode.size === 1;
@@ -140,10 +143,10 @@ export class StoreTracker {
    */
   replace(by: NodeStore | null): void {
     if (this.current !== null) this.current.isReplaced = true;
-    // The new store must get past every revision of the old store, including revisions that only
-    // other clients have seen. That is only certain once the new store's revision has jumped far
-    // ahead, as it does in a restore. The exception is an old store without an ID: the "new" store
-    // may then be the same store with all its members replaced, so no jump is required.
+    // Require the new store to get past every revision of the old store. Other clients may have
+    // seen higher revisions than this client has, so the new store's revision must jump far ahead,
+    // as it does in a restore. No jump is required if the old store had no ID. In that case, the
+    // "new" store may be the same store with all its members replaced.
     const needsJump = this.#revision > 1 && this.current?.id !== noStore;
     const jumped = needsJump ? jumpedRevisionMin : 0;
     this.#revisionMin = Math.max(this.#revisionMin, this.#revision, jumped);

@@ -1,6 +1,7 @@
 /**
- * A client's view of the nodes: their addresses, which of them appear to be down, and which is
- * probably the leader. It covers the configured nodes and any members learned from other nodes.
+ * A client's view of the nodes: their addresses, which nodes appear to be down, and which node is
+ * probably the leader. The view covers the configured nodes and any members that the client has
+ * learned about from other nodes.
  */
 
 import { type Address, parseAddress } from "../base/address.ts";
@@ -79,8 +80,8 @@ export type Node = {
   /** Whether the handshake failed because the node's release does not support named keys. */
   lacksNamedKeys: boolean;
   /**
-   * Whether this address was missing from the most recent member list. The client still tries it,
-   * because that list may be outdated.
+   * Whether this address was missing from the most recent member list. That list may be outdated,
+   * so the client still tries the address.
    */
   isFormer: boolean;
 };
@@ -146,8 +147,9 @@ export class Nodes {
   }
 
   /**
-   * Adds a member learned from another node, and returns it. If `nodesMax` nodes are already known,
-   * the new member replaces a former member. Returns null if there is no former member to replace.
+   * Adds a member that another node reported, and returns the member's `Node`. If `nodesMax` nodes
+   * are already known, the new member replaces a former member. Returns null if there is no former
+   * member to replace.
    */
   addMember({ id, address }: NodeAddress): Node | null {
     const known = this.findByAddress(address);
@@ -184,8 +186,8 @@ export class Nodes {
   }
 
   /**
-   * Returns the node with the given ID, or null. A node that has moved is known under several
-   * addresses, in which case the one that responded last is returned.
+   * Returns the node with the given ID, or null. A node that has moved has one `Node` entry per
+   * address. In that case, the result is the entry with the most recent response.
    */
   findById(id: NodeId): Node | null {
     const nodes = this.all.filter((node) => node.id === id);
@@ -193,19 +195,20 @@ export class Nodes {
   }
 
   /**
-   * Finds the sender of a datagram by its address, falling back to its node ID, because a node with
-   * several addresses may respond from a different one.
+   * Finds the node that sent a datagram. The lookup tries the source address first. A node with
+   * several addresses may respond from an address that the client does not know, so the node ID
+   * serves as a fallback.
    */
   findSender(from: Address, id: NodeId): Node | null {
     return this.findByAddress(from) ?? this.findById(id);
   }
 
   /**
-   * Returns the leader named in a "not-leader" response, adding it if it is unknown. Returns null
-   * if the hint contains neither a known node nor a usable address.
+   * Returns the leader named in the hint of a "not-leader" response. An unknown leader is added to
+   * the node list. Returns null if the hint contains neither a known node nor a usable address.
    *
-   * If the leader is not responding at its known address, it may have moved, so the address in the
-   * hint takes precedence.
+   * A leader that is not responding at its known address may have moved. In that case, the address
+   * in the hint takes precedence.
    */
   addFromHint(
     hint: { readonly leader: NodeId | null; readonly address: string | null },
@@ -240,10 +243,11 @@ export class Nodes {
   }
 
   /**
-   * Records a timed-out attempt, and returns whether the node is now suspected to be down.
+   * Records a timed-out attempt and returns whether the node is now suspected to be down.
    *
-   * A single timeout may just be a lost datagram, so it only raises suspicion if the node has never
-   * responded. Attempts that were sent before the previous timeout are not counted again.
+   * A single timeout may just be a lost datagram, so one timeout is only enough if the node has
+   * never responded. An attempt that was sent before the previous timeout does not count as another
+   * timeout.
    */
   onTimeout(node: Node, sentAt: Millis, now: Millis): boolean {
     if (sentAt >= node.lastTimeoutAt) {
@@ -322,18 +326,18 @@ function reachabilityOf(node: Node, now: Millis): Reachability {
 }
 
 /**
- * Tracks the target, which is the node that the client believes to be the leader. The target
- * changes when it answers "not-leader" (a redirect) or stops responding.
+ * Tracks the target, which is the node that the client believes to be the leader. The client picks
+ * a new target when the current target answers "not-leader" (a redirect) or stops responding.
  *
- * Each change starts a new epoch, and responses to attempts from older epochs cannot change the
- * target. A thousand redirects in one datagram therefore count as one.
+ * Each change of target starts a new epoch, and responses to attempts from older epochs cannot
+ * change the target. A thousand redirects in one datagram therefore count as a single redirect.
  */
 export class LeaderFinder {
   target: Node;
   /**
-   * Whether the target has responded as a leader with a quorum since it became the target. Writes
-   * are only sent to a confirmed leader, so during an outage most writes are never sent, and the
-   * client can report that they had no effect.
+   * Whether the target node has responded as a leader with a quorum since it became the target. The
+   * client only sends writes to a confirmed leader. During an outage, most writes therefore stay
+   * unsent, and the client can report that those writes had no effect.
    */
   isConfirmed = false;
   /**
@@ -382,8 +386,9 @@ export class LeaderFinder {
       return;
     }
     this.#redirects++;
-    // Even if the named leader is suspected to be down, try it after a delay. Lost datagrams also
-    // raise suspicion, and skipping a live leader would cost more than one wasted request.
+    // Even if the leader named in the redirect is suspected to be down, try that node after a
+    // delay. The suspicion may just be due to lost datagrams, and skipping a live leader would cost
+    // more than one wasted request.
     if (isSuspect(hint, now)) this.#backOff(now);
     this.#setTarget(hint);
   }
@@ -397,7 +402,7 @@ export class LeaderFinder {
     this.resumeAt = distantPast;
     if (this.target !== leader) this.#setTarget(leader);
     // The stopping node was the confirmed leader and has just handed over to `leader`. Treat the
-    // new leader as confirmed too, since probing it first would only delay writes.
+    // new leader as confirmed too, since waiting for a probe would only delay writes.
     if (this.#lastConfirmed === stopping) this.onConfirmed(this.epoch);
   }
 
@@ -418,9 +423,9 @@ export class LeaderFinder {
   }
 
   /**
-   * Makes the next node in round-robin order the target. The round robin continues from its own
-   * last choice, ignoring redirects. Every node is therefore tried eventually, even if all
-   * redirects point to the same node.
+   * Moves the target to the next node in round-robin order. The rotation continues from the node
+   * that this method last chose, regardless of any redirects since then. The client therefore tries
+   * every node eventually, even if all redirects point to the same node.
    */
   #tryNext(now: Millis): void {
     const next = this.#nodes.nextAvailable(this.#roundRobinNode, now);

@@ -22,9 +22,9 @@ type Verdict = "send" | "ask-status" | Rejection;
 export const unreadableStatus: Rejection = { kind: "refused", refusal: "unreadable-status" };
 
 /**
- * Decides whether a request can be sent to `node`. "send-without-user" applies to a request made on
- * behalf of an etcd user. It means that the user's name must be omitted, because the node's release
- * predates etcd users and could not decode it.
+ * Decides whether a request can be sent to `node`. The result "send-without-user" applies to a
+ * request made on behalf of an etcd user, when the node's release predates etcd users. Such a node
+ * could not decode the user's name, so the client must omit the name.
  */
 export function checkRequest(
   node: Node,
@@ -56,7 +56,8 @@ export function checkLargeCommand(leader: Node, pending: PendingRequest): Verdic
 
 /**
  * Converts a node's refusal into a `Rejection`. A release that predates feature levels reports
- * every higher-level command as "malformed", which is translated to "level-too-low".
+ * every command of a higher level as "malformed". This function translates that report to
+ * "level-too-low".
  */
 export function rejectionOf(spec: RequestSpec, refusal: RequestRefusalReason): Rejection {
   const level = "operation" in spec ? levelOfOperation(spec.operation) : firstLevel;

@@ -1,7 +1,7 @@
 /**
- * Adds details about the client's named key to failures. The nodes cannot supply these details:
- * they identify a child key only by its parent's name, and a node with a different cluster secret
- * knows nothing about the key at all.
+ * Adds details about the client's named key to failures. The nodes cannot supply these details. A
+ * node identifies a child key only by the parent key's name, and a node with a different cluster
+ * secret knows nothing about the key at all.
  */
 import type { KeyInfo } from "../machine/access.ts";
 import type { OwnDenial } from "./denial.ts";
@@ -36,8 +36,8 @@ export function ownFailure(
 }
 
 /**
- * Returns the client's named key if a node rejected it for being issued from a different cluster
- * secret. Otherwise returns undefined.
+ * Returns the client's named key if a node rejected the key because it was issued under a different
+ * cluster secret. Otherwise returns undefined.
  */
 export const findRejectedKey = (nodes: readonly NodeReport[]): NodeReport["rejectedKey"] =>
   nodes.find(

@@ -2,9 +2,8 @@
  * Tracks pending requests and their attempts (individual transmissions), and builds the request
  * bodies.
  *
- * Each attempt has its own ID on the wire, so a response can be matched to the attempt that caused
- * it. A write is reported as rejected only when it is certain that none of its attempts will ever
- * be applied.
+ * Each attempt has its own ID on the wire, so the client can match every response to one attempt.
+ * The client reports a write as rejected only if no attempt of that write can ever be applied.
  */
 
 import { assert, must, unreachable } from "../base/assert.ts";
@@ -73,8 +72,8 @@ export type Attempt = {
 export type PendingRequest = {
   readonly handle: RequestHandle;
   /**
-   * The request to perform. This can change to a no-op if a node rejects a write whose earlier
-   * attempt may have been applied. See ClientCore.#cancelRefused().
+   * The request to perform. A node may reject a write even though an earlier attempt was applied.
+   * To find out, the client then replaces the write with a no-op. See ClientCore.#cancelRefused().
    */
   spec: RequestSpec;
   readonly onBehalfOf: string | undefined;
@@ -267,8 +266,8 @@ export class PendingRequests {
   }
 
   /**
-   * Removes and returns the attempt with this ID. Returns null if its request has completed or the
-   * attempt was dropped because of `openAttemptsMax`.
+   * Removes and returns the attempt with this ID. Returns null if the attempt's request has
+   * completed, or if the attempt was dropped to stay within `openAttemptsMax`.
    */
   finishAttempt(id: number): Attempt | null {
     const attempt = this.#attempts.remove(id);
@@ -307,8 +306,9 @@ export const isWrite = (spec: RequestSpec): boolean =>
   spec.kind === "command" && canChangeStore(spec.operation);
 
 /**
- * Returns the size of the request's command in bytes. For a plain put, which is encoded later, this
- * is the size of its key and value. Returns 0 for a read, or if the body has not been built yet.
+ * Returns the size of the request's command in bytes. A plain put is not encoded until later, so
+ * the result for a plain put is the size of the key and value. Returns 0 for a read, or if the body
+ * has not been built yet.
  */
 export function commandBytes({ body }: PendingRequest): number {
   if (body?.kind === "plain-put")
@@ -339,8 +339,8 @@ function commandBody(
         requestId,
         "a write has a request id before it is sent",
       );
-      // A retry by request ID (`retryOf`) must not acknowledge any replies, because the session may
-      // belong to another client that is still waiting for them.
+      // A retry by request ID (`retryOf`) must not acknowledge any replies. The session may belong
+      // to another client, and that client may still be waiting for the replies.
       const acknowledged = session?.acknowledged ?? 1;
       const { operation } = spec;
       const command: StoreCommand = {
@@ -376,8 +376,8 @@ const probe = getOperation("\0");
  * Builds the body for an attempt of a read.
  *
  * A "bounded-staleness-read" with an `ageMsMax` of 0 is a linearizable read that a follower can
- * also serve, once it has obtained a read index. Retries use this form so that they succeed on any
- * node that knows the leader. Lease listings never use it, because only the leader knows the
+ * also serve after obtaining a read index. Retries use this form so that they succeed on any node
+ * that knows the leader. Lease listings never use this form, because only the leader knows the
  * remaining TTLs.
  */
 function bodyOfRead(

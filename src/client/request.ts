@@ -1,8 +1,10 @@
 /**
- * Types for requests and their results, and formatting of the report on which nodes responded.
+ * Defines the types for requests and their results. Also formats the summary of node responses that
+ * appears in error messages.
  *
- * A request ends as "committed" (the store replied, which includes reads), "rejected" (it had no
- * effect and never will) or "unknown" (it may have had an effect).
+ * A request ends in one of three ways. "committed" means that the store replied, whether to a read
+ * or a write. "rejected" means that the request had no effect and never will. "unknown" means that
+ * the request may have had an effect.
  */
 
 import { type Address, formatAddress } from "../base/address.ts";
@@ -45,10 +47,10 @@ export function parseRequestId(text: string): RequestId | null {
 }
 
 /**
- * The consistency level of a get or list. Writes ignore it.
+ * The consistency level of a get or list. Writes ignore the level.
  *
- * - `linearizable`: sees every previously acknowledged write. It is sent to the leader, which saves
- *   a round trip, but any node may serve it if the leader does not respond.
+ * - `linearizable`: sees every previously acknowledged write. The client sends the read to the
+ *   leader to save a round trip. If the leader does not respond, any node may serve the read.
  * - `anywhere` (`--any`): also linearizable, but sent to any node. A follower asks the leader for a
  *   read index.
  * - `stale`: sees whatever the node has applied so far.
@@ -58,14 +60,14 @@ export type ReadConsistency = "linearizable" | "anywhere" | "stale" | "logged";
 
 export type Request = {
   /**
-   * The operation to perform. The caller must not modify its value bytes until the result arrives,
-   * because they are read again for each attempt.
+   * The operation to perform. The client reads the operation's value bytes again for each attempt,
+   * so the caller must not modify those bytes until the result arrives.
    */
   readonly operation: Operation;
   readonly consistency: ReadConsistency;
   /**
-   * Maximum staleness allowed for a stale read. A node that cannot guarantee it obtains a read
-   * index first, as it would for a linearizable read.
+   * Maximum staleness allowed for a stale read. If a node cannot guarantee this limit, the node
+   * first obtains a read index, as for a linearizable read.
    */
   readonly ageMsMax?: number | undefined;
   /** The time at which the request completes as rejected or unknown if no response has arrived. */
@@ -89,9 +91,9 @@ export type Request = {
    */
   readonly onBehalfOf?: string | undefined;
   /**
-   * Ties the request to a particular store, which matters if the store is replaced. Without a pin,
-   * a request goes to whichever store is running. The exception is a request that contains a
-   * revision or a lease ID, which is tied to the store that was current when it was submitted.
+   * Ties the request to a particular store, so that the request is not sent to a replacement store.
+   * Without a pin, a request normally goes to whichever store is running. However, a request that
+   * contains a revision or a lease ID is always tied to the store that was current at submission.
    */
   readonly pin?: StorePin | undefined;
   /**
@@ -120,8 +122,9 @@ export type Rejection =
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
   /**
    * The request is tied to a store that has been replaced. If `wouldTokenFall` is set, the request
-   * was a write that acquires a fencing token (`takesToken`). The new store has not been restored
-   * yet, so it could have issued a lower token than the old store did.
+   * was a write that acquires a fencing token (`takesToken`), and the new store has not been
+   * restored yet. Had the write been sent, the new store might have issued a lower token than the
+   * old store did.
    */
   | { readonly kind: "store-replaced"; readonly wouldTokenFall?: true }
   /** No node has responded since the request was submitted. */
@@ -167,8 +170,8 @@ export type UnknownReason =
   /** The store that the request was sent to has been replaced. */
   | "store-replaced"
   /**
-   * The cluster deleted the cached reply, because the client had acknowledged it or because cached
-   * replies were using too much memory overall (see machine/sessions.ts).
+   * The cluster deleted the cached reply. Either the client had already acknowledged the reply, or
+   * cached replies were using too much memory overall (see machine/sessions.ts).
    */
   | "reply-deleted";
 

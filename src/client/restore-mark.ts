@@ -1,7 +1,6 @@
 /**
- * The restore mark, which a store carries while a restore is in progress
- * (`StoreIdentity.restoreMark`). It is a JSON string with the information needed to finish that
- * restore.
+ * The restore mark is a JSON string that a store carries while a restore is in progress
+ * (`StoreIdentity.restoreMark`). The mark holds the information needed to finish that restore.
  */
 import { encodeUtf8 } from "../base/bytes.ts";
 import { exitCodes, OperatorError, type SuggestedCommand } from "../base/error.ts";
@@ -30,8 +29,8 @@ export type RestoreMark = {
   readonly store: StoreId;
   readonly revision: Revision;
   /**
-   * The value given for `--at`. It is saved so that a relative time such as "10m ago" selects the
-   * same revision when the command is run again.
+   * The value that the user passed for `--at`. Saving the value ensures that a relative time such
+   * as "10m ago" selects the same revision if the restore command is run again.
    */
   readonly at: string | null;
   readonly overwrites: boolean;
@@ -39,8 +38,8 @@ export type RestoreMark = {
 };
 
 /**
- * Removes characters from the start of a string until its JSON encoding fits in a restore mark. The
- * whole mark is limited to 1,024 bytes, and JSON can need up to 6 bytes per character.
+ * Removes characters from the start of a string until the string's JSON encoding fits in a restore
+ * mark. The whole mark is limited to 1,024 bytes, and JSON can need up to 6 bytes per character.
  */
 export function shortenForMark(text: string): string {
   let characters = [...text.toWellFormed()].slice(-textBytesMax);

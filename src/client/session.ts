@@ -1,11 +1,11 @@
 /**
- * The client side of a session (dissertation 6.3). It assigns sequence numbers to writes, and tells
- * the cluster which replies the client has received.
+ * The client side of a session (dissertation 6.3). The session assigns sequence numbers to writes
+ * and tells the cluster which replies the client has received.
  *
- * A write that times out with an unknown outcome stays unacknowledged, so it can be retried with
- * the same ID for as long as the session exists. The session's window of sequence numbers cannot
- * advance past such a write. If the window fills up as a result, the client registers a new
- * session.
+ * A write that times out with an unknown outcome stays unacknowledged. The caller can therefore
+ * retry the write with the same ID for as long as the session exists. However, the session's window
+ * of sequence numbers cannot advance past such a write. If the window fills up as a result, the
+ * client registers a new session.
  */
 import { assert } from "../base/assert.ts";
 import type { Millis } from "../base/ids.ts";
@@ -37,15 +37,16 @@ export class ClientSession {
   }
 
   /**
-   * Returns whether the session can accept a new write. If it is "full", the caller must wait for
-   * replies. If it is "exhausted", the caller must register a new session.
+   * Returns whether the session can accept a new write. If the result is "full", the caller must
+   * wait for replies. If the result is "exhausted", the caller must register a new session.
    */
   state(now: Millis): "open" | "full" | "exhausted" {
     const pending = this.#next - this.acknowledged - this.#completed.size - this.#unknown.size;
     if (pending === 0 && now - this.usedAt >= this.#idleMsMax) return "exhausted";
     if (this.#next < this.acknowledged + this.#window) return "open";
-    // A full window normally drains as replies arrive. But if its oldest write has timed out, the
-    // window stays blocked until the caller retries that write, which may never happen.
+    // A full window normally drains as replies arrive. However, if the oldest write in the window
+    // has timed out, only a retry of that write can unblock the window. The caller may never retry,
+    // so the session counts as exhausted.
     return this.#unknown.has(this.acknowledged) ? "exhausted" : "full";
   }
 
@@ -58,8 +59,8 @@ export class ClientSession {
   }
 
   /**
-   * Marks a reply as no longer needed, because it has arrived, the write had no effect, or the
-   * cluster has lost it.
+   * Marks a write's reply as no longer needed. The client calls this method when the reply has
+   * arrived, when the write had no effect, or when the cluster has lost the reply.
    */
   acknowledge(sequence: number): void {
     assert(sequence >= this.acknowledged, "a sequence number is completed once");

@@ -21,8 +21,8 @@ export class Stalls {
   }
 
   /**
-   * Returns how long the client has been blocked since `start`, provided that it was blocked for
-   * most of that period. Otherwise returns 0.
+   * Returns how long the client has been blocked since `start`. Returns 0 unless the client was
+   * blocked for most of that period.
    */
   blockedMsSince(start: Millis, now: Millis): number {
     let ms = 0;

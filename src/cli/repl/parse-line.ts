@@ -49,8 +49,8 @@ export function parseLine(text: string): PromptLine {
 }
 
 /**
- * Joins a multi-line command into one line for the history. Returns null if that would change its
- * meaning, for example because a value contains a line break.
+ * Joins a multi-line command into one line for the history. Returns null if joining would change
+ * the command's meaning, for example because a value contains a line break.
  */
 export function toOneLine(text: string): string | null {
   const line = text.replace(/\\[ \t]*\n/g, "").replaceAll("\n", " ");
@@ -142,8 +142,8 @@ function readWord(line: string, from: number, budget: SearchBudget): Word | Prom
     at = part.end;
     wasQuoted = part.isQuoted;
   }
-  // Unquoting text inside brackets usually means that the word is malformed JSON, so it is reported
-  // as an error. The exception is a word like `{'"port"':80}`, which becomes valid JSON once the
+  // If a word would lose quotes inside its brackets, the word is usually malformed JSON, so report
+  // an error. The exception is a word like `{'"port"':80}`, which becomes valid JSON once the
   // single quotes are removed.
   if (losesQuotes && !(text?.includes('"') && parseJson(text) !== undefined)) return notJson(from);
   return { text, end: at };
@@ -158,9 +158,9 @@ const notJson = (at: number): PromptLine =>
   );
 
 /**
- * Reads the JSON object or array that starts at `at`, or returns null if there is none. If the JSON
- * contains no quoted string, it is recognized only when it forms a whole word. For example, the
- * `[1, 2]` in `a[1, 2]` is not treated as JSON.
+ * Reads the JSON object or array that starts at `at`. Returns null if no JSON starts at that
+ * position. JSON without any quoted string is recognized only if it forms a whole word. For
+ * example, the `[1, 2]` in `a[1, 2]` is not treated as JSON.
  */
 function readJson(
   line: string,
@@ -215,8 +215,9 @@ function readPart(line: string, at: number): Part | PromptLine {
 }
 
 /**
- * Returns the double-quoted string that starts at `from`, or undefined if it is not closed. This
- * uses a loop because a regular expression would fail on long text with many escapes.
+ * Returns the double-quoted string that starts at `from`, or undefined if the closing quote is
+ * missing. A regular expression would fail on long text with many escapes, so the function uses a
+ * loop.
  */
 function doubleQuoted(line: string, from: number): string | undefined {
   for (let at = from + 1; at < line.length; at += line.charAt(at) === "\\" ? 2 : 1)

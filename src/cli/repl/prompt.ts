@@ -1,7 +1,7 @@
 /**
- * `rusty-boat client` without a subcommand. On a terminal, it shows an interactive prompt that
- * keeps going after errors. With piped input, it runs one command per line and stops at the first
- * error. All lines share one connection.
+ * Implements `rusty-boat client` without a subcommand. On a terminal, the CLI shows an interactive
+ * prompt that keeps going after errors. With piped input, the CLI runs one command per line and
+ * stops at the first error. All lines share one connection.
  */
 
 import { resolve } from "node:path";

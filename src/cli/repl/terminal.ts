@@ -183,8 +183,8 @@ class Prompt {
   }
 
   /**
-   * Handles Ctrl-C. If a command is running, interrupts it and drops any queued lines. Otherwise
-   * clears the line being typed.
+   * Handles Ctrl-C. While a command is running, Ctrl-C interrupts the command and drops any queued
+   * lines. At other times, Ctrl-C clears the line being typed.
    */
   #cancel(signal: SignalName): void {
     this.#pendingLines.length = 0;
@@ -219,12 +219,12 @@ const ownerOnly = 0o600;
 export const historyPath = (dataFolder: string): string => join(dataFolder, "client-history.txt");
 
 /**
- * Saves the prompt's input history in the data folder, if that folder exists. The file is readable
- * only by its owner because commands can contain sensitive values.
+ * Saves the prompt's input history to a file in the data folder, if that folder exists. Commands
+ * can contain sensitive values, so only the file's owner may read the file.
  *
  * Each line is appended immediately, so that two concurrent prompts do not overwrite each other's
- * history. The file may grow to twice the history limit. Beyond that, it is trimmed to the limit
- * the next time it is loaded.
+ * history. The file may grow to twice the history limit. The next prompt that loads a longer file
+ * trims the file to the limit.
  */
 export class InputHistory {
   /** The lines loaded from the history file, oldest first. */

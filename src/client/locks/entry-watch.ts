@@ -1,7 +1,8 @@
 /**
  * Notifies a lock holder when another writer deletes or replaces the holder's queue entry. Such a
- * change immediately passes the lock to the next waiter. Without a watch, the holder would only
- * find out at its next lease renewal, or never if the replacement uses the same lease.
+ * change immediately passes the lock to the next waiter. Without a watch on the entry, the holder
+ * would not find out until its next lease renewal. If the replacement entry used the same lease,
+ * the holder would never find out.
  */
 import { addMs, nextRevision, type Revision } from "../../base/ids.ts";
 import { listAllKeys } from "../../store/operations/command.ts";
@@ -12,15 +13,16 @@ export type HeldEntry = {
   readonly key: string;
   readonly token: number;
   /**
-   * A store revision at which the queue entry was known to be unchanged, meaning that its key's
-   * revision still equaled the fencing token.
+   * A store revision at which the queue entry was known to be unchanged. An entry is unchanged as
+   * long as the revision of its key equals the fencing token.
    */
   readonly seenAt: Revision;
 };
 
 /**
- * Watches a lock holder's queue entry, and calls `onGone` at most once if the entry is deleted or
- * replaced. Returns a function that stops the watch, after which `onGone` is never called.
+ * Watches a lock holder's queue entry and calls `onGone` at most once if the entry is deleted or
+ * replaced. Returns a function that stops the watch. `onGone` is never called after the watch has
+ * stopped.
  */
 export function watchEntry(
   { clock, submit, watch }: ClusterAccess,

@@ -1,14 +1,15 @@
 /**
- * Sends lease renewals. Renewals that are waiting at the same time are batched into one request and
- * one log entry, if the cluster supports it.
+ * Sends lease renewals. If the cluster supports batched renewals, the renewals that are waiting at
+ * the same time share one request and one log entry.
  */
 import { type Millis, millis } from "../../base/ids.ts";
 import { type LeaseId, type Operation, storeLimits } from "../../store/operations/command.ts";
 import { denialIn, type Request, type RequestResult } from "../request.ts";
 
 /**
- * The result of a renewal: the lease's TTL in milliseconds on success, "unknown-lease" if the lease
- * has expired or was revoked, or the result of the request if it failed.
+ * The result of a renewal. On success, the value is the lease's TTL in milliseconds.
+ * "unknown-lease" means that the lease has expired or was revoked. If the request itself failed,
+ * `failure` holds the request's result.
  */
 export type RenewalResult = number | "unknown-lease" | { readonly failure: RequestResult };
 
@@ -57,8 +58,8 @@ export class LeaseRenewals {
     const operation: Operation = isShared
       ? { kind: "leases-keep-alive", leases }
       : { kind: "lease-keep-alive", lease: leases[0]! };
-    // Use the latest deadline in the batch. Otherwise, on a slow cluster, one lease with a very
-    // short TTL would make all the renewals time out.
+    // Use the latest deadline in the batch. If the earliest deadline were used, one lease with a
+    // very short TTL would make all the renewals time out on a slow cluster.
     const deadline = millis(Math.max(...batch.map((renewal) => renewal.deadline)));
     this.#inFlight += 1;
     this.#host.submit(

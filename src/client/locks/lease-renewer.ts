@@ -1,14 +1,14 @@
 /**
- * Computes when a lease must be renewed and how long its holder may rely on it. The requests are
- * sent by lease-scheduler.ts.
+ * Computes when a lease must be renewed and how long the holder may rely on the lease. The renewal
+ * requests are sent by lease-scheduler.ts.
  *
- * The cluster counts the TTL from the log entry that granted or renewed the lease, and that entry
- * is created after the request is sent. The lease therefore lasts at least one TTL from the time
- * the request was sent, provided that our clock runs as fast as the leader's.
+ * The cluster counts the TTL from the log entry that granted or renewed the lease. The leader
+ * creates that entry only after the client has sent the request. The lease therefore lasts at least
+ * one TTL from the time of sending, provided that the client's clock runs as fast as the leader's.
  *
- * The holder relies on the lease for two thirds of the TTL, and must have stopped its work when
- * five sixths of the TTL have passed. The remainder allows for clock drift and for the time it
- * takes to stop a process (P30).
+ * The holder relies on the lease for two thirds of the TTL and must stop its work within five
+ * sixths of the TTL. The remainder allows for clock drift and for the time needed to stop a process
+ * (P30).
  */
 import { assert } from "../../base/assert.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
@@ -44,9 +44,9 @@ assert(leaseFractions.valid < leaseFractions.stop, "there is time to stop the wo
 assert(leaseFractions.stop < 1, "the work under a lease stops before the lease can expire");
 
 /**
- * Returns whether a renewal failed permanently because permission was denied. A "session" denial is
- * not permanent. It only means that the key file has changed, and the next request will use a new
- * session.
+ * Returns whether a renewal failed permanently because permission was denied. A "session" denial
+ * only means that the client's key file has changed. Such a denial is not permanent, since the next
+ * request will use a new session.
  */
 const isFinal = (failure: RequestResult): boolean =>
   (denialIn(failure)?.kind ?? "session") !== "session";
@@ -82,8 +82,8 @@ export class LeaseRenewer {
   }
 
   /**
-   * True if the lease is permanently lost, for example because it no longer exists or our
-   * credential is not allowed to renew it.
+   * True if the lease is permanently lost, for example because the lease no longer exists or the
+   * client lacks permission to renew it.
    */
   get isLost(): boolean {
     return this.#isLost;

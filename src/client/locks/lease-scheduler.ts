@@ -1,7 +1,7 @@
 /**
- * Renews all of a client's leases. When one lease is due, any others that are more than halfway
- * through their renewal interval are renewed along with it. Leases with the same TTL therefore end
- * up on the same schedule.
+ * Renews all of a client's leases. When one lease is due, the scheduler also renews every lease
+ * that is more than halfway through its renewal interval. Leases with the same TTL therefore end up
+ * on the same schedule.
  */
 
 import type { Clock } from "../../base/clock.ts";
@@ -19,8 +19,8 @@ export class LeaseScheduler {
   constructor(host: RenewalHost & { readonly clock: Clock }) {
     this.#clock = host.clock;
     this.#renewals = new LeaseRenewals(host);
-    // Treat every lease as lost when the store is replaced. A recovered store still has these
-    // leases, but may have lost writes that their holders rely on.
+    // Treat every lease as lost when the store is replaced. A recovered store still has the leases.
+    // However, the recovery may have lost writes that the lease holders rely on.
     host.onStoreReplaced?.(() => {
       for (const [renewer, onResult] of [...this.#listeners]) {
         renewer.lose();

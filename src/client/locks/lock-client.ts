@@ -1,11 +1,11 @@
 /**
- * Manages one entry in the queue of a lock or an election: joins the queue, acquires the lock and
- * releases it.
+ * Manages one entry in the queue of a lock or an election. A `LockClient` joins the queue, acquires
+ * the lock and later releases the lock.
  *
- * It is deterministic and performs no I/O. drainRequests() returns the requests to send, onResult()
- * accepts their results, and `wakeAt` says when to call drainRequests() again.
+ * The class is deterministic and performs no I/O. drainRequests() returns the requests to send,
+ * onResult() accepts the results, and `wakeAt` says when to call drainRequests() again.
  *
- * All of a client's entries share the services that renew their leases and watch their queues.
+ * All of a client's entries share the services that renew leases and watch queues.
  */
 import { assert, unreachable } from "../../base/assert.ts";
 import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
@@ -107,7 +107,7 @@ export class LockClient {
   }
 
   /**
-   * The key of the queue entry. It exists for as long as the client is in the queue, and its
+   * The key of the queue entry. The key exists for as long as the client is in the queue. The key's
    * revision is the fencing token.
    */
   get key(): string {
@@ -115,8 +115,8 @@ export class LockClient {
   }
 
   /**
-   * The time, on the caller's clock, until which the holder may rely on the lock. It is 0 until the
-   * entry has a lease.
+   * The time, on the caller's clock, until which the holder may rely on the lock. The value is 0
+   * until the queue entry has a lease.
    */
   get validUntil(): Millis {
     return this.#renewer?.validUntil ?? (0 as Millis);
@@ -215,8 +215,9 @@ export class LockClient {
   }
 
   /**
-   * Marks a held lock as lost if its lease was not renewed in time. A waiter does not rely on its
-   * lease, so it stays in the queue until the cluster reports that the lease is gone.
+   * Marks a held lock as lost if the lease was not renewed in time. Unlike a holder, a waiter does
+   * not rely on its lease. A waiter therefore stays in the queue until the cluster reports that the
+   * lease is gone.
    */
   #checkLease(now: Millis): void {
     if (this.#state.kind === "held" && now >= this.validUntil) this.#leave(lost);
@@ -224,9 +225,9 @@ export class LockClient {
 
   #nextOperation(now: Millis): Operation | null {
     if (now < this.wakeAt) return null;
-    // If the entry has a lease, revoke it. Otherwise send the enqueue request, even if the lock is
-    // being released. An earlier attempt may have created an entry that must now be deleted, and
-    // retrying the request is the only way to find out.
+    // If the entry has a lease, revoke the lease. Otherwise send the enqueue request, even if the
+    // caller is already releasing the lock. An earlier attempt may have created an entry that must
+    // now be deleted. Retrying the request is the only way to learn whether that entry exists.
     if (this.#renewer !== null) return { kind: "lease-revoke", lease: this.#renewer.lease };
     this.#enqueuedAt ??= now;
     const { value, ttlMs } = this.#options;
@@ -238,8 +239,8 @@ export class LockClient {
     if (result.kind === "unknown" && result.reason === "deadline") return;
     if (result.kind === "rejected") return this.#onRejected(result);
     if (result.kind !== "committed" || result.reply.kind !== "written") {
-      // Give up on this entry. If the request did create it, the entry will expire, because its
-      // lease is never renewed.
+      // Give up on joining the queue. The request may have created a queue entry anyway. Such an
+      // entry will expire, since the client never renews the entry's lease.
       const reply = result.kind === "committed" ? result.reply.kind : null;
       const isFull = reply === "lease-limit" || reply === "store-full";
       this.#state = { kind: "ended", reason: isFull ? "refused" : "lost", result };

@@ -1,7 +1,8 @@
 /**
- * Holds a lock on behalf of a caller. It waits for the lock up to a time limit, rejoins the queue
- * if its entry is lost while waiting, reports when the lock is lost, and releases it. It is
- * deterministic and performs no I/O.
+ * Holds a lock on behalf of a caller. A `LockHolder` waits for the lock up to a time limit. If its
+ * queue entry is lost during the wait, the holder rejoins the queue. Once the lock is acquired, the
+ * holder reports any loss of the lock and releases the lock on request. The class is deterministic
+ * and performs no I/O.
  *
  * The caller decides what runs under the lock: the library runs a function, and the CLI runs a
  * process.
@@ -18,9 +19,9 @@ import { nonceMax } from "./lock-queue.ts";
 export type HeldLock = { readonly token: number; readonly key: string };
 
 /**
- * Why a lock was lost. "not-renewed" means that the lease could not be renewed in time.
- * "lease-ended" means that the queue entry is gone, because its lease expired or was revoked, or
- * another writer deleted or replaced it.
+ * The reason that a lock was lost. "not-renewed" means that the lease could not be renewed in time.
+ * "lease-ended" means that the queue entry is gone. Either the lease expired or was revoked, or
+ * another writer deleted or replaced the entry.
  */
 export type LossReason = "not-renewed" | "lease-ended";
 
@@ -103,8 +104,8 @@ export class LockHolder {
   /** Whether a response has shown another client ahead of this one in the queue. */
   #hasSeenPredecessor = false;
   /**
-   * True if the client lost its queue entry while waiting and had to rejoin the queue. From then on
-   * it keeps retrying through an outage or a restore, instead of failing.
+   * True if the client lost its queue entry while waiting and had to rejoin the queue. From then
+   * on, the client keeps retrying through an outage or a restore instead of failing.
    */
   #isRequeued = false;
   /** The result of the last request if it failed, otherwise null. */

@@ -1,13 +1,13 @@
 /**
  * A lock's queue, stored as keys (the etcd lock recipe).
  *
- * Each waiter writes its own key under the lock's prefix, attached to its own lease. The key's
- * revision is both the waiter's position and its fencing token. The waiter with the lowest revision
- * holds the lock, or the first `limit` waiters in the case of a semaphore. A key is deleted when
- * its owner releases the lock or its lease expires.
+ * Each waiter writes a key under the lock's prefix and attaches the key to the waiter's own lease.
+ * The key's revision is both the waiter's position and the waiter's fencing token. The waiter with
+ * the lowest revision holds the lock. In a semaphore, the first `limit` waiters are all holders. A
+ * key is deleted when the waiter releases the lock or the lease expires.
  *
- * Because revisions only increase, no waiter can overtake another, the first waiter stays first for
- * as long as its key exists, and fencing tokens increase from one holder to the next.
+ * Revisions only increase, so no waiter can overtake another. The first waiter stays first for as
+ * long as its key exists, and fencing tokens increase from one holder to the next.
  */
 import { encodeUtf8, toBinaryString } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";

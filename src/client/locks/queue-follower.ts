@@ -1,14 +1,14 @@
 /**
  * Tells a client's waiters their positions in a lock's queue. Waiters for the same lock share one
- * local copy of the queue and the watches that track it.
+ * local copy of the queue and one set of watches.
  *
- * If a waiter is near the front, a watch on the whole queue keeps the local copy up to date, so a
- * handover needs no extra request. Otherwise the client watches only the `limit` entries just ahead
- * of its first waiter, because that waiter cannot acquire the lock until one of them is gone. A
- * handover therefore wakes only the next client rather than every waiting client.
+ * If a waiter is near the front, a watch on the whole queue keeps the local copy up to date. A
+ * handover then needs no extra request. Otherwise the client watches only the `limit` entries just
+ * ahead of its first waiter. That waiter cannot acquire the lock until one of those entries is
+ * gone. A handover therefore wakes only the next client rather than every waiting client.
  *
  * Positions are always computed from a copy of the queue at a single revision. A failed watch can
- * delay a waiter, but can never give it the lock too early.
+ * delay a waiter, but can never make the waiter acquire the lock too early.
  */
 import type { Clock } from "../../base/clock.ts";
 import { addMs, type Millis, nextRevision, noDeadline, type Revision } from "../../base/ids.ts";
@@ -76,9 +76,10 @@ export class QueueFollowers {
   }
 
   /**
-   * Starts reading a queue before the waiter has been added. Call this right after submitting a new
-   * entry, so that the leader answers both requests together and a round trip is saved. If the
-   * result does not contain the new entry, the queue is read again.
+   * Starts reading a queue before `add` has been called for the waiter. Call this method right
+   * after submitting a new queue entry. The leader then answers the write and the read together,
+   * which saves a round trip. If the read does not return the new entry, the client reads the queue
+   * again.
    */
   readAhead(prefix: string, limit: number): void {
     if (!this.#followers.has(`${limit} ${prefix}`)) this.#followerOf(prefix, limit).list();

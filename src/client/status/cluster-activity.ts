@@ -1,9 +1,10 @@
 /**
  * Collects the recent activity of a cluster's nodes (see protocol/activity.ts). Each node's clock
- * has a different origin, so the timestamps in each response are converted to the observer's clock.
+ * has a different origin, so this module converts the timestamps in each response to the local
+ * clock.
  *
- * The code is deterministic and performs no I/O, so the gateway can use it with real nodes and
- * simulator.html with simulated ones.
+ * The module is deterministic and performs no I/O. It therefore works both with real nodes in the
+ * gateway and with simulated nodes in simulator.html.
  */
 import {
   addMs,
@@ -57,8 +58,8 @@ export class NodeActivityReader {
   }
 
   /**
-   * Processes a response and returns it with its timestamps converted to the observer's clock.
-   * Returns null if the node has restarted, in which case the next request fetches everything since
+   * Processes a node's response and returns the activity with its timestamps converted to the local
+   * clock. Returns null if the node has restarted. The next request then fetches everything since
    * the restart.
    */
   read(
@@ -98,9 +99,9 @@ export class NodeActivityReader {
   }
 
   /**
-   * Returns the index of the last known log entry, which is where the next request continues. If
-   * the node has truncated its log, the index moves back so that the replacement entries are
-   * fetched.
+   * Returns the index of the last known log entry. The next request fetches the entries after that
+   * index. If the node has truncated its log, the index moves back so that the next request
+   * includes the replacement entries.
    */
   #lastKnownEntry({ events, entries }: NodeActivity): LogIndex {
     let last = entries.at(-1)?.index ?? this.#entriesAfter;
