@@ -1,14 +1,15 @@
 /**
- * Storage adapter for Keyv. Keyv serializes values and checks their expiry itself, and the cluster
- * deletes keys once they expire.
+ * Storage adapter for Keyv. Keyv itself serializes values and checks whether they have expired. The
+ * cluster deletes expired keys.
  */
 import type { Boat } from "../library/boat.ts";
 
 /** A Keyv store backed by a rusty-boat cluster. Pass an instance to `new Keyv({ store })`. */
 export class KeyvBoat {
   /**
-   * Store options that Keyv inspects. Keyv 5 only iterates over stores whose dialect it recognizes.
-   * Early 5.x versions do not recognize "etcd", and throw unless the store also has a `url`.
+   * The store options that Keyv inspects. Keyv 5 iterates over a store only if it recognizes the
+   * store's dialect. Early 5.x versions do not recognize "etcd", so the options also include a
+   * `url` to keep those versions from throwing.
    */
   readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
   /** The Keyv namespace. Keyv sets this field and also prefixes every key with it. */

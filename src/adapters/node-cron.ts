@@ -1,6 +1,6 @@
 /**
  * Run coordinator for node-cron. When several instances of an application schedule the same job,
- * only one of them executes each run.
+ * each run is executed by only one instance.
  */
 import type { Boat } from "../library/boat.ts";
 import { BoatError, ConditionFailedError } from "../library/errors.ts";
@@ -32,8 +32,9 @@ export function runCoordinator(
     } catch (error) {
       if (error instanceof ConditionFailedError) return false;
       if (!(error instanceof BoatError) || error.applied !== "unknown") throw error;
-      // The put may have succeeded even though its response was lost. In that case no other
-      // instance will run the job, so we must find out what happened.
+      // The put may have succeeded even though its response was lost. If it did, this instance has
+      // claimed the run and no other instance will execute the job. We must therefore find out
+      // whether the put was applied.
       return (await error.settle()).applied || shouldRun(key, ttlMs);
     }
   };

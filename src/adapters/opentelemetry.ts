@@ -84,9 +84,11 @@ function endSpan(started: Context, { attributes, error }: Message): void {
 }
 
 /**
- * Starts a span for a client call, but only if the active span is still recording. This check keeps
- * a queue worker's background requests out of the trace. Those requests inherit the active span
- * from the `Queue.work` call, and would otherwise become its children long after it has ended.
+ * Starts a span for a client call, but only if the active span is still recording.
+ *
+ * A queue worker's background requests inherit the span that was active when `Queue.work` was
+ * called. Without the check, those requests would still be added to that span long after the span
+ * had ended.
  */
 function startCall({ attributes }: CallMessage): Context | null {
   // We cannot use `trace.getActiveSpan`. It is missing from `@opentelemetry/api` 1.1, which our
@@ -100,8 +102,8 @@ function startAdd(message: JobMessage): Context {
   const options = { kind: SpanKind.PRODUCER, attributes: message.attributes };
   const started = startSpan(spanName(message), options, context.active());
   const own = trace.getSpanContext(started)!;
-  // A job that is added from inside a job handler links to the current trace instead of continuing
-  // it. Otherwise, a job that keeps re-adding itself would produce an endless trace.
+  // When a job handler adds a job, the new job links to the current trace instead of continuing the
+  // trace. Otherwise, a job that keeps re-adding itself would produce an endless trace.
   const isLinked = started.getValue(inJobKey) === true;
   if (isSpanContextValid(own)) message.trace = { ...formatTrace(own), isLinked };
   return started;

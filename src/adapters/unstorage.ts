@@ -115,9 +115,9 @@ const currentRevision = async (boat: Boat): Promise<number> =>
   (await boat.list({ from: "\0", to: "\0" }, { limit: 1, keysOnly: true })).revision;
 
 /**
- * Reports every change under the prefix after the given revision. If the client was disconnected
- * for so long that some of those changes have been compacted, all existing keys are reported as
- * updated.
+ * Reports every change under the prefix after the given revision. While the client is disconnected,
+ * the cluster may compact some of those changes. In that case, this function reports all existing
+ * keys as updated.
  */
 async function follow(
   boat: Boat,

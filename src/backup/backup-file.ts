@@ -55,14 +55,14 @@ import { type ChangePage, changePageSchema } from "../store/operations/watch-mes
 export type FileOwner = {
   readonly id: StoreId;
   /**
-   * The ID of the parent store, from which this store was restored or recovered. It is `noStore` if
-   * the parent had no ID, and null if there is no parent.
+   * The ID of the parent store, meaning the store that this store was restored or recovered from.
+   * The value is `noStore` if the parent had no ID, and null if there is no parent.
    */
   readonly parent: StoreId | null;
   /**
-   * True if this store was upgraded from a store without an ID. Earlier files that have no store ID
-   * then belong to this store too. File names carry this flag up to and including the first full
-   * copy after the upgrade.
+   * True if this store originally had no ID and received its ID in an upgrade. Backup files from
+   * before the upgrade have no store ID, but they still belong to this store. File names carry this
+   * flag up to and including the first full copy after the upgrade.
    */
   readonly isUpgraded: boolean;
 };
@@ -200,8 +200,7 @@ export class DamagedBackupError extends OperatorError {
 
 /**
  * Decodes a backup file and yields its header and content blocks. Throws `DamagedBackupError` at
- * the first sign of corruption. If `file.name` is given, it must match the name in the header, or
- * the same error is thrown.
+ * the first sign of corruption, or if `file.name` is given and differs from the name in the header.
  */
 export async function* decodeBackupFile(
   chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,

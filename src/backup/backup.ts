@@ -57,8 +57,8 @@ type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWri
 const listingShare = 1 / 100;
 const failedCopyShare = 1 / 4;
 /**
- * The maximum fraction of time to spend on reading users and named keys. They are normally read on
- * every poll for changes, and less often if reading them is slow.
+ * The maximum fraction of its time that the backup spends reading users and named keys. The backup
+ * normally reads them on every poll for changes, but does so less often if the reads are slow.
  */
 const accessShare = 1 / 10;
 
@@ -154,8 +154,8 @@ export class Backup {
       this.#context.report({ kind: "following", from: nextRevision(backup.fetched) });
       const end = await this.#runLoops(backup);
       const isReplaced = end instanceof StoreChangedError || end instanceof OtherStoreError;
-      // The old store is gone, so its queued changes cannot be fetched again. Keep trying to write
-      // them to the target.
+      // The old store is gone, so the changes in the backup's queue could never be fetched again.
+      // Keep trying to write those changes to the target.
       while (isReplaced && backup.queuedBytes > 0 && !this.#isAborted()) {
         if (!(await this.#attempt("store", (target) => backup.store(target))))
           await this.#sleep(this.#context.limits.retryMs);
@@ -186,9 +186,9 @@ export class Backup {
   async #start(hasFollowed: boolean): Promise<StoreBackup> {
     const { source, limits } = this.#context;
     const open = async (target: BackupTarget): Promise<void> => {
-      // Wait for a restore only if the cluster's new store has an ID. Without an ID, a restore
-      // cannot record the new store as the successor of the old store, so there is nothing to wait
-      // for.
+      // If the cluster's store was replaced, the backup waits for a restore to record the new store
+      // as the successor of the old store. However, a restore can do that only if the new store has
+      // an ID, so the backup does not wait for a store without an ID.
       const awaitsRestore = hasFollowed && (await source.identity()).id !== noStore;
       const { id } = await this.#open(target).catch((error) => {
         const isNew = error instanceof OtherStoreError && !(error instanceof OlderStoreError);

@@ -1,6 +1,6 @@
 /**
- * Writes the keys of an import or a restore in batches, and gives them new leases. Each batch is
- * normally one log entry, and several batches are in flight at a time.
+ * Writes the keys of an import or a restore in batches and replaces their saved leases with new
+ * leases. Each batch is normally one log entry, and several batches are in flight at a time.
  */
 
 import { OperatorError } from "../base/error.ts";
@@ -39,8 +39,8 @@ export class Batches {
   }
 
   /**
-   * Adds a change. If it does not fit into the current batch, starts a new batch and returns the
-   * full one. Otherwise returns null.
+   * Adds a change to the current batch and returns null. If the change does not fit, this method
+   * instead puts the change in a new batch and returns the full batch.
    */
   add(change: KeyChange): readonly KeyChange[] | null {
     const bytes = change.key.length + (change.value?.length ?? 0);
@@ -88,8 +88,8 @@ export class BatchWriter {
   #inFlight: InFlight[] = [];
   #failure: { readonly error: unknown } | null = null;
   /**
-   * The store's revision has already been raised above this value, so `jumpOver` can skip any input
-   * revision up to it. It is -1 initially.
+   * The store's revision is known to be higher than this value, which is initially -1. `jumpOver`
+   * therefore has nothing to do for an input revision at or below this value.
    */
   #jumpedOver = -1;
   #isLevelTooLow = false;
@@ -155,8 +155,9 @@ export class BatchWriter {
   }
 
   /**
-   * Raises the store's revision and its next lease ID, so that it does not reuse a revision or
-   * lease ID that the saved cluster may have issued. Call this before each write.
+   * Raises the destination store's revision and next lease ID. Otherwise, the destination could
+   * reuse a revision or lease ID that the saved cluster has already issued. Call this method before
+   * each write.
    */
   async jumpOver(knownRevision: number): Promise<void> {
     this.#knownRevision = Math.max(this.#knownRevision, knownRevision);
@@ -167,9 +168,9 @@ export class BatchWriter {
     try {
       this.#isLevelTooLow = !(await tryJump(destination, operation));
     } catch (error) {
-      // Raising the revision affects the whole store, so a caller with a named key may not be
-      // permitted to do it. Continue without raising it. If the caller has no write permission at
-      // all, the first batch will fail with a permission error.
+      // Raising the revision affects the whole store, so a caller with a named key may lack the
+      // permission. In that case, we continue without raising the revision. If the caller may not
+      // write at all, the first batch will fail with a permission error.
       if (!(error instanceof OperatorError && error.details.code === "not-permitted")) throw error;
       this.#deniedAt = await destination.source.currentRevision();
     }
@@ -207,8 +208,9 @@ export class BatchWriter {
       this.done.entries += sorted.revisions.length;
       this.done.revision = Math.max(this.done.revision, ...sorted.revisions);
     }
-    // Batches can commit out of order, but each key must end up with its last value in the input. A
-    // batch therefore waits for any earlier batch that writes one of the same keys.
+    // Batches can commit out of order, but each key must end up with its last value in the input.
+    // If an earlier batch writes any of the same keys, this batch therefore waits for the earlier
+    // batch to finish.
     const overlaps = ({ keys }: InFlight): boolean => changes.some(({ key }) => keys.has(key));
     while (this.#inFlight.length >= inFlightMax || this.#inFlight.some(overlaps))
       await this.#inFlight.shift()?.counted;

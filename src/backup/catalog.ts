@@ -44,8 +44,8 @@ export class Catalog {
   /** Changes files that are redundant because another file covers all of their revisions. */
   readonly merged: readonly BackupFile[];
   /**
-   * The files that hold users and named keys, oldest first. They are not included in `files`,
-   * because they are not needed to restore a revision's keys.
+   * The files that hold users and named keys, oldest first. `files` does not include them, because
+   * a revision's keys can be restored without them.
    */
   readonly access: readonly BackupFile[];
 

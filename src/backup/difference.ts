@@ -1,14 +1,14 @@
 /**
- * Compares the keys in a backup with the keys in a cluster. Both are sorted, so only one page of
- * each needs to be in memory.
+ * Compares the keys in a backup with the keys in a cluster. Both lists of keys are sorted, so only
+ * one page of each list needs to be in memory.
  */
 import { bytesEqual } from "../base/bytes.ts";
 import { type KeyVersion, noLease } from "../store/operations/command.ts";
 import { leaseBytes, ttlBytes } from "../store/operations/limits.ts";
 
 /**
- * The effect of a restore on one key. `version` comes from the backup, except for "deleted", where
- * it comes from the cluster.
+ * The effect of a restore on one key. `version` is the key's version in the backup. For a "deleted"
+ * key, `version` comes from the cluster instead.
  */
 export type Difference = {
   readonly kind: "added" | "changed" | "deleted" | "unchanged";

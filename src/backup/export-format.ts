@@ -226,9 +226,9 @@ function parseTtl(field: unknown): number | undefined | string {
 }
 
 /**
- * Parses the TTL field of a record that has no lease. Such a record comes from another system,
- * which may allow a different range of TTLs and may use values such as -1 or "never" for "no
- * expiry".
+ * Parses the TTL field of a record that has no lease. Such a record comes from another system. That
+ * system may allow a different range of TTLs and may write "no expiry" as -1, "never" or a similar
+ * value.
  */
 function parseForeignTtl(field: unknown): number | undefined | string {
   if (field === false || (typeof field === "string" && /^(|-1|none|never)$/i.test(field)))
@@ -264,8 +264,8 @@ export const isRecord = (value: unknown): value is JsonFields =>
   typeof value === "object" && value !== null && !Array.isArray(value);
 
 /**
- * Returns whether the value should be imported as its JSON text. Returns false for `null`, which is
- * ambiguous: it could also stand for an empty value or a deleted key.
+ * Returns whether the value should be imported as its JSON text. Returns false for `null`, because
+ * `null` could also stand for an empty value or a deleted key.
  */
 const isJsonValue = (value: unknown): boolean =>
   isRecord(value) ? Object.keys(value).join() !== "b64" : typeof (value ?? "") !== "string";

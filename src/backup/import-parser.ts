@@ -36,9 +36,9 @@ type ForeignFormat = Exclude<ImportFormat, "rusty-boat">;
 export type ImportRecord = ExportLine | { readonly kind: "response" };
 
 /**
- * Record counts for the notes and warnings that an import prints. There is one count for each
- * foreign format (etcd or Consul), and one for each kind of data that the import drops or cannot
- * interpret reliably.
+ * The numbers of records that an import mentions in its notes and warnings. Each foreign format
+ * (etcd or Consul) has a count. So does each kind of data that the import drops or cannot interpret
+ * reliably.
  */
 export type ImportRemarks = Record<
   | ForeignFormat
@@ -169,9 +169,9 @@ const hasOnly = (fields: JsonFields, names: readonly string[]): boolean =>
   Object.keys(fields).every((name) => names.includes(name));
 
 /**
- * Returns whether the object is the outer object of an etcd response. Its `kvs` field is normally
- * an empty array, because `JsonRecords` has already extracted the keys. If the response had no
- * keys, etcd omits the field.
+ * Returns whether the object is the outer object of an etcd response. `JsonRecords` has already
+ * extracted the keys from the response, so the `kvs` field is normally an empty array. If the
+ * response had no keys, etcd omits the field.
  */
 function isEtcdResponse(fields: JsonFields): boolean {
   const { header, kvs } = fields;
@@ -197,8 +197,8 @@ const notBase64 = (reason: string): ExportLine => ({
 });
 
 /**
- * Returns whether the fields that should hold base64 appear to have been decoded already. This is
- * the case if at least one of them is plain text and none looks like base64.
+ * Returns whether a record's base64 fields appear to have been decoded already. The fields count as
+ * decoded if at least one field is plain text and no field looks like base64.
  */
 function isDecoded(format: ForeignFormat, { key, value }: JsonFields): boolean {
   if (typeof key !== "string" || typeof value !== "string") return false;

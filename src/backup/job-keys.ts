@@ -128,9 +128,9 @@ export class JobKeys {
   }
 
   /**
-   * Notifies idle workers that schedules or running jobs were added to their queue. It does so by
-   * writing a key that the workers watch. That key is deleted right away, so that the store ends up
-   * with exactly the keys of the input.
+   * Notifies idle workers that schedules or running jobs were added to their queue. To wake the
+   * workers, this method writes a key that they watch. The method then deletes that key right away,
+   * so that the store ends up with exactly the keys of the input.
    */
   async wakeWorkers(): Promise<void> {
     if (!canWakeWorkers(this.#destination)) return;
@@ -162,9 +162,9 @@ export class JobKeys {
   }
 
   /**
-   * Adjusts a deadline for the difference between the clock offsets of the saved store and the
-   * destination, so that it keeps its wall-clock time. Deadlines in cluster time are returned
-   * unchanged.
+   * Adjusts a deadline so that it falls on the same wall-clock time in the destination as in the
+   * saved store. The adjustment is the difference between the two stores' clock offsets. A deadline
+   * in cluster time is returned unchanged.
    */
   async #shift(due: number, savedLeadMs: number): Promise<number> {
     if (due < realTimeMin) return due;

@@ -1,7 +1,7 @@
 /**
- * Splits the text of an import into JSON objects. An object can be on one line or span several, and
- * it can be at the top level, in an array, or in the `kvs` field of an etcd response. Only one
- * object is held in memory at a time, even if the whole file is a single line.
+ * Splits the text of an import into JSON objects. An object can span any number of lines. It can
+ * appear at the top level, in an array, or in the `kvs` field of an etcd response. Only one object
+ * is held in memory at a time, even if the whole file is a single line.
  */
 import { JsonNesting } from "../base/json-text.ts";
 

@@ -1,11 +1,11 @@
 /**
- * A disk-backed copy of a store's keys at one revision. Exports, backups and restores collect such
- * a copy first, and use it only once it is complete and verified. That way a slow consumer never
- * keeps a node waiting, and a failed attempt has no effect.
+ * A disk-backed copy of a store's keys at one revision. Exports, backups and restores first collect
+ * and verify a complete copy before they use any of the keys. That way a slow consumer never keeps
+ * a node waiting, and a failed attempt has no effect.
  *
- * Versions are appended to a temporary file. The initial versions that arrive in key order form a
- * sorted run. Any later versions are tracked in an in-memory index and take precedence over the
- * run.
+ * The copy appends key versions to a temporary file. As long as the versions arrive in key order,
+ * they form a sorted run. Any later versions are tracked in an in-memory index and take precedence
+ * over the run.
  */
 import { must } from "../base/assert.ts";
 import { formatDuration } from "../base/duration.ts";
@@ -41,8 +41,8 @@ export class KeyExamples {
 }
 
 /**
- * Counts the keys that get the fallback TTL, `unknownTtlMs`. A key gets it if the TTL of its lease
- * is unknown and the key has no absolute expiry time.
+ * Counts the keys that receive the fallback TTL, `unknownTtlMs`. The fallback applies to a key that
+ * has no absolute expiry time and whose lease has an unknown TTL.
  */
 export class UnknownTtls {
   readonly #keys = new KeyExamples();
@@ -67,8 +67,8 @@ export class KeyCopy implements Disposable {
   readonly #length = new Uint8Array(lengthBytes);
   #run = { lastKey: "", end: 0 };
   /**
-   * Index of the versions that were appended after the initial, sorted part of the file. It maps
-   * each key to the file offset of its latest version.
+   * An index of the versions that were appended after the initial, sorted part of the file. The
+   * index maps each key to the file offset of the key's latest version.
    */
   readonly #later = new Map<string, number>();
 

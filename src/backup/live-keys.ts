@@ -1,13 +1,13 @@
 /**
- * Protects the keys that running applications own from an import, or from a restore into a store
- * that is in use.
+ * Keeps an import, or a restore into a store that is in use, from overwriting the keys that running
+ * applications own.
  *
  * - Lock entries are never written or deleted, because only the process that created an entry can
- *   renew it.
- * - A queue is written only if the store has none of its keys. Restoring an earlier state would run
- *   completed jobs again.
+ *   renew the entry.
+ * - A queue is written only if the store has no keys for that queue. Restoring an earlier state of
+ *   an existing queue would run completed jobs again.
  * - A rate limit is never written back to its original store, where the saved time window has
- *   already passed. It is written to another store only if it does not exist there yet.
+ *   already passed. Another store receives the rate limit only if that store does not have it yet.
  *
  * The store checks these conditions in the same transaction that writes the keys.
  *
@@ -82,9 +82,9 @@ type Kind = "lock" | "queue" | "rate-limit";
 type Group<Item> = { readonly kind: Kind; readonly name: string; readonly changes: Item[] };
 
 /**
- * Tracks how much of a queue this import has written. `last` is the last key of the sorted input
- * that has been written. `seen` is the most recent input key, and becomes null as soon as a key
- * arrives out of order.
+ * Tracks how much of a queue this import has written. Assuming that the input is sorted, `last` is
+ * the last key written. `seen` is the most recent input key. As soon as a key arrives out of order,
+ * `seen` becomes null.
  */
 type OwnQueue = { readonly revision: number; last: string; seen: string | null };
 
@@ -141,9 +141,9 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
   }
 
   /**
-   * Handles each change according to its key. Keys that running applications own are skipped. Keys
-   * of unused queues and rate limits are written. Ordinary keys are returned for the caller to
-   * write. Calls must not overlap.
+   * Handles each change according to its key. This method skips the keys that running applications
+   * own. It writes the keys of unused queues and rate limits itself and returns all ordinary keys
+   * for the caller to write. Calls must not overlap.
    */
   async sort(changes: readonly Item[], origin: Origin): Promise<Sorted<Item>> {
     const sorted: Sorted<Item> = { rest: [], written: [], revisions: [] };
@@ -164,8 +164,8 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
         if (value === null) this.#leaveOut({ kind: "queue", name: queue, changes: [change] });
         else add(queuesPrefix + queue, "queue", queue, change);
       } else if (lease === undefined) {
-        // The key has no lease, but its name looks like a lock entry. An input that omits leases
-        // can still contain lock entries, so the write must be conditional.
+        // An input that omits leases can still contain lock entries. If a key without a lease is
+        // named like a lock entry, we therefore write the key only conditionally.
         if (lock !== null && value !== null && sparesAll) add(key, "lock", lock, change);
         else sorted.rest.push(change);
       } else if (sparesAll && isRateLimit(change)) {

@@ -51,9 +51,9 @@ const precisionMs = 2000;
  */
 const attemptsMax = 5;
 /**
- * The maximum number of consecutive revisions without changes that is considered normal. Such
- * revisions occur when a transaction creates and deletes the same key. A longer run is assumed to
- * come from a revision jump, an operation that skips revisions.
+ * The maximum number of consecutive revisions without changes that is considered normal. A revision
+ * has no changes if its transaction creates and deletes the same key. A longer run of such
+ * revisions is assumed to come from a revision jump, an operation that skips revisions.
  */
 const unchangedRevisionsMax = 100;
 
@@ -68,9 +68,9 @@ export async function loadBackup(
   for (let attempt = 1; ; attempt++) {
     const catalog = await listBackup(target);
     try {
-      // Choose the revision only once, and reuse it on retries. The newest files are the ones that
-      // a running backup merges and deletes, so switching to a newer revision could make the read
-      // fail again.
+      // A running backup merges and deletes its newest files, which can make this read fail. If
+      // each retry switched to the newest revision, the read could keep failing for the same
+      // reason. Retries therefore reuse the revision that the first attempt chose.
       found ??= await findRevision(target, catalog, options.moment);
       const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
       return {
@@ -157,8 +157,9 @@ async function lastRevisionBy(
 }
 
 /**
- * Throws if the changes file that precedes `file` is missing. The header of `file` identifies its
- * predecessor, so a gap of revisions that were never backed up is not mistaken for a missing file.
+ * Throws if the changes file that precedes `file` is missing. A gap in the revisions does not prove
+ * that a file is missing, because those revisions may never have been backed up. This function
+ * therefore looks for the predecessor that the header of `file` identifies.
  */
 async function checkPrevious(
   target: BackupTarget,
@@ -220,15 +221,16 @@ async function loadRevision(
           found.leadMs = block.leadMs ?? 0;
         }
         if (block.kind !== "page") continue;
-        // Clients can reuse a lease ID with a different TTL. A page after the requested revision is
-        // therefore only used to fill in missing TTLs, and never overwrites a known TTL.
+        // Clients can reuse a lease ID with a different TTL. A page after the requested revision
+        // may therefore fill in a missing TTL, but must never overwrite a known TTL.
         for (const { lease, ttlMs } of block.leases)
           if (reached < revision || !copy.ttls.has(lease)) copy.ttls.set(lease, ttlMs);
         noteRevision(block.to);
         for (const item of block.items) {
           bytes += sizeOf(item);
-          // Every write increments the revision by exactly 1, so the revision before this write
-          // must have existed too. This holds even if revisions were skipped earlier.
+          // A write always increments the store's revision by exactly 1. Only a separate operation,
+          // a revision jump, can skip revisions. The store must therefore have been at
+          // `item.revision - 1` just before this write.
           noteRevision(item.revision - 1);
           noteRevision(item.revision);
           const isWanted = item.revision > reached && item.revision <= revision;
@@ -369,9 +371,9 @@ function notInBackupError(
 }
 
 /**
- * Creates the error for a requested time that is after the end of the backup. The backup's files do
- * not reveal why they end there: the store may have been idle, or the backup may have stopped
- * running.
+ * Creates the error for a requested time that is after the end of the backup. The files do not
+ * reveal why the backup ends earlier. The store may have been idle, or the backup process may have
+ * stopped running.
  */
 const afterEndError = (timeMs: number, endMs: number, { newest }: Catalog): OperatorError =>
   new OperatorError({

@@ -1,21 +1,22 @@
 /**
  * Maps saved leases to leases in the destination during an import or a restore.
  *
- * If the destination is the original cluster and a saved lease is still alive there, the lease is
+ * If the destination is the original cluster, a saved lease may still be alive. Such a lease is
  * reused, because its owner is still renewing it.
  *
- * Otherwise a new lease is needed. No client knows the new lease's ID, so the lease must be removed
- * automatically when its last key is deleted. Writing the first key with a TTL creates such a lease
- * atomically, and the other keys are then attached to that lease. An interruption therefore never
- * leaves behind a lease without keys.
+ * Every other saved lease needs a new lease. No client knows the new lease's ID, so the store must
+ * remove the lease automatically when the lease's last key is deleted. To create such a lease, we
+ * write the first key with a TTL and then attach the other keys to the resulting lease. The first
+ * key and the lease are created atomically, so an interruption never leaves behind a lease without
+ * keys.
  */
 import { type LeaseId, type ListedLease, noLease } from "../store/operations/command.ts";
 import type { Destination } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
 
 /**
- * The lease that replaces a saved lease. `createdAt` is the new lease's creation time on the
- * client's clock, or Infinity if an earlier, interrupted attempt created it.
+ * The new lease that replaces a saved lease. `createdAt` is the new lease's creation time on the
+ * client's clock, or Infinity if the lease was created by an earlier, interrupted attempt.
  */
 type NewLease = { readonly id: LeaseId; readonly createdAt?: number } | "expired";
 
@@ -101,9 +102,9 @@ export class NewLeases {
   }
 
   /**
-   * Records that `lease` no longer exists in the cluster. If its TTL has not elapsed yet, the lease
-   * must have been removed because all its keys were overwritten. In that case, a new lease is
-   * created for the next key that needs one.
+   * Records that `lease` no longer exists in the cluster. If the lease's TTL has not elapsed yet,
+   * the lease cannot have expired. It must have been removed because all its keys were overwritten.
+   * In that case, the next key with the same saved lease receives a new lease.
    */
   onEnded({ id, ttlMs, expiresAt }: SavedLease, lease: LeaseId): void {
     const known = this.#bySaved.get(id) ?? { id };

@@ -1,7 +1,7 @@
 /**
  * Fallbacks for backups, restores and imports on clusters with an older feature level. No other
- * file in this folder checks the level. If a function returns null or false, it has not changed
- * anything.
+ * file in this folder checks the level. A function in this file returns null or false only if it
+ * has not changed anything.
  */
 import type { NodeStatus } from "../client/status/node-status.ts";
 import type { Connection } from "../connection/connection.ts";
@@ -67,8 +67,8 @@ export const canAddPrincipals = ({ connection }: Cluster): boolean =>
 export const hasKeyQuotas = ({ connection }: Cluster): boolean => connection.supports("key-quotas");
 
 /**
- * Returns whether queue workers can be notified that their queue was restored. They watch the
- * notification key at feature level 3 and higher.
+ * Returns whether queue workers can be notified that their queue was restored. Workers watch the
+ * key that carries the notification only at feature level 3 and higher.
  */
 export const canWakeWorkers = ({ connection }: Cluster): boolean =>
   connection.supports("ranked-jobs");
@@ -79,7 +79,7 @@ export const tryJump = async (cluster: Cluster, jump: Operation): Promise<boolea
 
 /**
  * Runs a transaction that conditionally writes the keys of queues or rate limits. Returns null at
- * feature level 1. That level supports neither queues nor rate limits, so their keys cannot be in
+ * feature level 1. That level supports neither queues nor rate limits, so such keys cannot be in
  * use and need no protection.
  */
 export const tryGuardedWrite = (
@@ -99,8 +99,8 @@ export const tryMark = async (
 
 /**
  * Finishes a restore by calling `end`, which records the destination store as a successor of the
- * saved store. Returns false below feature level 4, because only an empty store can become a
- * successor at those levels.
+ * saved store. Returns false below feature level 4. At those levels only an empty store can become
+ * a successor, and the destination already contains keys at this point.
  */
 export const tryBecomeSuccessor = async (
   { connection }: Cluster,
@@ -108,8 +108,8 @@ export const tryBecomeSuccessor = async (
 ): Promise<boolean> => (await connection.using("restored-parent", end)) !== null;
 
 /**
- * Returns whether the cluster supports queues with limits or groups (feature level 4). It finds out
- * by sending a test request, which does not claim any job.
+ * Returns whether the cluster supports queues with limits or groups (feature level 4). To find out,
+ * this function sends a test request that does not claim any job.
  */
 export async function canRunLimits(cluster: Cluster, queue: string): Promise<boolean> {
   const { waiting: prefix, clock, running: into, ranked } = queueKeysOf(queue);

@@ -1,6 +1,6 @@
 /**
- * Prefetches the next backup files while the caller processes the current one. S3 has high latency,
- * but it can serve many requests concurrently.
+ * Prefetches the next backup files while the caller processes the current file. Prefetching helps
+ * because S3 has high latency but can serve many requests concurrently.
  */
 import type { BackupBlock } from "./backup-file.ts";
 import type { StoredFile } from "./storage.ts";

@@ -149,8 +149,9 @@ export class AccessReader {
     }
     return mapInGroups(names, async (name) => {
       const answer = await this.#ask({ kind: "role", role: name });
-      // Do not save the permissions of the "root" role, which implicitly has all rights. The node
-      // does report a permission for this role, but a restore would not be able to grant it.
+      // The "root" role implicitly has all rights. The node does report a permission for this role,
+      // but a restore would not be able to grant that permission. The backup therefore saves the
+      // role without permissions.
       return {
         name,
         permissions: answer.kind === "role" && name !== "root" ? answer.permissions : [],

@@ -49,8 +49,8 @@ export class SavedExpiry {
   }
 
   /**
-   * Returns whether a saved key has expired. A key can outlive its saved expiry time if its lease
-   * was renewed. It therefore does not count as expired while the lease is still alive in the
+   * Returns whether a saved key has expired. Renewing a lease can keep a key alive past the saved
+   * expiry time. A key therefore does not count as expired while its lease is still alive in the
    * original store.
    *
    * `cluster` is the ID of the saved cluster, or null if unknown.
@@ -61,8 +61,8 @@ export class SavedExpiry {
   }
 
   /**
-   * Records that an expired key was skipped, so that it is included in a warning. Rate limit keys
-   * are not recorded, because losing an expired rate limit window is harmless.
+   * Records that an expired key was skipped, so that a warning can report the key later. Rate limit
+   * keys are not recorded, because losing an expired rate limit window is harmless.
    */
   noteLeftOut(key: string): void {
     if (!key.startsWith(rateLimitPrefix)) this.#expired.add(key);
@@ -96,8 +96,8 @@ export class SavedExpiry {
 
   /**
    * Measures the offset between the client's clock and the store's wall clock. Network latency can
-   * only make the store's time seem earlier than it is, so a key is never treated as expired too
-   * early.
+   * make the client underestimate the store's time, but never overestimate it. A key is therefore
+   * never treated as expired too early.
    */
   async #readTime(): Promise<StoreTime> {
     const destination = this.#destination;

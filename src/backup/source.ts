@@ -1,6 +1,6 @@
 /**
- * Reads from a running cluster for exports and backups. It provides a copy of the keys at one
- * revision, and the changes in a range of revisions.
+ * Reads from a running cluster for exports and backups. This module can copy the keys at one
+ * revision and fetch the changes in a range of revisions.
  */
 
 import type { Address } from "../base/address.ts";
@@ -73,8 +73,9 @@ const sourceLimits = {
    */
   statusMs: 1000,
   /**
-   * Timeouts for a page of changes and for a snapshot chunk, after which another node is tried.
-   * Both scale up if the caller's timeout is longer than the default.
+   * The timeouts for fetching a page of changes and a snapshot chunk. After a timeout, the request
+   * is sent to another node. Both values scale up if the caller's own timeout is longer than the
+   * default.
    */
   changesMs: 3000,
   chunkMs: 20_000,
@@ -107,8 +108,8 @@ export class BackupSource {
   /** The nodes to request changes from, starting with the one that answered most recently. */
   #serving: Node[] = [];
   /**
-   * The timeout for small queries. To adapt to slow networks, it is set to the timeout with which
-   * the last status request succeeded.
+   * The timeout for small queries. To adapt to slow networks, this field takes on the timeout of
+   * the last successful status request.
    */
   #statusMs: number = sourceLimits.statusMs;
 
@@ -275,8 +276,8 @@ export class BackupSource {
     if (copy === null) return this.#copySnapshot(first, listed);
     if (!lacksTtl || !isAnyRevision) return copy;
     try {
-      // Some TTLs are missing, because nodes of release 0.2.0 forget a lease as soon as it ends.
-      // Try copying a snapshot instead, which always includes the leases of all its keys.
+      // Some TTLs are missing, because a node of release 0.2.0 forgets a lease as soon as the lease
+      // ends. A snapshot always includes the lease of every key, so try copying a snapshot instead.
       const exact = await this.#copySnapshot(first, listed);
       copy[Symbol.dispose]();
       return exact;
@@ -288,11 +289,11 @@ export class BackupSource {
   }
 
   /**
-   * Copies the keys to a temporary file and then yields them in pages. At least one page is always
-   * yielded.
+   * Copies the keys to a temporary file and then yields them in pages. There is always at least one
+   * page.
    *
-   * If the temporary file cannot be written, the keys are streamed directly from the cluster as the
-   * caller consumes them. The yielded `copy` then holds only the revision and the lease TTLs.
+   * If the temporary file cannot be written, this method streams the keys directly from the cluster
+   * at the caller's pace. The yielded `copy` then holds only the revision and the lease TTLs.
    */
   async *stream(
     first: ListOperation,
@@ -388,9 +389,10 @@ export class BackupSource {
   }
 
   /**
-   * Fetches the changes starting at revision `from`. Returns them as encoded pages, together with
-   * the last revision that they cover, which may be less than `to`. A large revision can span
-   * several pages. Returns null if the changes have been compacted.
+   * Fetches the changes starting at revision `from`. Returns the changes as encoded pages, together
+   * with the last revision in those pages. That revision may be less than the requested `to`. A
+   * revision with many changes can span several pages. Returns null if the changes have been
+   * compacted.
    */
   async changes(revisions: {
     readonly from: Revision;
@@ -464,8 +466,8 @@ export class BackupSource {
   }
 
   /**
-   * Asks all nodes for their status, and retries with a longer timeout until at least one responds
-   * or the overall timeout passes.
+   * Asks all nodes for their status. If no node responds, this method keeps retrying with a longer
+   * timeout per attempt until the overall timeout passes.
    */
   async #findNodes(collect: (asked: AskedNodes) => Promise<Node[]>): Promise<Node[]> {
     const now = (): number => this.#options.nodes?.now ?? 0;
@@ -500,8 +502,8 @@ export class BackupSource {
     const deadline = addMs(nodes.now, timeoutMs);
     const result = await nodes.submitToNode({ address, deadline, query });
     const denial = denialIn(result);
-    // A permission error is fatal only for requests that read data. A backup still works if it
-    // cannot report its progress or read the TTLs of ended leases.
+    // A permission error is fatal only for requests that read data. A backup still works without
+    // permission to report its progress or to read the TTLs of ended leases.
     const isForData = query.kind === "backup" && !["stored", "ttls"].includes(query.query.kind);
     if (denial !== null && isForData) throw deniedError(explainDenial(denial));
     return result.kind === "node-response" ? result.response : null;

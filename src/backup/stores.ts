@@ -1,6 +1,7 @@
 /**
- * Chooses which store to restore. One backup target can hold the files of several stores, namely an
- * original store and the successors that were restored from it.
+ * Chooses which store to restore. One backup target can hold the files of several stores: an
+ * original store and its successors. A successor is a store that was restored from an earlier
+ * store's backup.
  */
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { formatStoreId, noStore, type StoreId } from "../base/ids.ts";
@@ -26,9 +27,10 @@ export function catalogsOf(stored: readonly StoredFile[]): Catalog[] {
   const byStore = new Map<StoreId, BackupFile[]>();
   for (const file of files) {
     const { id } = file.owner ?? unnamedOwner;
-    // When a store gains an ID in an upgrade, it keeps the files that it wrote earlier without an
-    // ID. A file without an ID that was written after the upgrade could come from any store. Older
-    // releases ignore files with an ID, so they would not notice that the target is in use.
+    // When a store gains an ID in an upgrade, its earlier backup files have no ID but still belong
+    // to the store. However, a file without an ID that was written after the upgrade could come
+    // from any store. Older releases ignore files with an ID, so an older release could write to
+    // this target without noticing that the target is in use.
     const isAdopted = id === noStore && adopter !== undefined && file.timeMs <= adopter.timeMs;
     const store = isAdopted ? adopter.owner!.id : id;
     if (!byStore.has(store)) byStore.set(store, []);
@@ -96,7 +98,7 @@ export const hasReplaced = (child: Catalog, parent: Catalog): boolean =>
  * Returns the obsolete files of the stores that preceded the store `own`. A file is obsolete if it
  * is not needed to restore the state at `cutoffMs` or later.
  *
- * It is safe to remove the files in the returned order. If the removal is interrupted, the
+ * The caller can safely remove the files in the returned order. If the removal is interrupted, the
  * remaining files still show how each store is related to `own`.
  */
 export function obsoleteEarlierFiles(
@@ -115,8 +117,8 @@ export function obsoleteEarlierFiles(
   if (base === undefined) return [];
   const ancestors = lineage.slice(lineage.indexOf(base) + 1);
   const hasEnded = (other: Catalog): boolean => endMs(other) <= startMs(base);
-  // An ancestor may have been restored more than once, which gives it successors outside `lineage`.
-  // Include those successors too if they ended before `base` started.
+  // An ancestor that was restored more than once also has successors outside `lineage`. Include
+  // those successors too if they ended before `base` started.
   const earlier = [...ancestors];
   for (const parent of earlier) {
     const isAbandoned = (other: Catalog): boolean =>
@@ -136,8 +138,8 @@ export function obsoleteEarlierFiles(
  * restoring the latest state.
  */
 export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog[] {
-  // Skip a successor that was lost before its first full copy was written. It cannot be restored,
-  // so its parent remains the candidate.
+  // A successor store cannot be restored if it was lost before its first full copy was written.
+  // Skip such a successor, so that the parent store remains a candidate.
   const candidates = withKeys.filter(
     ({ fulls, owner }) => fulls.length > 0 || !withKeys.some((other) => isParentOf(owner, other)),
   );

@@ -1,6 +1,6 @@
 /**
- * A backup target: the folder or S3 bucket that holds a backup. A file becomes visible under its
- * name only once it is complete.
+ * A backup target: the folder or S3 bucket that holds a backup. A file appears under its final name
+ * only after the whole file has been written.
  */
 import { randomUUID } from "node:crypto";
 import { open, readdir, rename, rm, stat } from "node:fs/promises";
@@ -93,8 +93,8 @@ export class BackupTarget {
     const catalogs = await this.stores();
     if (store === undefined) return chooseCatalog(catalogs, { location: this.location });
     const own = catalogs.find(({ owner }) => owner.id === store);
-    // The selected store may have had no ID and received one in an upgrade since then. Its files
-    // are then listed under the new ID.
+    // The caller may have selected a store without an ID that has since received an ID in an
+    // upgrade. That store's files are then listed under the new ID.
     const adopted = catalogs.find(({ owner }) => store === noStore && owner.isUpgraded);
     return own ?? adopted ?? new Catalog([]);
   }

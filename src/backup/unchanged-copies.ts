@@ -2,8 +2,8 @@
  * Finds stores in a backup target that were restored but never modified afterward, as happens in a
  * restore drill or a build step. Such a store is just a copy of its parent.
  *
- * A store's files do not record which revision was restored. To detect a copy, the store's keys are
- * therefore compared with the states in its parent's history.
+ * A store's files do not record which revision of the parent was restored. To detect a copy, this
+ * module therefore compares the store's keys with the states in the parent's history.
  */
 import { createHash } from "node:crypto";
 import { toBinaryString } from "../base/bytes.ts";
@@ -35,8 +35,8 @@ const bookkeepingKinds: readonly QueueKeyKind[] = [
 const verdicts = new WeakMap<Catalog, boolean>();
 
 /**
- * Filters out the catalogs of stores that are unchanged copies of their parent. A copy is kept if
- * it has a descendant that was modified.
+ * Filters out the catalogs of stores that are unchanged copies of their parent. However, a copy
+ * stays in the result if any of its descendants was modified.
  */
 export async function withoutUnchangedCopies(
   target: BackupTarget,
@@ -64,8 +64,9 @@ async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<bo
     for await (const block of target.read(full))
       if (block.kind === "page") difference.apply(block.items);
     if (difference.isEmpty) return true;
-    // The parent may have kept changing after its full copy, so compare again after each page of
-    // its changes. Any of those states could be the one that was restored.
+    // The parent store may have kept changing after its full copy was written, and the restore
+    // could have used any of the later states. Compare the keys again after each page of the
+    // parent's changes.
     for (const file of parent.changes.filter(({ to }) => to > full.to)) {
       for await (const block of target.read(file)) {
         if (block.kind !== "page") continue;
@@ -124,8 +125,8 @@ class Difference {
       const name = stableName(key);
       if (name === null) continue;
       const copied = this.#copy.get(name);
-      // If a key with a lease is missing from the copy, it may simply have expired there, so that
-      // does not count as a difference.
+      // A key with a lease may simply have expired in the copy. If such a key is missing from the
+      // copy, we therefore do not count the key as a difference.
       const isEqual =
         copied === undefined
           ? value === null || lease !== noLease

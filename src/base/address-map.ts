@@ -8,8 +8,8 @@ import type { NodeId } from "./ids.ts";
 export class AddressMap<Value> {
   readonly #byHost = new Map<string, Map<number, Value>>();
   /**
-   * A cache of the last lookup. It usually hits, because sockets reuse their address objects and a
-   * client mostly talks to one node.
+   * A cache of the last lookup. Most lookups hit this cache, because sockets reuse their address
+   * objects and a client mostly talks to one node.
    */
   #lastAddress: Address | null = null;
   #lastNode = 0;

@@ -5,8 +5,8 @@ export type Address = {
   /**
    * Identifies the credential that a client authenticated with (protocol/secure-channels.ts). Only
    * servers set this field, and only in client addresses. A message sent to such an address can
-   * only reach a client with the same credential, even if another client later reuses or spoofs the
-   * port.
+   * reach only a client with the same credential. Another client cannot receive the message by
+   * reusing or spoofing the port.
    */
   readonly holder?: string;
 };

@@ -1,6 +1,6 @@
 /**
- * Assertions for detecting bugs. They stay enabled in production, because a server with
- * inconsistent state must stop before it sends incorrect messages to other servers.
+ * Assertions for detecting bugs. The assertions stay enabled in production, so that a server with
+ * inconsistent state stops before it can send incorrect messages to other servers.
  */
 
 export class AssertionError extends Error {

@@ -39,9 +39,9 @@ const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
 /**
  * Plans the changes to users, roles and named keys, without writing anything.
  *
- * Throws if authentication is enabled in the backup but cannot be enabled in the destination,
- * because the restored data would be unprotected. This happens when the cluster's feature level is
- * too low or the caller lacks permission.
+ * Throws if authentication is enabled in the backup but cannot be enabled in the destination.
+ * Restoring anyway would leave the data unprotected. Authentication cannot be enabled if the
+ * cluster's feature level is too low or the caller lacks permission.
  */
 export async function planAccess(
   destination: Destination,
@@ -124,8 +124,8 @@ function without(permissions: readonly Permission[], others: readonly Permission
  *
  * Existing users, roles and named keys are normally kept even if the backup does not contain them.
  * The exception is a store that had no access rules when the restore began (`relation` is "blank").
- * There, any extra entries were written by an earlier restore attempt and have since been revoked
- * in the backup, so they are removed.
+ * In such a store, an extra entry can only come from an earlier restore attempt. The entry is
+ * missing from the backup because it has been revoked since that attempt, so the plan removes it.
  */
 function planChanges(
   saved: SavedAccess,

@@ -4,10 +4,10 @@
  *
  * All possible checks run before the first write. A restore of all keys then sets the restore mark,
  * a flag in the store that locks out other clients and backups. Next, the restore writes the users
- * and named keys, followed by the data. Finally, it removes the mark.
+ * and named keys, followed by the data. The last step removes the mark.
  *
- * The mark records which backup and revision are being restored. If a restore is interrupted,
- * running it again therefore restores the same revision.
+ * The mark records which backup and revision are being restored. If a restore is interrupted, the
+ * next attempt reads the mark and restores the same revision.
  */
 
 import { formatBytes } from "../../base/byte-size.ts";
@@ -97,8 +97,8 @@ export const restoreBackup = (options: RestoreOptions): Promise<Restored> =>
   new Restore(options).run();
 
 /**
- * Abandons a restore that cannot be finished by removing its restore mark. Returns the mark, or
- * null if there was none.
+ * Abandons a restore that cannot be finished. To do so, this function removes the restore mark, the
+ * store's record of the unfinished restore. Returns the mark, or null if the store had no mark.
  */
 export async function abandonRestore(options: DestinationOptions): Promise<string | null> {
   const destination = new Destination("the restore", options);
@@ -141,7 +141,7 @@ class Restore {
     } catch (error) {
       const isNotEmpty = error instanceof OperatorError && error.details.code === notEmptyCode;
       if (!isNotEmpty || this.#options.overwrites !== true) throw error;
-      // The store was empty when it was checked, but an application has written a key since then.
+      // The store was empty when we checked, but an application has written a key since then.
       // Retry, this time treating the store as non-empty.
       return await this.#restore(loaded, { ...(await this.#readStore()), hasKeys: true });
     }
@@ -300,9 +300,9 @@ class Restore {
     const { id, unnamedUntil } = identity;
     if (isSuccessorOf(identity, loaded.store) || (id !== noStore && id === loaded.store))
       return "own";
-    // Backup files without a store ID can only be matched to a store by their cluster ID. That is
-    // not enough, because a fresh installation has the same cluster ID. The store must therefore
-    // also have reached the backup's last revision.
+    // If the backup files have no store ID, their cluster ID is the only ID that can link them to a
+    // store. However, a fresh installation would have the same cluster ID. We therefore also
+    // require that the store has reached the backup's last revision.
     const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
     if (wasUnnamed && revision > 1 && revision >= loaded.lastRevision)
       if ((await this.#destination.source.clusterId()) === loaded.cluster) return "own";
@@ -359,9 +359,9 @@ class Restore {
   }
 
   /**
-   * Compares the saved keys with the store's keys, and yields the differences that the given pass
-   * should write. The "growing" pass does not update the key counts, because the "freeing" pass
-   * before it has already counted every key.
+   * Compares the saved keys with the store's keys and yields the differences that the given pass
+   * should write. The "freeing" pass runs first and counts every key, so the "growing" pass does
+   * not update the key counts.
    */
   async *#differences(work: Work, pass: Pass): AsyncGenerator<readonly Difference[]> {
     const { loaded, writer, store, cluster } = work;
@@ -463,8 +463,8 @@ class Restore {
   }
 
   /**
-   * Removes the restore mark. If `parent` is given, also records the store as the successor of
-   * `parent`. This allows the store to be backed up to the same target as its parent.
+   * Removes the restore mark. If `parent` is given, this method also records the store as the
+   * successor of `parent`. A successor may be backed up to the same target as its parent.
    */
   async #end(mark: string, parent: StoreId | null): Promise<void> {
     const identity = await this.#destination.source.identity();
@@ -493,11 +493,11 @@ class Restore {
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
     const isWanted = ({ kind }: Difference): boolean => !onlyAdds || kind === "added";
     for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
-    // At feature level 4, job groups are served round-robin, and each group has a turn number that
-    // gives its position in the rotation. The store assigned new turn numbers while the jobs were
-    // being written, and these can be higher than the queue's restored turn counter. A group with
-    // such a number would be stuck until the counter caught up. To prevent that, write the saved
-    // turn numbers last.
+    // At feature level 4, a queue serves its job groups round-robin. Each group has a turn number,
+    // which is the group's position in the rotation. While the restore was writing the jobs, the
+    // store assigned new turn numbers to the groups. If a new number were higher than the queue's
+    // restored turn counter, the group would be stuck until the counter caught up. To prevent that,
+    // write the saved turn numbers last.
     if (this.#prefix === "" && !onlyAdds && writer.jobKeys.hasChangedGroups) {
       const compared = compareKeys(loaded.copy.pages(), this.#list(queuesPrefix));
       await this.#writePass(work, compared, ({ version }) => isTurnKey(version.key));
@@ -594,8 +594,8 @@ class Size {
   readonly #becomeTtls: boolean;
 
   /**
-   * Set `becomeTtls` if the destination is at feature level 3 or higher. At those levels, a key
-   * that was saved with a lease is restored with its own TTL instead.
+   * Set `becomeTtls` if the destination is at feature level 3 or higher. At those levels, the
+   * restore replaces a key's saved lease with a TTL on the key itself.
    */
   constructor(becomeTtls: boolean) {
     this.#becomeTtls = becomeTtls;

@@ -12,9 +12,9 @@ export type Bucket = {
   readonly hostedUrl: string | null;
   readonly region: string;
   /**
-   * A fallback region to try if the server rejects `region`. It is set when the `AWS_` environment
-   * variables name a different region but were ignored because they seem to belong to another
-   * provider.
+   * A fallback region to try if the server rejects `region`. The `AWS_` environment variables are
+   * ignored if they seem to belong to another provider. If the ignored variables name a different
+   * region, that region becomes the fallback.
    */
   readonly otherRegion?: string;
   /** The prefix of the object keys. It is either empty or ends with a slash. */
@@ -33,8 +33,8 @@ export const encodeComponent = (text: string): string =>
 
 export function findBucket(location: string, variables: Variables): Bucket {
   const parts = location.slice("s3://".length).split("/").filter(Boolean);
-  // Reject "." and ".." segments. URL normalization would remove them from object paths but not
-  // from the prefix in a list request, so listings would miss the objects.
+  // Reject "." and ".." segments. URL normalization would remove such segments from object paths,
+  // but not from the prefix in a list request. Listings would then miss the objects.
   if (parts.includes(".") || parts.includes(".."))
     throw new RefusedError("the prefix contains a . or .. segment");
   const [name = "", ...path] = parts;
@@ -93,8 +93,9 @@ function regionIn(endpoint: URL | null): string | undefined {
 }
 
 /**
- * Returns the bucket's URL on AWS. The bucket name normally goes into the host name. It goes into
- * the path if Amazon's TLS certificate would not cover that host name.
+ * Returns the bucket's URL on AWS. The bucket name is normally part of the host name. However, if
+ * Amazon's TLS certificate would not cover the resulting host name, the bucket name goes into the
+ * path.
  */
 function amazonUrl(bucket: string, region: string): string {
   if (!/^[a-z\d-]+$/.test(region)) throw new RefusedError(`"${region}" is not a region`);

@@ -1,6 +1,6 @@
 /**
- * The credentials that sign S3 requests. They are either static keys from environment variables, or
- * temporary keys from a command that works like AWS's `credential_process`.
+ * The credentials that sign S3 requests. The credentials are either static keys from environment
+ * variables or temporary keys from a command that works like AWS's `credential_process`.
  */
 import { exec } from "node:child_process";
 import { RefusedError } from "../storage.ts";
@@ -83,8 +83,8 @@ function fixedKeys(variables: Variables): Keys {
 }
 
 /**
- * Runs the credential command and returns its stdout. Errors never include the command or its
- * stdout, because both can contain secrets.
+ * Runs the credential command and returns its stdout. The command line and the stdout can both
+ * contain secrets, so error messages never include either.
  */
 function run(command: string, env: Variables, signal: AbortSignal | undefined): Promise<string> {
   const timeout = credentialLimits.commandMs;

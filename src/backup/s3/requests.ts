@@ -1,7 +1,7 @@
 /**
- * Sends signed, checksummed requests to an S3 bucket, and retries them after server or network
- * failures. `aws4fetch` is used only for signing, because its own retries do not handle timeouts,
- * truncated responses or credential renewal.
+ * Sends signed, checksummed requests to an S3 bucket and retries a request after a server or
+ * network failure. This module uses `aws4fetch` only for signing, because that library's retries do
+ * not handle timeouts, truncated responses or credential renewal.
  */
 import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -57,9 +57,9 @@ const staleKeyCodes = [
 const pathStyleRefusal = /virtual.?host|path.?style|SecondLevelDomain|InvalidPathAccess/i;
 
 /**
- * Returns whether the error suggests that the server needs virtual-hosted-style URLs. One such
- * error is "NoSuchKey" in response to a list request. It occurs when a bucket-specific endpoint
- * mistakes the bucket name in the path for an object key.
+ * Returns whether the error suggests that the server needs virtual-hosted-style URLs. One example
+ * is "NoSuchKey" in response to a list request. A bucket-specific endpoint returns that error when
+ * it mistakes the bucket name in the path for an object key.
  */
 const wantsHostedBucket = ({ name }: S3Request, { code, message }: RefusedError): boolean =>
   pathStyleRefusal.test(`${code} ${message}`) || (name === undefined && code === "NoSuchKey");

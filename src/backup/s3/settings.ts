@@ -1,7 +1,7 @@
 /**
  * Reads S3 settings from environment variables, whose names can start with either `S3_` or `AWS_`.
- * Hosting platforms often set the `AWS_` variables for their own services, so the `AWS_` variables
- * may have nothing to do with the provider that stores the backup.
+ * Hosting platforms often set the `AWS_` variables for their own services. Those variables may
+ * therefore have nothing to do with the provider that stores the backup.
  */
 import { RefusedError } from "../storage.ts";
 
@@ -38,10 +38,9 @@ function hasTwoAccounts(variables: Variables): boolean {
 }
 
 /**
- * Returns one field of the credentials. It is read from the `S3_` environment variable, with the
- * `AWS_` variable as a fallback. The fallback is skipped when the two sets of variables belong to
- * different accounts, so that an unrelated account's session token is never sent to the backup
- * server.
+ * Returns one field of the credentials from the `S3_` environment variable, with the `AWS_`
+ * variable as a fallback. There is no fallback if the two sets of variables belong to different
+ * accounts. Otherwise, an unrelated account's session token could be sent to the backup server.
  */
 export function credentialOf(variables: Variables, name: CredentialName): string | undefined {
   const own = variables[`S3_${name}`] || undefined;
@@ -72,9 +71,9 @@ function parseEndpoint({ name, value }: Setting): URL {
 }
 
 /**
- * Returns the environment variables that apply to the backup server. The `AWS_` variables are
- * removed if `S3_ENDPOINT` is set and their credentials differ from the `S3_` credentials. In that
- * case, they may be meant for another provider.
+ * Returns the environment variables that apply to the backup server. If `S3_ENDPOINT` is set and
+ * the `AWS_` credentials differ from the `S3_` credentials, the `AWS_` variables may be meant for
+ * another provider. In that case, the result omits all `AWS_` variables.
  */
 export function withoutOtherProvider(variables: Variables): Variables {
   if (!variables["S3_ENDPOINT"] || !hasTwoAccounts(variables)) return variables;

@@ -73,9 +73,9 @@ export type Candidate = {
 const defaultSubject = "the cluster";
 
 /**
- * Returns this store's files on the target, and the `FileOwner` to put in new file names. The
- * target must be unused, or hold the files of this store or its parent. Otherwise this throws
- * `OtherStoreError`.
+ * Returns this store's files on the target, along with the `FileOwner` to put in new file names.
+ * Throws `OtherStoreError` unless the target is unused or holds the files of this store or of the
+ * store's parent.
  */
 export async function findOwnFiles(
   candidate: Candidate,
@@ -133,15 +133,15 @@ export class OlderStoreError extends OtherStoreError {
 const samplesMax = 32;
 
 /**
- * Checks that the backup files without a store ID were written for this store, and throws
- * `OtherStoreError` otherwise.
+ * Checks that the backup files without a store ID were written for this store. Throws
+ * `OtherStoreError` if they were not.
  *
  * The cluster ID in these files is not sufficient proof, because a fresh installation has the same
  * cluster ID. This function therefore compares a sample of the saved keys with the store's keys at
  * the backup's last revision.
  *
- * If that revision has been compacted, a weaker test is used. At least one key must have the same
- * creation revision in the backup and in the store.
+ * If the store has compacted that revision, the function falls back to a weaker test. At least one
+ * key must have the same creation revision in the backup and in the store.
  */
 async function compareKeys(
   candidate: Candidate,

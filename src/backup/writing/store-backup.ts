@@ -49,8 +49,8 @@ export const backupLimits = {
   storeMs: 1000,
   fileBytes: 8 << 20,
   /**
-   * The number of small changes files that triggers a merge. They are also merged once their total
-   * size reaches `fileBytes`.
+   * The number of small changes files that triggers a merge. A merge also starts once the total
+   * size of the small files reaches `fileBytes`.
    */
   partsMax: 256,
   /**
@@ -68,8 +68,9 @@ export const backupLimits = {
   checkMs: 2000,
   checkMsMax: 10_000,
   /**
-   * How long the backup can go without reading from a store that has no ID. After a longer pause,
-   * the store may have been replaced, so the backup verifies it again.
+   * How long the backup can go without reading from a store that has no ID. The store could be
+   * replaced unnoticed during a longer pause, so the backup then checks that it is still reading
+   * the same store.
    */
   unobservedMs: 2000,
   /** A new full copy is due once the last one is this old, provided that the store has changed. */
@@ -162,8 +163,8 @@ export class StoreBackup {
   #others: readonly Catalog[] = [];
   #queue: QueuedPage[] = [];
   /**
-   * The small changes files that were written since the last merge. `pages` holds their contents,
-   * `files` is their number, and `previous` is copied from the first file's header.
+   * The small changes files that were written since the last merge. `pages` holds the contents of
+   * those files, and `files` counts the files. `previous` is copied from the first file's header.
    */
   #parts = { pages: [] as readonly QueuedPage[], files: 0, previous: noRevision };
 
@@ -277,9 +278,9 @@ export class StoreBackup {
   }
 
   /**
-   * Checks that the cluster's store was not replaced during a pause in the backup or a gap in its
-   * revisions. The check is only needed below feature level 3, where a store has no ID. Such a
-   * store can only be recognized by comparing its keys with the backup.
+   * Checks that the cluster's store was not replaced while the backup was paused or missed some
+   * revisions. The check is needed only below feature level 3, where a store has no ID. The only
+   * way to recognize such a store is to compare the store's keys with the saved keys.
    */
   async #confirmUnnamed(target: BackupTarget, { hasGap = false } = {}): Promise<void> {
     const { source, clock, limits } = this.#context;
@@ -398,8 +399,9 @@ export class StoreBackup {
       newest !== undefined && newest.name === backupFileName({ ...newest, owner: this.#owner });
     const saved = isOwn ? await this.#readAccess(target, newest) : undefined;
     const bytes = savedAccessSchema.encode(access);
-    // Without an operator key, this backup cannot read users and named keys. It must not overwrite
-    // a complete access file that another backup process has written.
+    // Without an operator key, this process cannot read users and named keys, so its access file
+    // would be incomplete. An incomplete file must not supersede a complete access file from
+    // another backup process.
     const knowsLess =
       !isFirst && !access.isComplete && saved?.isAuthEnabled === access.isAuthEnabled;
     if (knowsLess || (saved !== undefined && bytesEqual(savedAccessSchema.encode(saved), bytes)))
@@ -449,8 +451,8 @@ export class StoreBackup {
       const catalogOf = (store: StoreId) => catalogs.find(({ owner }) => owner.id === store);
       const own = catalogOf(this.id) ?? (this.#owner.isUpgraded ? catalogOf(noStore) : undefined);
       this.#setOthers(catalogs.filter((catalog) => catalog !== own));
-      // If an access file was written while the listing was in progress, the listing may not
-      // include it. In that case, keep the known access files.
+      // If the backup wrote an access file while the listing was in progress, the listing may be
+      // missing that file. In that case, keep the access files that we already know about.
       if (accessFiles === this.#accessFiles) this.#accessFiles = own?.access ?? [];
       return own?.files ?? [];
     });
@@ -459,8 +461,8 @@ export class StoreBackup {
   }
 
   /**
-   * Verifies the files listed in `names`, because they may have been corrupted while no backup was
-   * running. Files that are not needed to restore the latest state are skipped.
+   * Verifies the files listed in `names`, which may have been corrupted while no backup was
+   * running. This method checks only the files that are needed to restore the latest state.
    */
   async verify(target: BackupTarget, names: ReadonlySet<string>): Promise<void> {
     const { source, report } = this.#context;
