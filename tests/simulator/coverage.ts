@@ -1,12 +1,12 @@
 /**
- * Counts how often a set of simulation runs reached each interesting situation. In a large set of
- * runs, a counter that is still zero is a failure: that situation was never tested.
+ * Counts how often a set of simulation runs reached each interesting situation. If a counter is
+ * still zero after many runs, the simulation fails, because that situation was never tested.
  */
 
-/** Number of seeds after which common and rare situations must have occurred. */
+/** The number of seeds within which each common or rare situation must occur. */
 const seedsToRequire = { common: 200, rare: 5000 } as const;
 
-/** Names of the counters, with their descriptions. */
+/** The description of each coverage counter, keyed by its name. */
 export const coverageCounters = {
   elections: "leaders elected",
   "split-votes": "terms with several candidates and no leader",
@@ -196,7 +196,7 @@ export const coverageCounters = {
   "servers-7": "clusters with seven servers",
 } as const;
 
-/** Situations that occur in fewer than one of 50 seeds. */
+/** The counters for situations that occur in fewer than 1 in 50 seeds. */
 const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
   "snapshots-at-stop",
   "repairs-refused",
@@ -211,7 +211,7 @@ export class Coverage {
     this.#counts.set(name, (this.#counts.get(name) ?? 0) + by);
   }
 
-  /** Adds a counter of another component if its name is listed here. */
+  /** Adds a count from another component. Names that are not in `coverageCounters` are ignored. */
   addIfKnown(name: string, by: number): void {
     if (name in coverageCounters) this.#counts.set(name, (this.#counts.get(name) ?? 0) + by);
   }
@@ -224,7 +224,7 @@ export class Coverage {
     return [...this.#counts];
   }
 
-  /** Returns the counters that should not be zero after this many seeds. */
+  /** Returns the counters that are still zero but should have been hit after this many seeds. */
   missing(seeds: number): readonly CoverageName[] {
     return (Object.keys(coverageCounters) as CoverageName[]).filter((name) => {
       const floor = rareCounters.has(name) ? seedsToRequire.rare : seedsToRequire.common;

@@ -1,4 +1,4 @@
-/** Raft messages as s-expressions, for traces. Equal messages give equal text. */
+/** Formats Raft messages as s-expressions for traces. Equal messages produce the same text. */
 import { unreachable } from "../../src/base/assert.ts";
 import { type SexpList, symbol, tagged } from "../../src/base/sexpr.ts";
 import type { AppendAnswer, Message } from "../../src/raft/message.ts";
@@ -6,7 +6,11 @@ import type { EntryId } from "../../src/raft/types.ts";
 
 const entryIdToSexp = (name: string, id: EntryId): SexpList => tagged(name, id.index, id.term);
 
-/** `(append-request (from 1) (to 2) (term 3) (previous 4 2) (entries 5 6) (commit 4))` */
+/**
+ * Converts a Raft message to an s-expression, for example:
+ *
+ * `(append-request (from 1) (to 2) (term 3) (previous 4 2) (entries 5 6) (commit 4))`
+ */
 export const describeMessage = (m: Message): SexpList =>
   tagged(
     m.kind,

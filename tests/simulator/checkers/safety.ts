@@ -1,10 +1,10 @@
 /**
- * Checks the safety properties of all servers after each step, across restarts. It examines only
- * what has changed, so the cost does not depend on the length of the log. For a leader this
- * includes what it assumes about its followers and its own disk.
+ * Checks the safety properties of all servers after every step, including across restarts. For a
+ * leader, it also checks the leader's assumptions about its followers and its own disk. Only
+ * changes are examined, so the cost does not depend on the length of the log.
  *
- * Compares terms instead of entries: log-matching.ts verifies that two logs with the same term at
- * an index are equal up to it.
+ * Comparing terms instead of entries is enough, because log-matching.ts verifies that two logs with
+ * the same term at an index are identical up to that index.
  */
 
 import { must } from "../../../src/base/assert.ts";
@@ -41,7 +41,7 @@ type ObservedServer = {
   base: number;
   /** The effective configuration after the last step. */
   configuration: Configuration;
-  /** Of a leader: the last checked `matchIndex` of each follower. */
+  /** Each follower's `matchIndex` at the last check. Used only while the server is the leader. */
   readonly matchIndexes: Map<NodeId, number>;
 };
 
@@ -51,13 +51,17 @@ export class SafetyChecker implements CommittedLog {
   readonly members: MembershipChecker;
   readonly snapshots: SnapshotChecker;
   readonly levels: LevelChecker;
-  /** The last log entry of each candidate, by term and id. */
+  /** Each candidate's last log entry, keyed by term and node ID. */
   readonly #candidates = new Map<Term, Map<NodeId, EntryId>>();
-  /** Servers that lost the end of their log to an injected fault. */
+  /**
+   * Servers that lost the tail of their log to an injected fault, and are exempt from some checks.
+   */
   readonly exempt = new Set<NodeId>();
   /** Servers that have started more than once. */
   readonly #restarted = new Set<NodeId>();
-  /** Servers whose `matchIndex` no leader has lowered since their last restart. */
+  /**
+   * Restarted servers whose `matchIndex` has not yet been lowered by a leader since the restart.
+   */
   readonly #restartedSinceReset = new Set<NodeId>();
   #figure8At = "";
   readonly #coverage: Coverage;
@@ -65,13 +69,15 @@ export class SafetyChecker implements CommittedLog {
   readonly #leaderOf = new Map<Term, NodeId>();
   readonly #observed = new Map<NodeId, ObservedServer>();
   /**
-   * The term of each committed entry, and the term in which it was committed, from the start of the
-   * run on.
+   * The term of each entry committed since the start of the run. `#committedIn` holds the term in
+   * which each of these entries was committed.
    */
   readonly #committedTerms: TermList;
   readonly #committedIn: TermList;
   readonly #hashes = new Map<number, number>();
-  /** Servers whose store hash was corrupted by the fault injector, until they restart. */
+  /**
+   * Servers whose store hash was corrupted by the fault injector and that have not restarted since.
+   */
   readonly corruptedStores = new Set<NodeId>();
   readonly #cluster: SimCluster;
 
@@ -110,8 +116,9 @@ export class SafetyChecker implements CommittedLog {
   }
 
   /**
-   * A single voter elects itself without sending a message. If the power fails before its term is
-   * durable, the term can be used again, also by another server.
+   * Forgets that a server was the leader of any term later than `durable`. A single voter elects
+   * itself without sending a message. If it loses power before its term is durable, that term can
+   * be reused, even by another server.
    */
   forgetUnrecordedTerms(id: NodeId, durable: Term): void {
     const terms = [...this.#leaderOf].filter(([term, leader]) => leader === id && term > durable);
@@ -130,7 +137,7 @@ export class SafetyChecker implements CommittedLog {
     return [...this.#candidates].filter(hasSplit).length;
   }
 
-  /** A server has started: checks its whole state. */
+  /** Checks the entire state of a server that has just started. */
   onStarted(id: NodeId, { state, applied }: Replica): void {
     this.corruptedStores.delete(id);
     if (this.#observed.has(id)) {
@@ -209,7 +216,7 @@ export class SafetyChecker implements CommittedLog {
   }
 
   /**
-   * The log was compacted: the removed entries must be in a durable snapshot, or durable in the
+   * Checks a log compaction. The removed entries must be durable, either in a snapshot or in the
    * journal (see `DurableState.checkRemoval`).
    */
   #onCompacted(observed: ObservedServer): void {
@@ -231,7 +238,7 @@ export class SafetyChecker implements CommittedLog {
       }
       return;
     }
-    // A received snapshot replaces the whole log; its record is not durable yet.
+    // A snapshot from the leader has replaced the whole log. Its journal record is not durable yet.
     observed.terms.restart(base.index, base.term);
     this.members.onStarted(id);
   }
@@ -246,8 +253,8 @@ export class SafetyChecker implements CommittedLog {
     let kept = Math.max(first, Math.min(terms.lastIndex, log.lastIndex));
     while (kept > first && terms.at(kept) !== log.termAt(logIndex(kept))) kept -= 1;
     for (let at = kept + 1; at <= terms.lastIndex; at++) {
-      // A server may still truncate a committed entry if it was committed in a term that the server
-      // has not seen, because an old leader's append can arrive late.
+      // An old leader's append can arrive late, so a server may truncate a committed entry if it
+      // has not yet seen the term in which the entry was committed.
       const isKnown = observed.term >= (this.#committedIn.at(at) ?? 0);
       if (at <= this.commitIndex && terms.at(at) === this.#committedTerms.at(at) && isKnown) {
         throw new Violation("I8", `n${id} truncated entry ${at}, which is committed`);
@@ -259,7 +266,7 @@ export class SafetyChecker implements CommittedLog {
     this.#coverage.add("truncations");
   }
 
-  /** Servers that applied the same entries must have the same store hash. */
+  /** Checks that servers that have applied the same entries have the same store hash. */
   #checkHash(id: NodeId, { applied, machine, applier }: Replica): void {
     if (!applier.isSettled) return;
     if (this.corruptedStores.has(id)) return;
@@ -280,15 +287,16 @@ export class SafetyChecker implements CommittedLog {
     }
     const { votedFor } = state;
     if (votedFor === null || votedFor === id) return;
-    // Without a secret, a corrupted sender id can get a vote. No server has that id, so the vote
-    // has no effect.
+    // If the cluster has no secret, a request with a corrupted sender ID can be granted a vote. The
+    // vote has no effect, because no server has that ID.
     if (!this.#durableStates.has(votedFor)) return;
     if (state.term === observed.term && votedFor === observed.votedFor) return;
     const candidateLast = this.#candidates.get(state.term)?.get(votedFor);
     if (candidateLast === undefined) {
       throw new Violation("I13", `n${id} votes for n${votedFor}, which is not a candidate`);
     }
-    // The log before the step is at least as short as when the server voted.
+    // We compare with the log before the step, which is no longer than the log at the time of the
+    // vote.
     const index = observed.terms.lastIndex;
     const term = observed.terms.at(index) ?? 0;
     if (candidateLast.term < term || (candidateLast.term === term && candidateLast.index < index)) {
@@ -311,7 +319,7 @@ export class SafetyChecker implements CommittedLog {
     this.#leaderOf.set(state.term, id);
     this.#coverage.add("elections");
     this.members.onElected(id, state);
-    // A new leader has no confirmed match index.
+    // A new leader starts without any confirmed match indexes.
     observed.matchIndexes.clear();
     let last = this.commitIndex;
     while (last > 0 && must(this.#committedIn.at(last), "in the log") >= state.term) last -= 1;
@@ -342,8 +350,8 @@ export class SafetyChecker implements CommittedLog {
   }
 
   /**
-   * An entry is committed for the first time: by a leader, and it must be on a majority of the
-   * disks.
+   * Checks and records entries that are committed for the first time. The committing server must be
+   * the leader, and the entries must be on a majority of the disks.
    */
   #commit(observed: ObservedServer): void {
     const { id, state } = observed;
@@ -399,8 +407,8 @@ export class SafetyChecker implements CommittedLog {
   }
 
   /**
-   * A leader counts an entry as durable only if it is (I14), and its appends in flight are limited
-   * (I24).
+   * Checks that a leader counts only durable entries as durable (I14), and that its in-flight
+   * appends stay within their limits (I24).
    */
   #checkLeader(observed: ObservedServer, role: Leader): void {
     const { id, state, matchIndexes } = observed;
@@ -411,7 +419,7 @@ export class SafetyChecker implements CommittedLog {
     ) {
       throw new Violation("I14", `n${id} counts entry ${state.durableIndex} as on its disk`);
     }
-    // A server that is added again starts without a match index.
+    // If a removed server is added again, it starts without a match index.
     for (const follower of matchIndexes.keys()) {
       if (!role.followers.has(follower)) matchIndexes.delete(follower);
     }
@@ -419,8 +427,8 @@ export class SafetyChecker implements CommittedLog {
       const { matchIndex, inflight, inflightBytes } = progress;
       this.#checkMatch(observed, follower, matchIndex);
       const { inflightMessagesMax } = replicationLimits;
-      // The window of an earlier append can have been larger than the present one, unless the
-      // release has no streams.
+      // The flow control window may have been larger when an earlier append was sent, so we check
+      // against the maximum. The first release has no streams and uses a fixed window.
       const isFirstRelease = this.#cluster.server(id).supportedLevel === firstLevel;
       const inflightBytesMax = isFirstRelease ? 1 << 20 : 8 << 20;
       const largest = inflight.at(-1)?.bytes ?? 0;
@@ -433,12 +441,12 @@ export class SafetyChecker implements CommittedLog {
       this.#lookForFigure8(id, state, role.firstIndexOfTerm);
   }
 
-  /** Counts the servers of a group that have this entry on their disks. */
+  /** Counts the servers in `group` that have the given entry on disk. */
   countHolders(group: readonly NodeId[], index: number, term: Term): number {
     return group.filter((id) => this.#durableStates.get(id)?.termAt(index) === term).length;
   }
 
-  /** Returns the term of an entry, also if it was compacted. */
+  /** Returns the term of an entry, even if the entry has been compacted. */
   #termIn({ terms, base }: ObservedServer, index: number): Term | null {
     return terms.at(index) ?? (index < base ? this.termAt(index) : null);
   }
@@ -449,8 +457,8 @@ export class SafetyChecker implements CommittedLog {
     if (match === before) return;
     matchIndexes.set(follower, match);
     if (this.exempt.has(follower)) return;
-    // A leader compares the logs again after the follower has restarted. An acknowledgement can
-    // follow in the same turn.
+    // After a follower restarts, the leader resets its match index and compares the logs again. An
+    // acknowledgement may arrive in the same turn, so the new index is not always 0.
     if (match < before) {
       const isFirstReset = this.#restartedSinceReset.delete(follower);
       if (!isFirstReset && !(match === 0 && this.#restarted.has(follower)))
@@ -465,8 +473,8 @@ export class SafetyChecker implements CommittedLog {
   }
 
   /**
-   * Counts entries of an old term on a majority of the disks that are not committed, under a newer
-   * leader (paper, figure 8).
+   * Records coverage of the situation in figure 8 of the Raft paper: under a newer leader, an entry
+   * from an old term is on a majority of the disks but is not committed.
    */
   #lookForFigure8(id: NodeId, state: RaftState, firstIndexOfTerm: LogIndex): void {
     const last = firstIndexOfTerm - 1;

@@ -1,6 +1,7 @@
 /**
- * Checks every snapshot that a journal refers to (I17): its last entry is committed, its file is
- * durable, its content matches the model, and all servers have the same file for the same index.
+ * Checks every snapshot that a journal refers to (I17). Its last entry must be committed, its file
+ * must be durable, and its content must match the model. All servers must produce the same file for
+ * the same index.
  */
 
 import type { NodeId } from "../../../src/base/ids.ts";
@@ -23,7 +24,7 @@ export class SnapshotChecker {
   readonly #safety: Reference;
   readonly #restore: Restore<StateMachine>;
   readonly #coverage: Coverage;
-  /** By last index. */
+  /** The checksum of each snapshot seen so far, keyed by its last index. */
   readonly #checksums = new Map<number, number>();
 
   constructor(safety: Reference, restore: Restore<StateMachine>, coverage: Coverage) {

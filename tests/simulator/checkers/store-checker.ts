@@ -1,5 +1,6 @@
 /**
- * Feeds the committed log to the model of the store (store-model.ts), and compares stores with it.
+ * Applies the committed log to the reference model (store-model.ts) and compares the real stores
+ * with that model.
  */
 
 import { assert, must } from "../../../src/base/assert.ts";
@@ -18,7 +19,10 @@ import type { MachineModel } from "./committed-log.ts";
 import { Violation } from "./invariants.ts";
 import { repliesEqual, StoreModel, valuesEqual } from "./store-model.ts";
 
-/** Its own list of the commands of level 2, so that it shares no code with store/. */
+/**
+ * Returns true if an operation requires feature level 2. The rules are duplicated here so that the
+ * checker shares no code with store/.
+ */
 const needsLevel2 = (operation: Operation, isInTransaction = false): boolean => {
   if ("isUnbounded" in operation || "leaseTag" in operation) return true;
   if (operation.kind === "txn")
@@ -82,7 +86,7 @@ export class StoreChecker implements MachineModel {
   }
 }
 
-/** Returns how the store differs from the newest state of the model, or null. */
+/** Describes how the store differs from the model's latest state. Returns null if they match. */
 export function storeDifference(store: Store, model: StoreModel): string | null {
   const { keys, leases, sessions } = store;
   if (store.level !== model.level) return `has level ${store.level} instead of ${model.level}`;
@@ -128,7 +132,7 @@ export function storeDifference(store: Store, model: StoreModel): string | null 
     )
     .join("; ");
   if (ttlsHere !== openTtls) return `has the TTLs ${ttlsHere} instead of ${openTtls}`;
-  // The order matters: it determines which session is evicted next.
+  // The order matters because it determines which session is evicted next.
   const [ids, expectedIds] = [[...sessions.byId.keys()].join(", "), model.sessionIds.join(", ")];
   if (ids !== expectedIds) return `has the sessions ${ids} instead of ${expectedIds}`;
   for (const [id, session] of sessions.byId) {

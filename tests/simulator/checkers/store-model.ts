@@ -1,8 +1,10 @@
 /**
- * Reference model of the store, as simple as possible. It applies the committed log and returns the
- * correct reply at any index. Shares no code with store/: integers are bigints, and a transaction
- * collects a list of changes. Only the scales of time are those of the store; they have a
- * simulation of their own.
+ * A reference model of the store, kept as simple as possible. It applies the committed log and can
+ * compute the correct reply at any index.
+ *
+ * The model is implemented independently of store/. For example, integers are bigints, and a
+ * transaction collects a list of changes. It reuses only the store's conversions between clocks,
+ * which are tested in a separate simulation.
  */
 
 import { assert, must } from "../../../src/base/assert.ts";
@@ -59,12 +61,12 @@ import { Coverage } from "../coverage.ts";
 
 type Request = Extract<StoreCommand, { kind: "request" }>;
 
-/** What a key has from a log index on; null: it was deleted. */
+/** A key's version from the given log index onward. A null value means that the key was deleted. */
 type Version = KeyVersion & { readonly index: LogIndex };
 
 type Session = {
   acknowledged: number;
-  /** Replies below this sequence were deleted because of their size. */
+  /** Replies with a sequence number below this one were deleted to stay within the size limit. */
   deletedBelow: number;
   readonly replies: Map<number, Reply>;
   usedAt: Millis;
@@ -105,42 +107,45 @@ export class StoreModel {
   readonly #versions = new Map<string, Version[]>();
   /** All versions, in log order. */
   readonly #changes: Version[] = [];
-  /** Each revision that the store has had, with the entry that began it. */
+  /** Every revision of the store, with the index of the entry that created it. */
   readonly #revisions = [{ at: noIndex, revision: toRevision(1) }];
   readonly #sessions = new Map<number, Session>();
   readonly #outcomes = new Map<number, AppliedCommand>();
-  /** Index at which each request took effect, by request id. */
+  /** The log index at which each request took effect, keyed by request ID. */
   readonly #effects = new Map<string, LogIndex>();
   readonly leases: LeaseModel;
   quota: Capacity | null = null;
-  /** The size from which the reserve counts. */
+  /** The store size above which the reserve (extra space beyond the quota) starts. */
   #reserveBase = Number.POSITIVE_INFINITY;
-  /** Leases that a key has left with the entry that is being applied. */
+  /** The leases from which the current entry may have detached a key. */
   readonly #leftLeases = new Set<LeaseId>();
-  /** Each feature level, with its limits and the index of the entry that began it. */
+  /** Every feature level so far, with its limits and the index of the entry that enabled it. */
   readonly #levels: {
     readonly at: LogIndex;
     readonly level: number;
     readonly limits: StoreLimits;
   }[];
   /**
-   * Changes that are not compacted, with the size of the versions that are kept only because of
-   * them.
+   * The changes that have not been compacted, each with the size of the old versions that it keeps
+   * in memory.
    */
   readonly #history: { readonly revision: Revision; readonly bytes: number }[] = [];
-  /** The lowest revision that can be read, from each entry on at which it changed. */
+  /** Every compaction, with its log index and the lowest revision that is readable after it. */
   readonly #compactions: { readonly at: LogIndex; readonly revision: Revision }[] = [];
   /**
-   * The duration of "keep-history", and the revisions that the store had at some times since then.
+   * The retention period set by "keep-history". `#marks` holds samples of the store's revision,
+   * taken at intervals since it was set.
    */
   #retainedMs = 0;
   readonly #marks: { readonly time: Millis; readonly revision: Revision }[] = [];
-  /** Each identity that the store has had, with the entry that gave it. */
+  /** Every identity that the store has had, with the index of the entry that set it. */
   readonly #identities: { readonly at: LogIndex; readonly identity: StoreIdentity }[] = [
     { at: noIndex, identity: { id: 0, parent: 0, unnamedUntil: toRevision(0), restoreMark: null } },
   ];
   readonly #coverage: Coverage;
-  /** Requests whose reply does not exist any more, with the reason. */
+  /**
+   * The requests whose replies are no longer available, each as a string of reason and request ID.
+   */
   readonly #lostReplies = new Set<string>();
 
   constructor(limits: StoreLimits = storeLimits, coverage = new Coverage()) {
@@ -166,8 +171,8 @@ export class StoreModel {
   }
 
   /**
-   * The size that the store would have after these writes. A lease that is not open is one that
-   * they create.
+   * Returns the size that the store would have after `writes`. If a write refers to a lease that
+   * does not exist, that lease is counted as newly created.
    */
   #sizeWith(writes: ReadonlyMap<string, ModelWrite | null>): number {
     const granted = this.leases.openIds.filter((id) => this.leases.findOpen(id)?.origin !== "put");
@@ -183,7 +188,10 @@ export class StoreModel {
     return size + 512 * (leases.size - 1);
   }
 
-  /** Returns the refusal if the store would grow to more than its quota. */
+  /**
+   * Returns a `store-full` reply if the writes would grow the store beyond its quota and any
+   * reserve that they may use. Otherwise returns null.
+   */
   #refusal(writes: ReadonlyMap<string, ModelWrite | null>, grantedLeases = 0): Reply | null {
     if (this.quota === null) return null;
     const { memoryBytes, diskBytes } = this.quota;
@@ -203,8 +211,8 @@ export class StoreModel {
   }
 
   /**
-   * The part of the reserve that these writes may fill. Without any, the entry grants a lease. Jobs
-   * have tests of their own.
+   * Returns the fraction of the reserve that `writes` may use. An empty map stands for a lease
+   * grant. Queue jobs are not modeled here, because they have their own tests.
    */
   #reserveShare(writes: ReadonlyMap<string, ModelWrite | null>): number {
     const puts = [...writes].flatMap(([key, write]) =>
@@ -232,7 +240,7 @@ export class StoreModel {
     const before = this.#changes.length;
     this.#leftLeases.clear();
     this.#outcomes.set(at.index, { command, execute: this.#reply(at, command), at });
-    // A lease that was created by a put ends with its last key.
+    // A lease that was created by a put is removed along with its last key.
     for (const id of this.#leftLeases) {
       const isUsed = this.#keysOfLease(id, at.index).length > 0;
       if (!isUsed && this.leases.findOpen(id)?.origin === "put") this.leases.end(id, at.index);
@@ -290,21 +298,19 @@ export class StoreModel {
     return this.#revisions.findLast(({ at }) => at <= index)!.revision;
   }
 
-  /** The revision of the changes of the entry that is being applied. */
+  /** Returns the revision for the current entry's changes, and creates it on the first call. */
   #newRevision(index: LogIndex): Revision {
     if (this.#revisions.at(-1)?.at !== index)
       this.#revisions.push({ at: index, revision: toRevision(this.revision + 1) });
     return this.revision;
   }
 
-  /** The lowest revision that can be read when the entry at `index` is the last applied one. */
+  /** Returns the lowest readable revision after the entry at `index` has been applied. */
   #compactedAt(index: number): Revision {
     return this.#compactions.findLast(({ at }) => at <= index)?.revision ?? toRevision(1);
   }
 
-  /**
-   * Whether the store can be read at `revision` when the entry at `index` is the last applied one.
-   */
+  /** Returns true if `revision` is readable after the entry at `index` has been applied. */
   #isReadable(revision: number, index: number): boolean {
     return revision <= this.#revisionAt(index) && revision >= this.#compactedAt(index);
   }
@@ -384,7 +390,10 @@ export class StoreModel {
     return this.#effects.get(formatRequestId(id)) ?? null;
   }
 
-  /** Whether the request was answered with an error for this reason. */
+  /**
+   * Returns true if the request was ever answered with an error because its reply was lost for the
+   * given reason.
+   */
   hadLostReply(id: RequestId, reason: LostReplyReason): boolean {
     return this.#lostReplies.has(`${reason} ${formatRequestId(id)}`);
   }
@@ -393,7 +402,7 @@ export class StoreModel {
     this.#lostReplies.add(`${reason} ${formatRequestId(id)}`);
   }
 
-  /** Ids of all requests that took effect, with their index. */
+  /** The log index of every request that took effect, keyed by request ID. */
   get allEffects(): ReadonlyMap<string, LogIndex> {
     return this.#effects;
   }
@@ -402,13 +411,13 @@ export class StoreModel {
     return [...this.#versions.keys()].sort();
   }
 
-  /** The sessions, least recently used first. */
+  /** The session IDs, least recently used first. */
   get sessionIds(): readonly number[] {
     const byUse = [...this.#sessions].sort(([, a], [, b]) => a.usedBy - b.usedBy);
     return byUse.map(([name]) => name);
   }
 
-  /** Returns the model as it was after the entry at `index`, by applying the log again. */
+  /** Replays the log to return the model as it was after the entry at `index`. */
   asOf(index: number): StoreModel {
     const [first, ...raises] = this.#levels;
     const pastModel = new StoreModel(first!.limits);
@@ -425,12 +434,17 @@ export class StoreModel {
     return pastModel;
   }
 
-  /** The acknowledged sequence number and the cached replies of a session. */
+  /**
+   * Returns a session's acknowledged sequence number and cached replies, or null if it is unknown.
+   */
   sessionOf(name: number): Pick<Session, "acknowledged" | "replies"> | null {
     return this.#sessions.get(name) ?? null;
   }
 
-  /** `now` is the time in a reply about leases; it is not checked. */
+  /**
+   * Returns the correct reply to a read after the entry at `index`. `now` is only copied into lease
+   * listings, where it is not checked.
+   */
   read(operation: ReadOperation, index: number, now = millis(0)): Reply {
     if (operation.kind === "leases") {
       const keysOf = (id: LeaseId): number => this.#keysOfLease(id, index).length;
@@ -454,7 +468,7 @@ export class StoreModel {
     const { revision } = operation;
     if (revision !== 0 && !this.#isReadable(revision, index))
       return { kind: "revision-unavailable", revision };
-    // The last entry of a revision is the one before the next revision.
+    // A revision lasts until the entry just before the one that creates the next revision.
     const next = this.#revisions.find((later) => later.revision > revision);
     const readAt = revision === 0 ? index : (next?.at ?? index + 1) - 1;
     const view: View = {
@@ -497,7 +511,10 @@ export class StoreModel {
     return this.#versions.get(key)?.findLast((version) => version.index <= index) ?? null;
   }
 
-  /** Has the expiry that its TTL has at the entry `now`, unless that TTL has ended. */
+  /**
+   * Returns the key's value after the entry at `index`, or null. The expiry time is taken from the
+   * key's TTL as of the log index `now`, and is omitted if that TTL no longer exists.
+   */
   #valueAt(key: string, index: number, now = index): StoredValue | null {
     const version = this.versionAt(key, index);
     if (version === null || version.value === null) return null;
@@ -506,8 +523,8 @@ export class StoreModel {
   }
 
   /**
-   * Returns the changes of keys with this prefix at the revisions in the range, ordered by revision
-   * and key.
+   * Returns the changes under `prefix` within the inclusive revision range, ordered by revision and
+   * then by key.
    */
   changesIn(
     prefix: string,
@@ -766,7 +783,7 @@ export class StoreModel {
     return { kind: "lease-renewed", lease, ttlMs: known.ttlMs };
   }
 
-  /** A lease does not expire before its deadline, even if an entry says so. */
+  /** Expires the named leases. A lease whose deadline has not been reached is skipped. */
   #expireLeases({ index, time }: CommitPoint, named: readonly LeaseId[]): Reply {
     const leases = named.filter((id) => this.leases.deadlineOf(id) <= time);
     this.#coverage.add("leases-expired", leases.length);
@@ -807,7 +824,7 @@ export class StoreModel {
     if (before !== null) this.#leftLeases.add(before.lease);
   }
 
-  /** A transaction that is refused changes nothing. */
+  /** Runs a transaction and applies its writes. A rejected transaction changes nothing. */
   #transact(at: CommitPoint, operation: Transaction): Reply {
     const { index } = at;
     const transaction = new TransactionModel({
@@ -848,7 +865,7 @@ const onlyReads = (operation: Operation): boolean =>
 const isIn = ({ prefix, from, to }: KeyRange, key: string): boolean =>
   key.startsWith(prefix) && key >= from && (to === "" || key < to);
 
-/** The store as a read sees it. */
+/** The state of the store as seen by a read. */
 type View = {
   readonly revision: Revision;
   readonly keys: readonly string[];
@@ -879,15 +896,18 @@ function list(
   return { kind: "listed", revision, items, continueAfter: null };
 }
 
-/** The time in a list of leases is set by the answering leader and is not compared. */
+/**
+ * Returns true if two replies are equal. The current time in a lease listing is ignored, because it
+ * depends on the leader that answers.
+ */
 export const repliesEqual = (a: Reply, b: Reply): boolean =>
   a.kind === "leases-listed" && b.kind === "leases-listed"
     ? valuesEqual({ ...a, now: 0 }, { ...b, now: 0 })
     : valuesEqual(a, b);
 
 /**
- * Compares objects, arrays and bytes by content. The order of the fields does not matter. The model
- * has no `changedAt`.
+ * Compares objects, arrays and bytes by content, regardless of field order. Ignores `changedAt`,
+ * which the model does not track.
  */
 export function valuesEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
@@ -906,7 +926,10 @@ type Transacted = Extract<Reply, { kind: "transacted" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;
 type Expiry = { readonly expiresAt?: number | undefined };
 type ModelWrite = { readonly value: Uint8Array; readonly lease: LeaseId } & Expiry;
-/** `deadline`: in real time, if it is the TTL of a key. */
+/**
+ * A lease that a write is about to create. `deadline` is in real time, and is set only if the lease
+ * implements a key's TTL.
+ */
 type NewLease = { readonly ttlMs: number; readonly deadline?: number; readonly isMoment?: boolean };
 
 const isLockEntry = (key: string): boolean =>
@@ -922,7 +945,7 @@ function expiryOfIncrement({
 
 const maxInteger = 2n ** 53n - 1n;
 
-/** Returns the sum, or the reason why there is none. */
+/** Adds `by` to the stored integer. Returns the sum, or the reason why the increment fails. */
 function addInteger(
   held: StoredValue | null,
   by: number,
@@ -944,11 +967,11 @@ type TransactionStart = View & {
   readonly expiryOfNew: (created: NewLease) => Expiry;
 };
 
-/** Evaluates a transaction without changing the model of the store. */
+/** Evaluates a transaction without modifying the store model. */
 class TransactionModel {
-  /** null: the key is deleted. */
+  /** The transaction's writes so far, by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, ModelWrite | null>();
-  /** Writes with the same duration share one. */
+  /** The leases that the transaction creates. Writes with the same TTL share one lease. */
   readonly newLeases: { id: LeaseId; created: NewLease; isShared: boolean }[] = [];
   readonly #store: TransactionStart;
   #replyBytes = 0;
@@ -957,7 +980,10 @@ class TransactionModel {
     this.#store = store;
   }
 
-  /** All conditions, also nested ones, see the store as it was before the transaction. */
+  /**
+   * Evaluates a transaction and returns its reply. All conditions, including nested ones, see the
+   * store as it was before the transaction.
+   */
   execute(transaction: Transaction): Transacted | Refused {
     const branch = compareHolds(transaction.compare, this.#store) ? "then" : "else";
     const replies: TxnOperationReply[] = [];
@@ -974,7 +1000,7 @@ class TransactionModel {
     return { kind: "transacted", revision: this.#revision, branch, replies };
   }
 
-  /** The revision after the operations so far. */
+  /** The store's revision after the operations executed so far. */
   get #revision(): Revision {
     return toRevision(this.#store.revision + (this.writes.size > 0 ? 1 : 0));
   }
@@ -1113,7 +1139,10 @@ function etcdId({ lease, leaseTag = 0 }: { readonly lease: LeaseId } & LeaseTag)
   return BigInt(leaseTag < 2 ** 15 ? leaseTag : leaseTag - 2 ** 16) * 2n ** 48n + low;
 }
 
-/** `order` is negative, zero or positive, like the result of a comparison function. */
+/**
+ * Returns true if a comparison result satisfies `relation`. `order` is negative, zero or positive,
+ * like the result of a sort comparator.
+ */
 function relationHolds(relation: string, order: number): boolean {
   if (relation === "!=") return order !== 0;
   if (order === 0) return relation.includes("=");
@@ -1133,16 +1162,19 @@ type LeaseRecord = {
   readonly ttlMs: number;
   /** The entries that granted and renewed the lease. */
   readonly renewals: CommitPoint[];
-  /** Empty unless it is the TTL of a key: its deadlines in real time, from each entry on. */
+  /**
+   * The history of the lease's deadline in real time, with the log index of each change. Empty
+   * unless the lease implements a key's TTL.
+   */
   readonly deadlines: { readonly index: LogIndex; readonly deadline: number }[];
-  /** Its deadline was given as a time of day, and no renewal has moved it. */
+  /** True if the deadline was given as a wall-clock time and no renewal has extended it. */
   isMoment?: boolean;
   endedAt: LogIndex | null;
 };
 
 /**
- * Leases with their full history: when each was granted, renewed and ended. The keys record which
- * lease they belong to.
+ * Tracks the full history of every lease: when it was granted, renewed and removed. It does not
+ * track a lease's keys, because each key records its own lease.
  */
 class LeaseModel {
   idOffset = 0;
@@ -1162,7 +1194,10 @@ class LeaseModel {
     if (clock !== this.clockAt(index)) this.#clocks.push({ index, clock });
   }
 
-  /** The lease that a write with this expiry creates. */
+  /**
+   * Describes the lease that a write with this expiry would create, or returns null if it has no
+   * expiry.
+   */
   describeNew(
     key: string,
     expiry: OwnExpiry | null,
@@ -1180,7 +1215,10 @@ class LeaseModel {
     return { ttlMs, deadline, isMoment: level >= 4 };
   }
 
-  /** After the clock was set at this index, each moment has the same time of day as before. */
+  /**
+   * Adjusts the fixed deadlines after the clock was set at `index`, so that each one keeps its
+   * wall-clock time.
+   */
   shiftFixedDeadlines(index: LogIndex, before: StoreClock): void {
     for (const { isMoment, endedAt, deadlines } of this.#leases) {
       if (isMoment !== true || endedAt !== null) continue;
@@ -1195,7 +1233,10 @@ class LeaseModel {
       : { expiresAt: wallClockTimeOf(this.clockAt(index), deadline) };
   }
 
-  /** Empty unless the lease is a TTL after this entry. */
+  /**
+   * Returns a lease's expiry time after the entry at `index`. The result is empty unless the lease
+   * implements a key's TTL at that point.
+   */
   expiryOf(id: LeaseId, index: number): Expiry {
     if (id === 0) return {};
     const lease = this.#leases.findLast(
@@ -1207,7 +1248,7 @@ class LeaseModel {
     return this.expiryOfNew(lease?.deadlines.findLast((one) => one.index <= index) ?? {}, index);
   }
 
-  /** The lease of a put becomes a TTL. */
+  /** Converts a lease that was created by a put into a TTL with a deadline in real time. */
   convert(id: LeaseId, index: LogIndex): void {
     const { origin, deadlines } = this.findOpen(id)!;
     if (origin !== "put" || deadlines.length > 0) return;
@@ -1223,7 +1264,10 @@ class LeaseModel {
     return this.isTtl(id) ? this.deadlineOf(id) > time : this.findOpen(id) !== null;
   }
 
-  /** Id 0: the log index plus `idOffset`, or if that is in use, an id far above all log indexes. */
+  /**
+   * Creates a lease and returns its ID. If `id` is 0, the ID is the log index plus `idOffset`. If
+   * that ID is in use, an ID far above all log indexes is chosen.
+   */
   grant(
     { deadline, ...parts }: Pick<LeaseRecord, "id" | "tag" | "origin"> & NewLease,
     at: CommitPoint,
@@ -1238,7 +1282,7 @@ class LeaseModel {
     return id;
   }
 
-  /** Returns the lease if it has not ended. */
+  /** Returns the lease with this ID, or null if it does not currently exist. */
   findOpen(id: LeaseId): LeaseRecord | null {
     return this.#leases.findLast((one) => one.id === id && one.endedAt === null) ?? null;
   }
@@ -1266,7 +1310,7 @@ class LeaseModel {
     must(this.findOpen(id), "a lease that ends is open").endedAt = at;
   }
 
-  /** In cluster time. Returns `noDeadline` if the lease is not open. */
+  /** Returns a lease's deadline in cluster time, or `noDeadline` if the lease does not exist. */
   deadlineOf(id: LeaseId): Millis {
     const lease = this.findOpen(id);
     if (lease === null) return noDeadline;
@@ -1307,7 +1351,7 @@ class LeaseModel {
     return { items, hasMore: all.length > items.length };
   }
 
-  /** The leases that currently exist. */
+  /** The IDs of the leases that currently exist. */
   get openIds(): readonly LeaseId[] {
     return this.#leases.filter(({ endedAt }) => endedAt === null).map(({ id }) => id);
   }

@@ -1,5 +1,5 @@
 /**
- * The terms of consecutive log entries. Unlike an array, the list can begin at any index, also
+ * The terms of consecutive log entries. Unlike an array, the list can start at any index, even one
  * above 2^32.
  */
 import type { Term } from "../../../src/base/ids.ts";
@@ -30,7 +30,7 @@ export class TermList {
     this.#terms.length = Math.min(this.#terms.length, Math.max(0, last + 1 - this.#first));
   }
 
-  /** Replaces the list by one that begins with this entry. */
+  /** Clears the list and starts it again with the given entry. */
   restart(index: number, term: Term): void {
     this.#first = index;
     this.#terms = [term];

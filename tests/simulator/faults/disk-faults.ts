@@ -1,13 +1,18 @@
 /**
- * Disk faults and the checks of their consequences: an I/O error stops the server, damage is
- * detected at the start, the files of another server are refused, and the other servers reject a
- * wiped one.
+ * Injects disk faults and checks how servers react. A server must stop on an I/O error, detect
+ * damage at startup, and reject another server's files. A wiped server must be rejected by its
+ * peers.
  *
- * Corrupted bytes are proven durable, or in the tail. If a later record proves that they were
- * durable, the server must detect the damage. In the tail, the damage looks like a torn write: the
- * server truncates the tail and loses acknowledged entries. This is allowed only if enough other
- * servers have them. If the location file covers a lost end, the server must refuse to start. A
- * read that is wrong only once must have no consequences at all.
+ * The expected outcome of corruption depends on where it is:
+ *
+ * - If a later record proves that the bytes were durable, the server must detect the damage.
+ * - In the tail of the journal, damage looks like a torn write, so the server truncates the tail
+ *   and loses acknowledged entries. This fault is injected only if enough other servers have those
+ *   entries.
+ * - If the location file shows that the end of the journal is missing, the server must refuse to
+ *   start.
+ *
+ * A read that returns wrong bytes only once must have no effect at all.
  */
 import { assert, must } from "../../../src/base/assert.ts";
 import { bytesEqual } from "../../../src/base/bytes.ts";
@@ -53,9 +58,9 @@ type DiskFaultKind = Extract<
   | "swap"
 >;
 
-/** Faults that are pending for one disk. Times are those of the simulation clock. */
+/** The pending faults for one disk. All times are on the simulation clock. */
 type PendingDiskFaults = {
-  /** The power is cut at this many operations from now; 0: no power cut. */
+  /** The number of disk operations until the power is cut, or 0 if no power cut is scheduled. */
   powerCutIn: number;
   nextSyncFails: boolean;
   diskFullIn: number;
@@ -65,14 +70,17 @@ type PendingDiskFaults = {
   stallMs: number;
   powerCutAt: CrashPoint | null;
   /**
-   * The disk was corrupted while the server was down. `undo` restores it; null if it will not be
-   * restored.
+   * Set if the disk was corrupted while the server was down. `undo` restores the bytes, and is null
+   * if the corruption is permanent.
    */
   corruption: { readonly undo: RestoreBytes | null } | null;
-  /** "started": the server requests the lost data from its peers. "failed": no peer had it. */
+  /**
+   * The progress of the journal repair. "started" means that the server is requesting the lost data
+   * from its peers, and "failed" means that no peer had it.
+   */
   repair: "not-tried" | "started" | "failed";
   isTailLost: boolean;
-  /** Whether one read of the next start returns wrong bytes. */
+  /** True if one read during the next startup will return wrong bytes. */
   misreadsAtStart: boolean;
 };
 
@@ -101,7 +109,7 @@ export class DiskFaultInjector {
     }
   }
 
-  /** Ends all faults except corruption. */
+  /** Clears all pending faults except corruption. */
   stop(): void {
     for (const server of this.#world.servers) {
       const pending = this.#pendingFor(server);
@@ -166,17 +174,22 @@ export class DiskFaultInjector {
     }
   }
 
-  /** The disk refuses all writes for this time, or until the faults stop. */
+  /**
+   * Makes the disk reject all writes as if it were full, for `ms` or until fault injection stops.
+   */
   fill(server: SimServer, ms: number): void {
     this.#pendingFor(server).diskFullUntil = this.#afterMs(ms);
   }
 
-  /** Whether the disk is corrupted and will not be restored. */
+  /** Returns true if the server's disk is corrupted and will not be restored. */
   isCorruptedPermanently(server: SimServer): boolean {
     return this.#pendingFor(server).corruption?.undo === null;
   }
 
-  /** Starts a stopped server and checks the outcome against the faults of its disk. */
+  /**
+   * Starts a stopped server, and checks that the outcome is consistent with the faults injected
+   * into its disk.
+   */
   start(server: SimServer): "runs" | "down" | "gone" {
     if (server.repairer !== null) return "runs";
     const pending = this.#pendingFor(server);
@@ -193,7 +206,7 @@ export class DiskFaultInjector {
       return "runs";
     }
     if (outcome.kind === "started") {
-      // The power may have been cut after the repair, when only the renames were missing.
+      // A power cut may have interrupted a repair that had finished everything but the renames.
       if (corruption !== null && pending.repair === "started") this.#onRepaired(server);
       else if (corruption !== null) {
         throw new Violation("I22", `n${server.id} starts on a damaged disk`);
@@ -222,8 +235,8 @@ export class DiskFaultInjector {
   }
 
   /**
-   * The disk loses writes that the location file covers. They are restored after the server has
-   * refused to start.
+   * Crashes the server and drops journal writes that its location file records as durable. Checks
+   * that the server refuses to start, and then restores the writes.
    */
   #loseEnd(server: SimServer, random: Random): void {
     const world = this.#world;
@@ -247,14 +260,14 @@ export class DiskFaultInjector {
     disk.sync(name);
   }
 
-  /** The corrupted file is no longer used. */
+  /** Clears the record of the corruption, because the corrupted data is no longer in use. */
   #onRepaired(server: SimServer): void {
     Object.assign(this.#pendingFor(server), { corruption: null, repair: "not-tried" });
   }
 
   /**
-   * Restores the corrupted bytes, if that is possible, so that the server does not depend on its
-   * peers.
+   * Undoes the corruption unless it is permanent, so that the server can start without help from
+   * its peers.
    */
   restoreDisk(server: SimServer): void {
     const { corruption } = this.#pendingFor(server);
@@ -283,8 +296,8 @@ export class DiskFaultInjector {
     const world = this.#world;
     const pending = this.#pendingFor(server);
     if (world.downReasons.get(server.id) === "wiped") return;
-    // One corruption at a time: after the first one, the file cannot be read to find a place for
-    // another.
+    // We inject only one corruption at a time, because a corrupted file cannot be parsed to choose
+    // the next location.
     if (pending.corruption !== null || pending.isTailLost) return;
     const tolerableLosses = this.#tolerableLosses();
     // A server that lost its peer incarnations would accept wiped servers as its old peers
@@ -297,16 +310,16 @@ export class DiskFaultInjector {
       if (corruptTail(world, server)) pending.isTailLost = true;
       return;
     }
-    // After the repair, a server without these records waits until every member has confirmed its
-    // identity (docs/internals/file-format.md, "Repair"). A member that is lost permanently never
-    // does.
+    // If the peer records are lost, the repaired server waits for every member to confirm its
+    // identity (docs/internals/file-format.md, "Repair"). A permanently lost member never would, so
+    // in that case we leave those records intact.
     const isMemberLost = world.servers.some(
       (one) => world.isLostPermanently(one.id) || this.isCorruptedPermanently(one),
     );
     const restore = corruptRandomRange(server, random, { sparesPeers: isMemberLost });
     if (restore === null) return;
-    // If no server may be lost, the bytes are restored after the server refused to start or failed
-    // to repair them.
+    // If the cluster cannot afford to lose another server, we restore the bytes after the server
+    // has refused to start or failed to repair them.
     const isRepaired =
       random.below(2) === 0 || tolerableLosses <= 0 || !world.haveAllPeersConfirmed();
     pending.corruption = { undo: isRepaired ? restore : null };
@@ -319,7 +332,7 @@ export class DiskFaultInjector {
       world.durableStates.get(server.id)?.keepPeers(salvaged.salvage.state.peers);
   }
 
-  /** How many more servers may be lost permanently. */
+  /** Returns how many more servers the cluster can afford to lose permanently. */
   #tolerableLosses(): number {
     let damaged = 0;
     for (const server of this.#world.servers) {
@@ -330,8 +343,8 @@ export class DiskFaultInjector {
   }
 
   /**
-   * Only after all members have stored each other's incarnation: a server with unconfirmed peers
-   * waits for them, and a wiped server never confirms.
+   * Wipes a server's disk, but only after all members have stored each other's incarnations. A
+   * server waits for its unconfirmed peers, and a wiped peer would never confirm.
    */
   #wipe(server: SimServer): void {
     if (this.#tolerableLosses() <= 0 || !this.#world.haveAllPeersConfirmed()) return;
@@ -339,7 +352,7 @@ export class DiskFaultInjector {
   }
 
   /**
-   * Wipes a majority. The wiped servers must not form a second cluster beside the remaining
+   * Wipes a majority of the servers. They must not form a second cluster alongside the remaining
    * members.
    */
   #wipeMajority(random: Random): void {
@@ -358,7 +371,7 @@ export class DiskFaultInjector {
     this.startWiped(server);
   }
 
-  /** Starts a stopped server on an empty disk without faults. */
+  /** Starts a stopped server on an empty, fault-free disk. */
   startWiped(server: SimServer): void {
     server.disk.wipe();
     this.#clearFaults(server);
@@ -369,7 +382,10 @@ export class DiskFaultInjector {
     Object.assign(this.#pendingFor(server), noPendingFaults());
   }
 
-  /** Exchanges the files of two servers and renames them. Both servers must refuse to start. */
+  /**
+   * Swaps the files of two servers, renaming them to match their new owners. Checks that both
+   * servers refuse to start, and then swaps the files back.
+   */
   #swapDisks(one: SimServer, other: SimServer): void {
     const world = this.#world;
     if (one === other) return;
@@ -457,15 +473,18 @@ type RestoreBytes = () => void;
 type ServerDisk = Pick<SimServer, "disk" | "id">;
 
 type ActiveSegment = {
-  /** Some record of the file proves that the bytes before this offset were durable. */
+  /** The offset up to which a record in the file proves that the data was durable. */
   readonly provenDurable: number;
-  /** The same, using only records that survive a power cut. */
+  /** Like `provenDurable`, but based only on records that would survive a power cut. */
   readonly provenAfterPowerCut: number;
-  /** The records before the first invalid one. */
+  /** All records up to the first invalid one. */
   readonly records: readonly LocatedRecord[];
 };
 
-/** Reads the active segment like a starting server. Returns null if there is none. */
+/**
+ * Reads the active segment the way a server does at startup. Returns null if there is no active
+ * segment.
+ */
 export function readActiveSegment({ disk, id }: ServerDisk): ActiveSegment | null {
   const name = activeSegmentName(id);
   if (!disk.list().includes(name)) return null;
@@ -483,13 +502,13 @@ export function readActiveSegment({ disk, id }: ServerDisk): ActiveSegment | nul
     const next = reader.next();
     if (next.kind !== "record") break;
     records.push(next);
-    // The header proves its own durability.
+    // The segment header proves its own durability.
     if (next.record.kind === "header") recordProof(next.length, next.length);
     if (next.record.kind === "batch-header")
       recordProof(next.record.durableOffset, next.offset + next.length);
   }
-  // A batch header can be on disk although records before it are not. A starting server uses it as
-  // a proof too.
+  // A batch header can reach the disk even though earlier records did not. A starting server
+  // accepts such a header as proof of durability too.
   const { headerChecksum } = reader.position;
   for (;;) {
     const mark = findDurabilityHeader(source, { offset: provenDurable, headerChecksum });
@@ -498,7 +517,7 @@ export function readActiveSegment({ disk, id }: ServerDisk): ActiveSegment | nul
   }
 }
 
-/** The records of the active segment that were durable according to the location file. */
+/** Returns the records in the active segment that were durable according to the location file. */
 function recordsBeforeRecordedEnd(serverDisk: ServerDisk): readonly LocatedRecord[] {
   const end = recordedEnd(filesOf(serverDisk.disk), serverDisk.id);
   const records = readActiveSegment(serverDisk)?.records ?? [];
@@ -507,7 +526,7 @@ function recordsBeforeRecordedEnd(serverDisk: ServerDisk): readonly LocatedRecor
   return records.filter(({ offset }) => offset < end.bytes);
 }
 
-/** The records whose durability is not proven yet. */
+/** Returns the records that are not yet proven to be durable. */
 export const unprovenRecords = ({
   records,
   provenDurable,
@@ -526,9 +545,12 @@ export function corruptRecord({ disk, id }: ServerDisk, { offset }: LocatedRecor
 }
 
 /**
- * Corrupts bytes that are proven durable. Returns null if there are none. Bytes whose proof could
- * be lost in a power cut are excluded: damage to them cannot be distinguished from a torn write.
- * With `sparesPeers`, the records of the peers' identities stay readable.
+ * Corrupts random bytes that are proven to be durable, and returns a function that restores them.
+ * Returns null if there are no such bytes.
+ *
+ * Bytes whose proof could be lost in a power cut are excluded, because damage to them would be
+ * indistinguishable from a torn write. If `sparesPeers` is set, the records of the peers'
+ * identities are left intact.
  */
 export function corruptRandomRange(
   serverDisk: ServerDisk,
@@ -542,7 +564,8 @@ export function corruptRandomRange(
   const name = pick(random, [activeSegmentName(id), ...closed]);
   const isActive = name === activeSegmentName(id);
   const limit = isActive ? active.provenAfterPowerCut : disk.size(name);
-  // A closed segment needs no exception: the header of the next one repeats the identities.
+  // Closed segments need no protection, because the next segment's header repeats the peers'
+  // identities.
   const lastPeer = active.records.findLast(({ record }) => record.kind === "peer");
   const peersEnd = lastPeer === undefined ? 0 : lastPeer.offset + lastPeer.length;
   const from = isActive && sparesPeers ? peersEnd : 0;
@@ -557,14 +580,15 @@ export function corruptRandomRange(
   disk.overwrite(name, at, after);
   const file = disk.identity(name).inode;
   return () => {
-    // A repair may have replaced the file by another one that has the same byte here by chance.
+    // A repair may have replaced the file with a new one that happens to have the same bytes here.
     if (!disk.list().includes(name) || disk.identity(name).inode !== file) return;
     if (bytesEqual(disk.read(name, at, length), after)) disk.overwrite(name, at, before);
   };
 }
 
 /**
- * Returns bytes from another place of the file, or random bytes if those are equal to the old ones.
+ * Simulates a misdirected write by returning bytes from elsewhere in the file. Falls back to random
+ * bytes if those do not differ from `before`.
  */
 function misdirectedWrite(
   { disk }: ServerDisk,
@@ -582,8 +606,8 @@ function misdirectedWrite(
 }
 
 /**
- * Corrupts the first record of the tail, if the cluster can tolerate the loss. Returns whether it
- * did.
+ * Corrupts the first record in the journal's unproven tail, if the cluster can tolerate the loss.
+ * Returns true if a record was corrupted.
  */
 function corruptTail(world: World, server: SimServer): boolean {
   const active = readActiveSegment(server);
@@ -608,8 +632,8 @@ function lastIndexBeforeTail({ records, provenDurable }: ActiveSegment): number 
 }
 
 /**
- * Whether the tail holds only entries, and a majority holds them without this server. They may
- * replace earlier entries.
+ * Returns true if the journal's unproven tail contains only log entries, all of which are on a
+ * majority of the disks without counting this server. The entries may replace earlier ones.
  */
 function isTailHeldByMajority(world: World, id: NodeId, active: ActiveSegment): boolean {
   const holders = world.reliableServers().filter((other) => other !== id);

@@ -1,9 +1,9 @@
 /**
- * Injects each kind of fault at random intervals until stopped, and ends each fault that it
- * started: heals partitions, restarts servers, frees disk space.
+ * Injects each kind of fault at random intervals until it is stopped. It also undoes its own faults
+ * by healing partitions, restarting servers and freeing disk space.
  *
- * The faults stay within what Raft tolerates: only a minority is lost permanently or has an
- * unreliable disk.
+ * The faults stay within what Raft tolerates: only a minority of the servers is lost permanently or
+ * has an unreliable disk.
  */
 
 import { must } from "../../../src/base/assert.ts";
@@ -45,9 +45,9 @@ const filterableKinds: readonly VisibleKind[] = [
   "stream-ack",
 ];
 
-/** Seconds, an hour, a year. */
+/** The amounts by which a wall clock can be set wrong: five seconds, an hour or a year. */
 const wrongTimesMs = [5000, 3_600_000, 365 * 86_400_000];
-/** Of the clocks that are right. */
+/** The maximum skew of a wall clock that is set correctly. */
 const skewMsMax = 20;
 
 export class FaultInjector {
@@ -56,11 +56,13 @@ export class FaultInjector {
   readonly #upgrader: Upgrader;
   readonly #world: World;
   readonly #workload: SimulatedClients;
-  /** All durations are multiples of the election timeout. */
+  /** The maximum election timeout. Fault durations are scaled by it. */
   readonly #electionTimeoutMs: number;
   readonly #restartRandom: Random;
   readonly #replacementRandom: Random;
-  /** The processes that have begun a planned stop. */
+  /**
+   * The servers that have begun a graceful shutdown, each with the replica that is shutting down.
+   */
   readonly #stopping = new Map<SimServer, SimServer["replica"]>();
   #running = true;
 
@@ -90,7 +92,7 @@ export class FaultInjector {
     }
   }
 
-  /** Injects no further faults. Current faults stay. */
+  /** Stops injecting new faults. Faults that are already in effect remain. */
   stop(): void {
     this.#running = false;
     for (const [server, replica] of this.#stopping)
@@ -101,7 +103,8 @@ export class FaultInjector {
 
   #schedule(kind: ScheduledFaultKind, rate: number, random: Random): void {
     this.#after(exponential(random, (10 * this.#electionTimeoutMs) / rate), () => {
-      // A separate stream per fault, so that the draws of one do not change the next.
+      // Each fault has its own random stream, so the numbers that it consumes do not affect the
+      // next fault.
       this.#inject(kind, seededRandom(random.below(2 ** 45)));
       this.#schedule(kind, rate, random);
     });
@@ -113,7 +116,7 @@ export class FaultInjector {
     });
   }
 
-  /** Restarts each server some time after it has stopped for any reason. */
+  /** Installs hooks that restart the server after a random delay, whatever caused it to stop. */
   #installHooks(server: SimServer): void {
     server.hooks.push({
       beforeCrash: () => this.#restartLater(server),
@@ -125,8 +128,9 @@ export class FaultInjector {
   }
 
   /**
-   * A server has replaced entries of an old leader and may acknowledge the new ones. If its disk
-   * then loses the last write, the replaced entries are in its log again.
+   * May schedule a lost write on a server that has just replaced an old leader's entries. If the
+   * server acknowledges the new entries and its disk then loses the write, the old entries reappear
+   * in its log.
    */
   #loseReplacement(server: SimServer): void {
     if (this.#world.plan.faultRates["lost-tail"] === 0) return;
@@ -175,7 +179,7 @@ export class FaultInjector {
         return server.changeClock((time) => time.jump(jumpMs));
       }
       case "clock-freeze":
-        // The server still receives and answers, but no timer expires.
+        // The server still receives and answers messages, but its timers never fire.
         coverage.add("clock-freezes");
         world.recordEvent(kind, name);
         server.changeClock((time) => time.setRate(frozenClockRate));
@@ -218,8 +222,8 @@ export class FaultInjector {
         }
         return;
       case "address-change": {
-        // The others have no other hint than its datagrams. After a restart, it has its old address
-        // again.
+        // The other servers can learn the new address only from this server's datagrams. A restart
+        // brings back the old address.
         const boundAddress = world.cluster.addressOf(server.id);
         coverage.add("address-changes");
         world.recordEvent("address-changes", name);
@@ -227,7 +231,7 @@ export class FaultInjector {
         return world.cluster.network.changeAddress(boundAddress, { ...boundAddress, host });
       }
       case "disk-fill": {
-        // Another program takes the free space, or a part of it, and mostly frees it later.
+        // Another program uses up some or all of the free space, and usually releases it later.
         const capacity = must(world.plan.capacities[server.id - 1], "the run has capacities");
         coverage.add("disks-filled");
         world.recordEvent(kind, name);
@@ -266,8 +270,8 @@ export class FaultInjector {
   }
 
   /**
-   * Refuses the probes of some servers and clients, also at open ports. A forgery may continue into
-   * the liveness phase.
+   * Forges "port closed" responses to the probes of some servers and clients, even if the port is
+   * open. The forgery may continue into the liveness phase.
    */
   #forgeRefusals(random: Random): void {
     const world = this.#world;
@@ -280,7 +284,10 @@ export class FaultInjector {
     this.#after(exponential(random, 3 * this.#electionTimeoutMs), () => forgeries.delete(rule));
   }
 
-  /** Only one machine has a wrong time of day. It is ahead, behind, or right again. */
+  /**
+   * Sets a server's wall clock ahead, behind or back to the correct time. It is always the same
+   * server, so at most one clock is wrong.
+   */
   #setWrongTime(random: Random): void {
     const { servers, plan, coverage } = this.#world;
     const server = servers[plan.seed % plan.servers]!;
@@ -332,14 +339,14 @@ export class FaultInjector {
   }
 
   /**
-   * Flips a bit of the in-memory store hash. Reads stay correct until the next hash comparison
-   * detects it.
+   * Flips a bit in a server's in-memory store hash. The server keeps serving correct reads until
+   * the next hash comparison detects the mismatch.
    */
   #corruptStoreHash({ id, replica }: SimServer, random: Random): void {
     const world = this.#world;
     if (!(replica?.machine instanceof StoreMachine) || world.downReasons.has(id)) return;
-    // Followers that differ from their leader stop. A corrupted leader would stop all of them; that
-    // case occurs later, when this server is elected.
+    // Followers stop if their hash differs from the leader's, so corrupting the leader would stop
+    // them all. That case is still covered if this server is elected later.
     if (replica.state.role.kind === "leader") return;
     world.safety.corruptedStores.add(id);
     world.coverage.add("corrupted-stores");

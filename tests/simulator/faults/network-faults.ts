@@ -1,11 +1,16 @@
 /**
- * Network faults, drawn per seed. Each link and direction has its own loss rate. Delays are
- * exponential, and a few last up to 30 seconds. Recorded datagrams arrive again at any later time,
- * also on other links. A link can clog and then deliver everything at once. Large datagrams are
- * lost if any IP fragment is lost. Bytes can be corrupted. Links can have a bandwidth, a queue and
- * an MTU (bottleneck.ts).
+ * Network faults, with rates that are chosen per seed:
  *
- * Partitions are rules that block datagrams. For the liveness phase, links can be made reliable.
+ * - Each link has its own loss rate in each direction.
+ * - Delays are exponentially distributed, and a few last up to 30 seconds.
+ * - Recorded datagrams can be replayed at any later time, even on other links.
+ * - A link can clog and then deliver everything in a burst.
+ * - A large datagram is lost if any of its IP fragments is lost.
+ * - Bytes can be corrupted.
+ * - Links can have a limited bandwidth, queue and MTU (bottleneck.ts).
+ *
+ * Partitions are implemented as rules that block datagrams. Links can be made reliable for the
+ * liveness phase.
  */
 
 import { unreachable } from "../../../src/base/assert.ts";
@@ -25,15 +30,17 @@ import { type Bottleneck, LinkQueues } from "../bottleneck.ts";
 import { bernoulli, exponential, sample, withFlippedBit } from "../chance.ts";
 
 export type NetworkFaultRates = {
-  /** Each link has a random loss rate up to this. */
+  /** The upper bound for each link's randomly chosen loss rate. */
   readonly lossMax: number;
   readonly duplicate: number;
-  /** How often a recorded datagram arrives again, as a fraction of the duplicates. */
+  /** The probability that an old datagram is replayed, as a fraction of `duplicate`. */
   readonly staleCopy: number;
   readonly delayMsMean: number;
-  /** Fraction of the datagrams that are delayed by seconds. */
+  /** The fraction of datagrams that are delayed by several seconds. */
   readonly longDelay: number;
-  /** Probability per datagram that its link clogs, and for how long. */
+  /**
+   * The probability that a datagram clogs its link. `clogMsMean` is the mean duration of a clog.
+   */
   readonly clog: number;
   readonly clogMsMean: number;
   /** Probability that an IP fragment is lost. A datagram has one fragment per 1400 bytes. */
@@ -46,21 +53,21 @@ type Link = { readonly loss: number; cloggedUntil: number };
 const fragmentBytes = 1400;
 const delayMsMin = 1;
 const longDelayMs = { min: 5000, max: 30_000 } as const;
-/** Number of past datagrams kept for late duplicates and splices. */
+/** The number of past datagrams to keep for replaying and for splicing into other datagrams. */
 const pastDatagramsMax = 256;
 
 export class FaultyDelivery implements DeliveryModel {
   rates: NetworkFaultRates;
-  /** By name in the coverage report. */
+  /** The number of injected faults, keyed by the counter's name in the coverage report. */
   readonly counts = {
     corrupted: 0,
     "late-duplicates": 0,
     clogs: 0,
     "fragments-lost": 0,
   };
-  /** Links between two of these addresses are reliable: no loss, and a delay of one millisecond. */
+  /** A link between any two of these addresses is reliable, with no loss and a 1 ms delay. */
   reliableEnds: ReadonlySet<string> = new Set();
-  /** All links of these addresses are reliable. */
+  /** All links to and from these addresses are reliable. */
   fullyReliableEnds: ReadonlySet<string> = new Set();
   readonly queues: LinkQueues;
   readonly #random: Random;
@@ -100,7 +107,7 @@ export class FaultyDelivery implements DeliveryModel {
     return [{ delayMs, bytes: this.#maybeCorrupted(sent), isDuplicate }];
   }
 
-  /** Delivers an old datagram again, of the same link or of any other one. */
+  /** Replays an old datagram, recorded either on the same link or on any link. */
   #staleCopy({ from, to }: SentDatagram): DatagramDelivery[] {
     const isSameLink = this.#random.below(2) === 0;
     const recorded = isSameLink
@@ -151,7 +158,7 @@ export class FaultyDelivery implements DeliveryModel {
   #keepForReplay(sent: SentDatagram): void {
     if (this.rates.duplicate * this.rates.staleCopy === 0 && this.rates.corrupt === 0) return;
     this.#pastDatagrams[this.#nextPastSlot] = sent;
-    // A random slot instead of the next one, so that some datagrams are kept for long.
+    // We pick the next slot at random so that some datagrams are kept for a long time.
     this.#nextPastSlot = this.#random.below(
       Math.min(pastDatagramsMax, this.#pastDatagrams.length + 1),
     );
@@ -180,9 +187,9 @@ const corruptionKinds = [
 type CorruptionKind = (typeof corruptionKinds)[number];
 
 /**
- * Returns a corrupted copy of `bytes`, or a forged datagram of another program; `other` is an
- * earlier datagram. None of them may throw, and a server may act only on a valid datagram of its
- * own cluster.
+ * Returns a corrupted copy of `bytes`, or noise that another program might have sent. `other` is an
+ * earlier datagram to splice in. The result must never make the receiver throw, and a server may
+ * act only on valid datagrams from its own cluster.
  */
 function corruptDatagram(
   kind: CorruptionKind,
@@ -203,7 +210,7 @@ function corruptDatagram(
     case "noise":
       return randomBytes(random.below(200), random);
     case "other-header": {
-      // Version, kind, session or number.
+      // This corrupts the header's version, kind, session or number field.
       const at = between(random, { min: 2, max: datagramLimits.headerBytes - 1 });
       return bytes.with(at, bytes[at]! ^ (1 + random.below(255)));
     }
@@ -220,7 +227,10 @@ type ServerAddresses = {
   readonly leaders: readonly string[];
 };
 
-/** Returns a partition in both directions, or null if this kind needs more servers. */
+/**
+ * Returns a rule that partitions the servers in both directions, or null if there are too few
+ * servers or no leader for this kind of partition.
+ */
 export function createPartition(
   kind: PartitionKind,
   servers: ServerAddresses,
@@ -244,7 +254,7 @@ export function createPartition(
   }
 }
 
-/** Two halves, and one server that is connected to both. */
+/** Splits the servers into two halves, except for one server that stays connected to both. */
 function bridge(all: readonly string[], random: Random): DropRule {
   const middle = pick(random, all);
   const rest = all.filter((one) => one !== middle);
@@ -253,8 +263,8 @@ function bridge(all: readonly string[], random: Random): DropRule {
 }
 
 /**
- * Each server is connected only to its neighbours: majorities exist, but no two servers see the
- * same one.
+ * Arranges the servers in a ring, in which each can reach only its two neighbors. A server may
+ * still see a majority, but no two servers see the same majority.
  */
 function ring(all: readonly string[]): DropRule {
   const positions = new Map(all.map((one, at) => [one, at]));
@@ -267,7 +277,7 @@ function ring(all: readonly string[]): DropRule {
   };
 }
 
-/** Blocks all links between the group and the other addresses of `all`. */
+/** Blocks all links between `group` and the other addresses in `all`. */
 function isolateGroup(group: readonly string[], all: readonly string[]): DropRule {
   const inside = new Set(group);
   const known = new Set(all);

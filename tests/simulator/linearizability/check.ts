@@ -1,16 +1,16 @@
 /**
- * Decides whether a history is linearizable: whether its operations can be ordered so that each has
- * the observed outcome, and none comes before an operation that returned before it was called
- * (Herlihy & Wing). Keys are independent, so each is decided separately.
+ * Checks whether a history is linearizable (Herlihy & Wing). This is the case if its operations can
+ * be ordered so that each has its observed outcome, and no operation precedes one that returned
+ * before it was called. Keys are independent, so each key is checked separately.
  */
 import { must } from "../../../src/base/assert.ts";
 import { formatOperation, type HistoryOperation, type RegisterValue } from "./model.ts";
 import { hasLinearization } from "./search.ts";
 
-/** The history is linearizable up to the operation before this one, and not with it. */
+/** The first operation that makes a history non-linearizable. */
 export type Counterexample = {
   readonly operation: HistoryOperation;
-  /** Operations that were still pending when it returned. */
+  /** The operations that were still pending when `operation` returned. */
   readonly open: readonly HistoryOperation[];
 };
 
@@ -18,7 +18,9 @@ export type LinearizabilityResult =
   | { readonly kind: "linearizable" }
   | ({ readonly kind: "not-linearizable"; readonly key: string } & Counterexample);
 
-/** Returns the result and, if the history is not linearizable, the operation that proves it. */
+/**
+ * Checks a history for linearizability. If the check fails, the result includes a counterexample.
+ */
 export function checkHistory(
   history: readonly HistoryOperation[],
   initial: RegisterValue = null,
@@ -30,7 +32,10 @@ export function checkHistory(
   return { kind: "linearizable" };
 }
 
-/** Returns only the result. Finding the counterexample takes several times as long. */
+/**
+ * Returns true if the history is linearizable. If it is not, this is several times faster than
+ * `checkHistory`, which also finds a counterexample.
+ */
 export const isLinearizable = (
   history: readonly HistoryOperation[],
   initial: RegisterValue = null,
@@ -45,7 +50,7 @@ const operationsByKey = (
 ): ReadonlyMap<string, readonly HistoryOperation[]> =>
   Map.groupBy(history, ({ operation }) => operation.key);
 
-/** Finds the shortest prefix that is not linearizable, by binary search. */
+/** Uses binary search to find the shortest prefix of the history that is not linearizable. */
 function findCounterexample(
   records: readonly HistoryOperation[],
   initial: RegisterValue,
@@ -66,15 +71,15 @@ function findCounterexample(
 }
 
 /**
- * Returns the history up to a time. Operations that had not returned by then are pending, but keep
- * their later outcome if they take effect.
+ * Returns the history up to the time `end`. Operations that had not returned by then become
+ * pending, but if they take effect, they must still have their recorded outcome.
  */
 const upTo = (records: readonly HistoryOperation[], end: number): readonly HistoryOperation[] =>
   records
     .filter(({ called }) => called <= end)
     .map((one) => (one.returned !== null && one.returned > end ? { ...one, returned: null } : one));
 
-/** `linearizable`, or the counterexample. */
+/** Formats a result as either the word `linearizable` or a description of the counterexample. */
 export function formatResult(result: LinearizabilityResult): string {
   if (result.kind === "linearizable") return result.kind;
   const { operation, open } = result;

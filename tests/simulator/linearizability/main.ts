@@ -1,4 +1,4 @@
-/** `bun run verify linearizable`: checks files of histories. */
+/** The `bun run verify linearizable` command, which checks files of recorded histories. */
 
 import { choice, parseCommandLine, toggle } from "../../../scripts/shared/command-line.ts";
 import { checkHistory, formatResult, isLinearizable } from "./check.ts";
@@ -20,7 +20,7 @@ not. Exit code 2: a file cannot be read.`,
 });
 if (files.length === 0) usageError("no file given");
 
-/** A file that cannot be checked. */
+/** Thrown if a file cannot be read, is malformed, or uses the wrong model. */
 class Unusable extends Error {}
 
 async function verdictOn(file: string): Promise<"linearizable" | string> {

@@ -1,17 +1,18 @@
 /**
- * The operations that the linearizability checker supports, and their meaning: registers, or the
- * values of keys, which hold a string or null.
+ * Defines the operations that the linearizability checker supports, and their semantics. Each key
+ * is modeled as a register that holds a string or null.
  *
- * Besides `step`, the model declares traits of its operations, which let the search skip irrelevant
- * orders. Traits that claim too little make the search slow; traits that claim too much make it
- * wrong, so tests verify them against `step`.
+ * In addition to `step`, the model declares traits for its operations, which let the search skip
+ * irrelevant orderings. Traits that are too weak make the search slow, and traits that are too
+ * strong make it wrong, so tests verify them against `step`.
  */
 import { unreachable } from "../../../src/base/assert.ts";
 
 export type RegisterValue = string | null;
 
 /**
- * An operation with its outcome. Reads with an unknown result give no information and are left out.
+ * A register operation with its outcome. Reads with an unknown result are omitted because they
+ * reveal nothing.
  */
 export type RegisterAction =
   | { readonly kind: "read"; readonly value: RegisterValue }
@@ -21,7 +22,7 @@ export type RegisterAction =
       readonly kind: "cas";
       readonly from: RegisterValue;
       readonly to: RegisterValue;
-      /** `unknown`: took effect if and only if the register held `from`. */
+      /** If `unknown`, the operation took effect if and only if the register held `from`. */
       readonly outcome: "done" | "refused" | "unknown";
     }
   | { readonly kind: "delete"; readonly outcome: "deleted" | "absent" | "unknown" };
@@ -33,8 +34,9 @@ export type HistoryOperation = {
   readonly process: number | string;
   readonly operation: RegisterOperation;
   /**
-   * Times of call and return. `returned` is null if the operation never returned: it may take
-   * effect at any time after its call, or not at all. At equal times, calls come before returns.
+   * The times of the call and the return. `returned` is null if the operation never returned, in
+   * which case it may take effect at any time after the call, or never. If times are equal, calls
+   * are ordered before returns.
    */
   readonly called: number;
   readonly returned: number | null;
@@ -44,34 +46,45 @@ export type HistoryOperation = {
 const unobserved: unique symbol = Symbol("unobserved");
 export type RegisterState = RegisterValue | typeof unobserved;
 
-/** The operation cannot have had this outcome in this state. */
+/** Returned by `step` if the operation cannot have had its recorded outcome in the given state. */
 export const illegal: unique symbol = Symbol("illegal");
 
-/** The operation has an effect in several states, or its result depends on the previous state. */
+/**
+ * Used in `OperationTraits` when no single state applies, because the operation has an effect in
+ * several states or its result depends on the previous state.
+ */
 export const anyState: unique symbol = Symbol("any state");
 
 export type OperationTraits = {
   /**
-   * `reads`: never changes the state. `overwrites`: legal in every state, and the next state does
-   * not depend on the previous one. `updates`: legal in every state, and the next state depends on
-   * the previous one. `requires-state`: everything else.
+   * How the operation interacts with the register's state:
+   *
+   * - `reads`: It never changes the state.
+   * - `overwrites`: It is legal in every state, and the next state does not depend on the previous
+   *   one.
+   * - `updates`: It is legal in every state, and the next state depends on the previous one.
+   * - `requires-state`: Any other operation.
    */
   readonly kind: "reads" | "overwrites" | "updates" | "requires-state";
-  /** The only state in which the operation is legal or has an effect. */
+  /** The only state in which the operation is legal or has an effect, or `anyState`. */
   readonly requiredState: RegisterState | typeof anyState;
-  /** The only state that the operation can result in if it changes the state. */
+  /** The only state that the operation can change the register to, or `anyState`. */
   readonly resultState: RegisterState | typeof anyState;
 };
 
 /**
- * The register of one key. States that no operation of the history can distinguish are merged: a
- * value that is never read or compared becomes `unobserved`. With appends, a value also counts as
- * observed if a longer value that starts with it was observed. Without this, a thousand writes that
- * are never read would be a thousand states.
+ * Models the register for one key.
+ *
+ * States that no operation in the history can tell apart are merged: a value that is never read or
+ * compared becomes `unobserved`. Otherwise, a thousand writes that are never read would create a
+ * thousand states. If the history has appends, a prefix of an observed value also counts as
+ * observed.
  */
 export class Register {
   readonly #observed: ReadonlySet<RegisterValue>;
-  /** The observed values if there are appends. */
+  /**
+   * The observed values in sorted order, for prefix searches. Empty if the history has no appends.
+   */
   readonly #sortedValues: readonly string[];
 
   constructor(actions: readonly RegisterAction[]) {
@@ -88,7 +101,7 @@ export class Register {
 
   stateOf(value: RegisterValue): RegisterState {
     if (value === null || this.#observed.has(value)) return value;
-    // The first value that is not smaller starts with this one if any does.
+    // If any observed value starts with `value`, then the first one that sorts after it does.
     const longer = this.#sortedValues[lowerBound(this.#sortedValues, value)];
     return longer?.startsWith(value) ? value : unobserved;
   }
@@ -145,7 +158,10 @@ export class Register {
     }
   }
 
-  /** Operations with the same key have the same effect and outcome in every state. */
+  /**
+   * Returns a string that identifies an action's behavior. Actions with the same string have the
+   * same effect and outcome in every state.
+   */
   equivalenceKey(action: RegisterAction): string {
     const format = (value: RegisterValue): string => {
       const state = this.stateOf(value);
@@ -172,7 +188,7 @@ export function formatOperation({ key, action }: RegisterOperation): string {
   return `${action.kind} ${format(action.value)}${where}`;
 }
 
-/** Index of the first element that is at least `min`; the elements are sorted. */
+/** Returns the index of the first element of `sorted` that is at least `min`. */
 export function lowerBound<T extends number | string>(sorted: readonly T[], min: T): number {
   let low = 0;
   let high = sorted.length;

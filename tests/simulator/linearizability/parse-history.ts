@@ -1,17 +1,19 @@
 /**
- * Parses recorded histories, one event per line, in two notations:
+ * Parses recorded histories with one event per line. Two formats are supported:
  *
  *   INFO  jepsen.util - 3	:invoke	:cas	[1 2]                    one register, initially nil
  *   {:process 3, :type :ok, :f :get, :key "k", :value "v"}      string values by key, initially ""
  *
- * The events mean the same in both. `:ok`: the operation took effect. `:fail`: it had no effect;
- * only a failed compare-and-set gives information. `:info`, a process that calls again without a
- * return, and the end of the file: the operation may take effect at any time after its call, or
- * never.
+ * Events have the same meaning in both formats:
+ *
+ * - `:ok`: The operation took effect.
+ * - `:fail`: The operation had no effect. This reveals something only for a compare-and-set.
+ * - `:info`: The operation may take effect at any time after its call, or never. The same applies
+ *   if the process makes another call or the file ends before the operation returns.
  */
 import type { HistoryOperation, RegisterAction, RegisterValue } from "./model.ts";
 
-/** The notation, with the initial value of its registers. */
+/** The format of a history file, which also determines the initial value of its registers. */
 export type HistoryKind = "register" | "kv";
 export const initialValues: Readonly<Record<HistoryKind, RegisterValue>> = {
   register: null,
@@ -82,11 +84,11 @@ function parseMapLine(line: string): ClientEvent {
 type OpenCall = {
   readonly event: ClientEvent;
   readonly called: number;
-  /** null: a read, whose result is not known yet. */
+  /** The requested action, or null for a read, whose result is not known yet. */
   readonly action: RegisterAction | null;
 };
 
-/** Pairs calls and returns. Times are line numbers. */
+/** Builds a history by pairing calls with their returns. Line numbers serve as timestamps. */
 class HistoryBuilder {
   readonly #initial: RegisterValue;
   readonly #completed: HistoryOperation[] = [];
@@ -131,7 +133,10 @@ class HistoryBuilder {
     return action.kind === "cas" ? { ...action, outcome: "done" } : action;
   }
 
-  /** A read without a known result does not constrain the order. */
+  /**
+   * Records a call that never returned. Reads are skipped, because a read without a result does not
+   * constrain the order.
+   */
   #addPending(call: OpenCall | undefined): void {
     if (call === undefined || call.action === null) return;
     const { event, called, action } = call;
@@ -140,11 +145,14 @@ class HistoryBuilder {
   }
 }
 
-/** A failed operation gives information only if it is a compare-and-set. */
+/**
+ * Returns the action for a failed compare-and-set, or null for other failures, which reveal
+ * nothing.
+ */
 const failedAction = ({ action }: OpenCall, value: EdnValue | undefined): RegisterAction | null =>
   action?.kind === "cas" && Array.isArray(value) ? { ...action, outcome: "refused" } : null;
 
-/** Returns the requested operation; null for a read. */
+/** Returns the action that an event requests, or null for a read. */
 function parseAction({ f, value }: ClientEvent): RegisterAction | null {
   switch (f) {
     case ":read":
@@ -170,10 +178,13 @@ function registerValue(value: EdnValue | undefined): RegisterValue {
   throw new MalformedLine("the value of a register is missing");
 }
 
-/** nil, an integer, a string or a keyword as text, or a pair. */
+/**
+ * A parsed EDN value. nil becomes null, a pair becomes an array, and integers, strings and keywords
+ * become strings.
+ */
 type EdnValue = string | null | readonly EdnValue[];
 
-/** EDN treats commas as white space. */
+/** Matches one EDN token. EDN treats commas as whitespace. */
 const tokenPattern =
   /[\s,]*(?:(nil\b)|(-?\d+(?![\w.])|:[\w.*+!?<>=/-]+)|("(?:[^"\\]|\\.)*")|\[([^[\]{}]*)\])/y;
 
