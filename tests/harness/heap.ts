@@ -1,18 +1,18 @@
 /**
- * What an object holds in memory, its private fields included: the number of objects behind each of
- * its fields, at any depth. A test compares two of these lists to find collections that grow
- * without end.
+ * Measures what an object keeps in memory by counting the objects that are reachable through each
+ * of its fields, at any depth and including private fields. Tests compare two such measurements to
+ * find collections that grow without bound.
  */
 import { afterAll, beforeAll } from "bun:test";
 import { generateHeapSnapshot } from "bun";
 
 /**
- * Number of objects by path, such as `.server.#peers.#sources.address`. Elements of collections
- * have the path of the collection.
+ * Object counts keyed by field path, such as `.server.#peers.#sources.address`. The elements of a
+ * collection are counted under the collection's path.
  */
 export type HeldObjects = ReadonlyMap<string, number>;
 
-/** The format of JavaScriptCore: four numbers per node and per edge. */
+/** JavaScriptCore's heap snapshot format. Each node and each edge takes up four array elements. */
 type HeapSnapshot = {
   readonly nodes: readonly number[];
   readonly nodeClassNames: readonly string[];
@@ -29,16 +29,18 @@ class HeapRoot {
   }
 }
 
-/** Classes of objects that belong to the program, not to its data. */
+/** Matches the heap classes that represent code or engine internals rather than data. */
 const programClasses =
   /^(Structure.*|Function|.*GlobalObject|.*Executable|.*CodeBlock|JS.*Environment|SymbolTable)$/;
 
 const liveMaps = new Set<WeakRef<Map<unknown, unknown>>>();
 
 /**
- * A heap snapshot lacks the contents of maps. So this records all maps that the tests of the
- * calling file create. Later files must get the runtime's `Map` again: a WeakRef keeps each of
- * these maps alive until the next turn of the event loop.
+ * Tracks every `Map` that the calling file's tests create, because a heap snapshot does not include
+ * the contents of maps.
+ *
+ * The built-in `Map` is restored for later test files, because creating a `WeakRef` keeps each map
+ * alive until the next event loop iteration.
  */
 export function observeMaps(): void {
   const RuntimeMap = Map;
@@ -56,7 +58,10 @@ export function observeMaps(): void {
   });
 }
 
-/** Makes the values of all maps visible as elements of an array while `work` runs. */
+/**
+ * Runs `work` while each tracked map's values are copied into an array property, where a heap
+ * snapshot can see them.
+ */
 function withVisibleValues<Result>(work: () => Result): Result {
   const maps = [...liveMaps].flatMap((ref) => {
     const map = ref.deref();
@@ -72,8 +77,8 @@ function withVisibleValues<Result>(work: () => Result): Result {
 }
 
 /**
- * Counts each object once, at its shortest path. Does not visit the fields for which `isSkipped`
- * returns true.
+ * Counts the objects that are reachable from `content`. Each object is counted once, under its
+ * shortest path. Paths for which `isSkipped` returns true are not followed.
  */
 export function heldObjects(content: object, isSkipped: (path: string) => boolean): HeldObjects {
   const root = new HeapRoot(content);
@@ -82,7 +87,7 @@ export function heldObjects(content: object, isSkipped: (path: string) => boolea
   const classes = new Map<number, string>();
   for (let at = 0; at < nodes.length; at += 4)
     classes.set(nodes[at]!, nodeClassNames[nodes[at + 2]!]!);
-  /** Edges are sorted by the node where they begin. */
+  /** The offset of each node's first edge. Edges are sorted by their source node. */
   const firstEdgeOf = new Map<number, number>();
   for (let at = 0; at < edges.length; at += 4)
     if (edges[at] !== edges[at - 4]) firstEdgeOf.set(edges[at]!, at);
@@ -91,7 +96,8 @@ export function heldObjects(content: object, isSkipped: (path: string) => boolea
   const visited = new Set<number>();
   for (let level = [{ id: rootId, path: "" }]; level.length > 0; ) {
     const next: typeof level = [];
-    // An object that several fields refer to must always count at the same path.
+    // Sort by path, so that an object with several references is always counted under the same
+    // path.
     for (const { id, path } of level.sort((a, b) => (a.path < b.path ? -1 : 1))) {
       if (visited.has(id)) continue;
       visited.add(id);

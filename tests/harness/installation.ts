@@ -1,6 +1,6 @@
 /**
- * An empty folder in which a new user installs the package, and the first steps that the README and
- * the tutorial describe.
+ * Simulates a new user who installs the package in an empty folder and follows the first steps in
+ * the README and the tutorial.
  */
 import { expect } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
@@ -12,8 +12,8 @@ type Child = Bun.Subprocess<"ignore", "pipe", "inherit">;
 type Words = readonly string[];
 
 /**
- * Resolves when a process has printed the text. The rest is read too, because a closed pipe ends
- * the process.
+ * Resolves once the process has printed `text`. It keeps reading after that, because closing the
+ * pipe would kill the process.
  */
 function printed(child: Child, text: string): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>();
@@ -32,8 +32,8 @@ const firstProgramIn = async (page: string): Promise<string> =>
   /```js\n(.*?)```/s.exec(await Bun.file(join(root, page)).text())![1]!;
 
 /**
- * Removes what differs between two runs: ids, numbers and their padding, and the entries and terms
- * that a busy machine adds.
+ * Normalizes the parts of the output that vary between runs: IDs, numbers and their padding, and
+ * the extra log entries and terms that appear on a busy machine.
  */
 const withoutVariations = (output: string): string =>
   output
@@ -69,11 +69,11 @@ export class UserFolder {
   }
 
   /**
-   * Starts a cluster, writes and reads a key, kills the leader below the program of the guide to
-   * locks, and inspects a journal.
+   * Follows the README. It starts a cluster, writes and reads a key, kills the leader while the
+   * example from the locks guide is running, and inspects a journal.
    */
   async followReadme(options: {
-    /** The words that stand for `rusty-boat`. */
+    /** The command to run wherever the documentation says `rusty-boat`. */
     readonly command: Words;
     readonly runtime: string;
     readonly basePort: number;
@@ -99,8 +99,8 @@ export class UserFolder {
   }
 
   /**
-   * Writes the programs of the tutorial, runs its commands, and compares their output, in which `…`
-   * is any text.
+   * Saves the tutorial's programs to files, runs its commands, and compares their output with the
+   * tutorial. In the expected output, `…` matches any text.
    */
   async followTutorial(command: Words): Promise<void> {
     const tutorial = await Bun.file(join(root, "docs", "tutorial.md")).text();
@@ -109,7 +109,10 @@ export class UserFolder {
     expect(await this.followCommands("docs/tutorial.md", command)).toBeGreaterThan(20);
   }
 
-  /** Runs the commands of a page, compares their output, and returns their number. */
+  /**
+   * Runs the commands on a documentation page and compares their output with the page. Returns the
+   * number of commands.
+   */
   async followCommands(page: string, command: Words): Promise<number> {
     const text = await Bun.file(join(root, page)).text();
     const steps = [...text.matchAll(/^\$ (.*)\n((?:(?!\$ |```).*\n)*)/gm)];
@@ -124,7 +127,7 @@ export class UserFolder {
 
   async #followStep(line: string, shown: string, command: Words): Promise<void> {
     const [, subcommand] = /^(?:npx )?rusty-boat (.*)/.exec(line) ?? [];
-    // A terminal gets the brief view without the flag.
+    // The documentation shows the brief view, which is only the default in a terminal.
     const flags = subcommand?.startsWith("inspect") ? ["--brief"] : [];
     const words =
       subcommand === undefined ? line.split(" ") : [...command, ...subcommand.split(" "), ...flags];
@@ -137,7 +140,8 @@ export class UserFolder {
       .split("…")
       .map(RegExp.escape);
     const pattern = new RegExp(`^[^\n]*\n${parts.join(".*")}$`, "s");
-    // A reader types more slowly than the nodes elect a leader and write their commit index.
+    // Retry commands that show Raft state. By the time a human has typed them, the nodes have
+    // already elected a leader and written their commit index.
     const deadline = performance.now() + (looksAtRaft ? 15_000 : 0);
     let output: string;
     do {
@@ -150,7 +154,10 @@ export class UserFolder {
     expect(output).toMatch(pattern);
   }
 
-  /** `detached` starts a new process group, which gets SIGINT as from a terminal. */
+  /**
+   * Starts a command in its own process group, so that the whole group can be sent SIGINT, just as
+   * a terminal would.
+   */
   #start(...words: Words): Child {
     const streams = { stdin: "ignore", stdout: "pipe" } as const;
     return Bun.spawn([...words], { cwd: this.path, env: this.#env, detached: true, ...streams });

@@ -1,4 +1,7 @@
-/** Keys with one version, as in lists, watches and replies. */
+/**
+ * Builds test values for keys that have been written once, in the form that lists, watches and
+ * replies use.
+ */
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { revision as toRevision } from "../../src/base/ids.ts";
 import type { KeyVersion, Reply, StoredValue } from "../../src/store/operations/command.ts";
@@ -8,7 +11,7 @@ export const storedValue = (revision: number, value: string): StoredValue => ({
   value: encodeUtf8(value),
 });
 
-/** `value` null: the key was deleted. */
+/** Builds a key version. A null `value` means that the key was deleted. */
 export const keyVersion = (key: string, revision: number, value: string | null): KeyVersion => ({
   ...storedValue(revision, ""),
   ...(value === null ? { created: toRevision(0), version: 0 } : {}),

@@ -1,7 +1,9 @@
 /**
- * What feature level 3 adds to the application of application-data.ts: moments of expiry, rate
- * limits with several windows, and the remaining kinds of queue key. Downtime counts at this
- * level, so each recorded moment is either minutes or decades after the recording.
+ * Extends the sample data in application-data.ts with the features of level 3: absolute expiry
+ * times, rate limits with several windows, and the remaining kinds of queue key.
+ *
+ * At this level, downtime counts toward expiry. Each recorded timestamp is therefore either minutes
+ * or decades after the recording, so that it is clearly in the past or in the future.
  */
 import { expect } from "bun:test";
 import type { Boat } from "../../src/index.ts";
@@ -15,7 +17,7 @@ const longWindow = { limit: 5, windowMs: 29 * yearMs };
 const jobLimit = { jobs: 2, windowMs: 30 * yearMs };
 const everyMinute = { cron: "* * * * *", timeZone: "Europe/Berlin" };
 
-/** The start of each kind of key after `queue/NAME/:`. */
+/** One pattern for each kind of queue key. The patterns match the text after `queue/NAME/:`. */
 export const queueKeyKinds: readonly RegExp[] = [
   /^clock$/,
   /^waiting\/[0-9a-f]/,
@@ -108,7 +110,8 @@ async function writeSchedules(boat: Boat, part: string): Promise<void> {
   await queue.repeat("due", "due", { ...everyMinute, priority: 1 });
   await queue.repeat("held", "held", everyMinute);
   await queue.repeat("rare", "rare", { everyMs: 25 * yearMs });
-  // These two keys exist only for a moment. They stay if their writer dies in that moment.
+  // These two keys normally exist only briefly. Write them directly, as if their writer had crashed
+  // before deleting them.
   const start = `queue/${part}-scheduled/:`;
   await boat.put(`${start}reserved/held`, "host:1", { ttlMs: 20 * yearMs });
   await boat.put(`${start}signal/restored`, "");

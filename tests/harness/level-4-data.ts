@@ -1,6 +1,6 @@
 /**
- * What feature level 4 adds to the application of application-data.ts: queue limits, groups,
- * schedules that must not overlap, and the trace of a job.
+ * Extends the sample data in application-data.ts with the features of level 4: queue limits,
+ * groups, non-overlapping schedules, and a job's trace context.
  */
 import { expect } from "bun:test";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
@@ -13,7 +13,10 @@ const farFuture = Date.UTC(2060, 0, 1);
 const limits = { running: 5, runningPerGroup: 1, rate: { jobs: 7, windowMs: 30 * yearMs } };
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
-/** The start of each kind of key after `queue/NAME/:` that level 4 adds. */
+/**
+ * One pattern for each kind of queue key that level 4 adds. The patterns match the text after
+ * `queue/NAME/:`.
+ */
 export const level4QueueKeyKinds: readonly RegExp[] = [
   /^limits$/,
   /^limit\/0$/,
@@ -36,7 +39,10 @@ function listen(channel: "add" | "run", listener: (message: JobMessage) => void)
   return { [Symbol.dispose]: () => unsubscribe(name, listener) };
 }
 
-/** Closes `boat` while a handler runs, as a crash does. Two of the rate's seven starts are used. */
+/**
+ * Starts two grouped jobs, and then closes `boat` while a handler is still running, to simulate a
+ * crash. This uses up two of the seven starts that the rate limit allows.
+ */
 async function startGroupedJobs(boat: Boat, part: string): Promise<void> {
   const queue = boat.queue<string>(`${part}-grouped`);
   await queue.setLimits(limits);
@@ -66,7 +72,8 @@ async function addWaitingJobs(boat: Boat, part: string): Promise<void> {
     using _ = listen("add", (message) => Object.assign(message, { trace: { traceparent } }));
     await queue.add("c-1", { id: "c-1", group: "c" });
   }
-  // A worker writes this key only after a clock correction, and only in a long queue.
+  // Write this key directly, because a worker only writes it after a clock correction, and only if
+  // the queue is long.
   await boat.put(`queue/${part}-grouped/:moments`, "0");
 }
 
@@ -119,7 +126,10 @@ async function continueSchedules(boat: Boat, part: string): Promise<void> {
   expect(groups.get("grouped")).toBe("g");
 }
 
-/** `open` returns a new client. Only one is open at a time. */
+/**
+ * Writes the level 4 sample data. `open` must return a new client on each call. Only one client is
+ * open at a time.
+ */
 export async function writeLevel4Data(open: () => Promise<Boat>, part: string): Promise<void> {
   await startGroupedJobs(await open(), part);
   await using boat = await open();

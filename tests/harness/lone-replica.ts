@@ -1,6 +1,6 @@
 /**
- * One replica on a simulated disk. The test plays its peers and clients: it passes messages in and
- * decodes the output.
+ * A single replica on a simulated disk. The test acts as the replica's peers and clients by feeding
+ * it messages and examining its decoded output.
  */
 
 import type { Address } from "../../src/base/address.ts";
@@ -63,14 +63,14 @@ import { encodeRequestBatch } from "./batches.ts";
 export const cluster = 0xc1;
 export const clientAddress: Address = { host: "127.0.0.1", port: 30_000 };
 export const addressOf = (id: number): Address => ({ host: "127.0.0.1", port: 7100 + id });
-/** The incarnation of peer `id`. */
+/** Returns the incarnation that the tests use for peer `id`. */
 export const incarnationOf = (id: number): number => 1000 + id;
 
 export type ReplicaOutput = {
   readonly messages: readonly Message[];
   readonly responses: readonly ClientResponse[];
   readonly outcomes: readonly AdminOutcome[];
-  /** Batches of watch events. */
+  /** The batches of watch events that the replica sent. */
   readonly batches: readonly WatchEvents[];
   readonly ends: readonly WatchEnd[];
 };
@@ -78,15 +78,15 @@ export type ReplicaOutput = {
 export type LoneOptions = {
   readonly peers?: number;
   readonly disk?: SimDisk;
-  /** The peers have not confirmed the replica's incarnation yet. */
+  /** If true, the replica starts before its peers have confirmed its incarnation. */
   readonly unconfirmed?: boolean;
-  /** The replica starts without a configuration and waits until a leader adds it. */
+  /** If true, the replica starts without a configuration and waits for a leader to add it. */
   readonly joining?: boolean;
   readonly snapshots?: Partial<SnapshotSettings>;
   readonly segmentBytesMax?: number;
   /**
-   * Default: 2. With a later one, a new leader registers no session until its peers have announced
-   * their levels.
+   * The highest feature level that the replica supports. Defaults to 2, because at higher levels a
+   * new leader does not register sessions until its peers have announced their levels.
    */
   readonly supportedLevel?: FeatureLevel;
 };
@@ -98,9 +98,9 @@ export class LoneReplica {
   last: ReplicaEffects | null = null;
   /** The store hashes that the replica has sent. */
   readonly hashes: ({ readonly to: NodeId } & StoreHash)[] = [];
-  /** The identity requests and answers that the replica has sent. */
+  /** The identity requests and responses that the replica has sent. */
   readonly identityMessages: ({ readonly to: NodeId } & IdentityMessage)[] = [];
-  /** The questions and answers about feature levels that the replica has sent. */
+  /** The feature level requests and responses that the replica has sent. */
   readonly levelMessages: ({ readonly to: NodeId } & LevelMessage)[] = [];
   #now = millis(0);
   readonly #syncs: number[] = [];
@@ -145,7 +145,7 @@ export class LoneReplica {
     if (options.unconfirmed !== true && options.joining !== true) this.#exchangeIdentities(ids);
   }
 
-  /** Every peer confirms the replica's incarnation, and the confirmation is durable. */
+  /** Makes every peer confirm the replica's incarnation, and syncs the confirmations to disk. */
   #exchangeIdentities(ids: readonly NodeId[]): void {
     for (const from of ids) {
       if (from === this.me) continue;
@@ -166,7 +166,7 @@ export class LoneReplica {
   /** Passes inputs to the replica, performs its disk effects and decodes its datagrams. */
   handle(...inputs: readonly ReplicaInput[]): ReplicaOutput {
     const first = this.#handleOnce(inputs);
-    // Like every driver, start the next turn at once if the replica has postponed something.
+    // As the real drivers do, run another turn immediately if the replica has deferred any work.
     if (first.stop !== null || first.wakeAt > this.#now) return this.#decode(first);
     const second = this.#handleOnce([{ kind: "tick" }]);
     return this.#decode({
@@ -202,7 +202,7 @@ export class LoneReplica {
     incarnation = incarnationOf(message.from),
     from = addressOf(message.from),
   ): ReplicaInput {
-    // Received datagrams do not share their bytes.
+    // Copy the body, because a received datagram always has its own buffer.
     const body = encodeMessage(message).slice();
     return fromNode(message.from, message.kind, body, incarnation, from);
   }
@@ -211,7 +211,7 @@ export class LoneReplica {
     return this.handle(this.fromClient(...requests));
   }
 
-  /** Sends a request of an operator. */
+  /** Sends an admin command as an operator, and returns its outcome. */
   administer(command: AdminCommand): AdminOutcome {
     const input = fromClient("admin-request", adminRequestSchema.encode({ id: 1, command }));
     return must(this.handle(input).outcomes[0], "an admin request is answered at once");
@@ -241,7 +241,7 @@ export class LoneReplica {
     return this.#syncs.length;
   }
 
-  /** The oldest fsync in flight fails. */
+  /** Fails the oldest in-flight fsync with `error`. */
   failSync(error: DiskError): ReplicaOutput {
     const operationId = must(this.#syncs.shift(), "an fsync is in flight");
     return this.handle({ kind: "synced", operationId, outcome: { kind: "failed", error } });
@@ -251,14 +251,17 @@ export class LoneReplica {
     while (this.#syncs.length > 0) this.finishSync();
   }
 
-  /** An fsync in flight completes, by default the oldest one, in the same turn as `others`. */
+  /**
+   * Completes an in-flight fsync, by default the oldest. The inputs in `others` are handled in the
+   * same replica turn.
+   */
   finishSync(at = 0, ...others: readonly ReplicaInput[]): ReplicaOutput {
     const [operationId] = this.#syncs.splice(at, 1);
     assert(operationId !== undefined, "an fsync is in flight");
     return this.handle(this.disk.finishSync(operationId), ...others);
   }
 
-  /** Wins the election of the next term; every fsync completes at once. */
+  /** Makes the replica win the election for the next term, completing every fsync immediately. */
   winElection(): void {
     this.wait(defaultRaftTiming.electionMsMax);
     const { state } = this.replica;
@@ -313,7 +316,7 @@ export class LoneReplica {
   }
 }
 
-/** A datagram of another node. */
+/** Builds the replica input for a datagram from another node. */
 export function fromNode(
   node: NodeId,
   kind: DatagramKind,

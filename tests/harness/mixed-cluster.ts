@@ -1,4 +1,4 @@
-/** Three `node` processes, each of which can run the executable of another release. */
+/** A cluster of three `node` processes, each of which can run a different release. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { nodeId } from "../../src/base/ids.ts";
@@ -7,8 +7,11 @@ import { ensureSecretFile, followSecretFile } from "../../src/platform/secret-fi
 import { eventually, executable, isSoak, runProgram, temporaryFolder } from "./real-cluster.ts";
 
 /**
- * Repeats a round of calls until `isDone`. Without a soak, this load takes a tenth of the time
- * unless the test waits for it, so that the nodes that start and stop meanwhile get a processor.
+ * Calls `round` repeatedly until `isDone` returns true.
+ *
+ * The loop sleeps about 90% of the time, so that nodes that are starting or stopping get enough CPU
+ * time. It runs at full speed in soak tests, and while `isAwaited` reports that the test is waiting
+ * for it.
  */
 export async function keepCalling(
   round: () => Promise<unknown>,
@@ -21,7 +24,10 @@ export async function keepCalling(
   }
 }
 
-/** Node `id` has the port `basePort + id`. A node above 3 joins. */
+/**
+ * Sets up the cluster without starting any nodes. Node `id` listens on port `basePort + id`. Nodes
+ * 1 to 3 are the initial members, and nodes with higher IDs start with `--join`.
+ */
 export function mixedCluster(basePort: number, flags: readonly string[]) {
   const ids = [1, 2, 3];
   const folder = temporaryFolder();
@@ -65,7 +71,9 @@ export function mixedCluster(basePort: number, flags: readonly string[]) {
     await processes.get(id)?.exited;
   }
 
-  /** Waits until the node has applied what was committed when it came back. */
+  /**
+   * Waits until the node has applied everything that the leader had committed when the wait began.
+   */
   async function caughtUp(id: number): Promise<void> {
     let target: number | undefined;
     const look = async () => {
@@ -83,7 +91,7 @@ export function mixedCluster(basePort: number, flags: readonly string[]) {
     await caughtUp(id);
   }
 
-  /** `cluster upgrade`, repeated while a node is too slow to respond. */
+  /** Runs `cluster upgrade`, and retries if a node is too slow to respond. */
   const upgrade = (program = executable) =>
     eventually("all nodes respond to `cluster upgrade`", async () => {
       const result = await run(program, "cluster", "upgrade");

@@ -1,13 +1,16 @@
 /**
- * The notation of servers and messages in scenarios.
+ * Formats servers and messages in the notation that scenarios use.
  *
- *     n1 * T4 [1 1|2 4]      n1 is leader of term 4; the terms of its entries; it knows that the first two are committed
- *     n2   T4 [1|1] durable=1       entry 2 is not on the disk of n2 yet
- *     n2   T4 [..3 1|4]      entries 1 to 3 were compacted
- *     n1 * T4 [1 4|4] {1 2 & 1 3} 4  the configuration in force: joint, with new & old voters; n4 is a learner
- *     n5->n3 vote? T3 last=1:1      a request; `vote!` is its response; 1:1 is index 1, term 1
+ *     n1 * T4 [1 1|2 4]              n1 leads term 4. The brackets list the term of each entry.
+ *                                    n1 knows that the entries before the bar are committed.
+ *     n2   T4 [1|1] durable=1        Entry 2 is not on n2's disk yet.
+ *     n2   T4 [..3 1|4]              Entries 1 to 3 have been compacted.
+ *     n1 * T4 [1 4|4] {1 2 & 1 3} 4  The active configuration is joint (new & old voters), and
+ *                                    n4 is a learner.
+ *     n5->n3 vote? T3 last=1:1       A vote request. Its response is `vote!`. 1:1 is index:term.
  *
- * Roles: * leader, ? candidate, ~ pre-candidate, x crashed, blank follower.
+ * Roles are marked `*` for a leader, `?` for a candidate, `~` for a pre-candidate and `x` for a
+ * crashed server. A follower has no mark.
  */
 import { unreachable } from "../../src/base/assert.ts";
 import type { Message } from "../../src/raft/message.ts";
@@ -37,7 +40,10 @@ export function formatServer(server: Server): string {
 
 const formatBase = (base: number): string => (base === 0 ? "" : `..${base} `);
 
-/** ` {1 2 4}`, ` {1 2 4 & 1 2 3}` if joint, ` {1 2 3} 4` with a learner. */
+/**
+ * Formats a configuration as ` {1 2 4}`, as ` {1 2 4 & 1 2 3}` if it is joint, or as ` {1 2 3} 4`
+ * if it has a learner.
+ */
 function formatConfiguration({ voters, outgoing, learners }: Configuration): string {
   const both = outgoing.length === 0 ? "" : ` & ${outgoing.join(" ")}`;
   const last = learners.length === 0 ? "" : ` ${learners.join(" ")}`;
@@ -51,7 +57,10 @@ function formatLog(terms: readonly number[], commit: number): string {
   return `${formatTerms(terms.slice(0, commit))}|${formatTerms(terms.slice(commit))}`;
 }
 
-/** `1 1 1 2`; more than six equal terms are shortened to `1x40`. */
+/**
+ * Formats a list of terms, such as `1 1 1 2`. A run of more than six equal terms is abbreviated, as
+ * in `1x40`.
+ */
 export function formatTerms(terms: readonly number[]): string {
   const words: string[] = [];
   for (let at = 0; at < terms.length; ) {
@@ -81,7 +90,7 @@ function roleSymbol(role: Role): string {
 
 const formatEntryId = (entry: EntryId): string => `${entry.index}:${entry.term}`;
 
-/** The name of a message kind in scenario commands. */
+/** Returns the short name that scenarios use for the message's kind. */
 export function shortKind(m: Message): string {
   switch (m.kind) {
     case "pre-vote-request":

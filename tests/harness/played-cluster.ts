@@ -1,6 +1,6 @@
 /**
- * The cluster of a lock or lease client, played by the test: it sees each request and watch, and
- * decides the results.
+ * A fake cluster for testing lock and lease clients. The test sees every request and watch, and
+ * chooses the results.
  */
 import { must } from "../../src/base/assert.ts";
 import { logIndex, term, revision as toRevision } from "../../src/base/ids.ts";
@@ -32,7 +32,7 @@ type Pending = Request & { readonly onResult: (result: RequestResult) => void };
 
 export class PlayedCluster {
   readonly clock = new SimClock();
-  /** Requests without a result, oldest first. */
+  /** The requests that have not been answered yet, oldest first. */
   readonly pending: Pending[] = [];
   readonly watches = new Set<WatchOptions & QueueWatchListener>();
   canShareRenewals = true;
@@ -51,7 +51,7 @@ export class PlayedCluster {
     return this.pending.map(({ operation }) => operation.kind);
   }
 
-  /** Runs the timers up to this time. */
+  /** Advances the clock to the absolute time `ms`, firing any timers that are due. */
   at(ms: number): this {
     this.clock.advance(ms - this.clock.now());
     return this;
@@ -62,7 +62,7 @@ export class PlayedCluster {
     return must(found, `there is a ${kind} request`);
   }
 
-  /** Completes the oldest request of this kind. */
+  /** Completes the oldest pending request of the given kind with `result`. */
   respond(kind: Operation["kind"], result: RequestResult): this {
     this.clock.advance(0);
     const request = this.request(kind);
@@ -72,7 +72,7 @@ export class PlayedCluster {
     return this;
   }
 
-  /** Reports an event to the watches that include its key. */
+  /** Delivers an event to every watch whose prefix matches the event's key. */
   change(event: KeyVersion): this {
     for (const { prefix, onEvents } of [...this.watches])
       if (event.key.startsWith(prefix)) onEvents([event]);

@@ -1,27 +1,31 @@
 /**
- * Hands out blocks of ports for tests that start real servers.
+ * Allocates blocks of ports for tests that start real servers.
  *
- * A process reserves a block by listening on its last port until the process ends. The operating
- * system therefore arbitrates between test files, parallel workers and different clones, and a
- * killed run leaves no reservation behind.
+ * A process reserves a block by listening on the block's last port until the process exits. The
+ * operating system therefore prevents conflicts between test files, parallel workers and separate
+ * checkouts, and a killed run leaves no stale reservation.
  */
 import { eventually } from "./real-cluster.ts";
 
 const portsPerBlock = 50;
-/** Ports below the base port: `cluster up` serves HTTP on `basePort - 1`. */
+/**
+ * The number of ports in a block that lie below its base port. They are needed because `cluster up`
+ * serves HTTP on `basePort - 1`.
+ */
 const portsBelowBase = 5;
 /**
- * Above the product's default ports, and below the range from which systems pick ephemeral ports.
+ * The range to allocate from. It lies above the product's default ports and below the operating
+ * system's ephemeral ports.
  */
 const range = { first: 10_000, end: 32_000 };
-/** Some fixtures have ports of this range in their logs, so `freePorts` never picks it. */
+/** Ports that are recorded in the logs of some fixtures. `freePorts` never allocates them. */
 const recordedRange = { first: 23_100, end: 23_200 };
 
 const hostname = "127.0.0.1";
-/** A reference keeps each listener from being garbage collected. */
+/** Holds the listeners that reserve blocks, so that they are not garbage collected. */
 const reservations: Disposable[] = [];
 
-/** Returns null if the TCP port is in use. */
+/** Listens on a TCP port, or returns null if the port is in use. */
 function tryListen(port: number): Bun.TCPSocketListener | null {
   try {
     return Bun.listen({ hostname, port, exclusive: true, socket: { data: () => {} } });
@@ -39,7 +43,8 @@ async function isFree(port: number): Promise<boolean> {
 }
 
 /**
- * Returns null if another test has reserved the block, or any other program uses one of its ports.
+ * Reserves `count` ports starting at `first`. Returns null if another test has reserved the block,
+ * or if another program is using any of its ports.
  */
 async function tryReserve(first: number, count: number): Promise<Disposable | null> {
   const reservation = tryListen(first + count - 1);
@@ -54,7 +59,10 @@ async function tryReserve(first: number, count: number): Promise<Disposable | nu
   return { [Symbol.dispose]: release };
 }
 
-/** Returns a base port. The TCP and UDP ports from `basePort - 5` to `basePort + 43` are free. */
+/**
+ * Reserves a block of ports and returns its base port. All TCP and UDP ports from `basePort - 5`
+ * through `basePort + 43` are free.
+ */
 export async function freePorts(): Promise<number> {
   const blocks = (range.end - range.first) / portsPerBlock;
   const start = Math.floor(Math.random() * blocks);
@@ -70,7 +78,8 @@ export async function freePorts(): Promise<number> {
 }
 
 /**
- * Waits until no other test run uses the ports that are recorded in fixtures, and reserves them.
+ * Reserves the ports that are recorded in the fixtures, waiting for any other test run to release
+ * them first.
  */
 export function reserveRecordedPorts(): Promise<Disposable> {
   const { first, end } = recordedRange;

@@ -1,13 +1,18 @@
-/** Loaded before each run of `bun test` (bunfig.toml), so that any test file can run on its own. */
+/**
+ * Shared setup that `bun test` preloads (see bunfig.toml), so that any test file can run on its
+ * own.
+ */
 import { afterAll, setDefaultTimeout } from "bun:test";
 import { removeLeftovers } from "../../scripts/shared/leftovers.ts";
 
 /**
- * Only ends a test that hangs: no test depends on the speed of the machine. Replaces `--timeout`.
+ * The timeout for every test, which overrides `--timeout`. It is long because it only has to catch
+ * hangs. No test depends on the speed of the machine.
  */
 const timeoutMs = Number(process.env["TEST_TIMEOUT_MS"] ?? 600_000);
 
-// Bun runs this module only once for several files, so the plugin prepares each file as it loads.
+// Bun runs this module only once, even for several test files, so a plugin does the per-file setup
+// as each file loads.
 Bun.plugin({
   name: "prepare each test file",
   setup(build) {
@@ -19,11 +24,12 @@ Bun.plugin({
   },
 });
 
-// Clients read ./data/secret by default, and `npm start` creates that file in the checkout's root.
+// Leave the repository root, because clients read ./data/secret by default and `npm start` creates
+// that file there.
 process.chdir(import.meta.dir);
 
-// Many tests provoke the library's warnings on purpose. Don't print those.
+// Silence warnings, because many tests trigger the library's warnings on purpose.
 process.removeAllListeners("warning");
 
-// `bun test` does not emit "exit".
+// Clean up in `afterAll`, because `bun test` does not emit the "exit" event.
 afterAll(removeLeftovers);

@@ -1,8 +1,11 @@
-/** Functions for tests that start other processes. */
+/** Helpers for tests that start child processes. */
 import { readFileSync } from "node:fs";
 import { eventually } from "./real-cluster.ts";
 
-/** A zombie (ended, but not yet reaped by its parent) is not alive. */
+/**
+ * Returns whether a process is running. On Linux, a zombie (a process that has exited but has not
+ * been reaped yet) counts as not running.
+ */
 export function isProcessAlive(pid: number): boolean {
   try {
     process.kill(pid, 0);

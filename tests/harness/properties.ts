@@ -1,6 +1,6 @@
 /**
- * fast-check, with the seed `PROPERTY_SEED` if that is set. The gate derives it from the commit, so
- * a failure there can be repeated.
+ * Exports fast-check, seeded with the `PROPERTY_SEED` environment variable if it is set. The
+ * verification gate derives that seed from the commit, so that its failures are reproducible.
  */
 import fc from "fast-check";
 

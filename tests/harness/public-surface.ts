@@ -1,5 +1,6 @@
 /**
- * Lists what programs can depend on, one line each, for tests/long/releases/compatibility.test.ts.
+ * Lists the public interface that applications and scripts can depend on, one item per line, for
+ * tests/long/releases/compatibility.test.ts.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,12 +8,15 @@ import { API, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/
 import { type LineResult, objectsIn } from "./command-lines.ts";
 import { runProgram } from "./real-cluster.ts";
 
-/** The commands, arguments, flags and variables in the help of an executable. */
+/**
+ * Lists the commands, arguments, flags and environment variables in an executable's `--help`
+ * output, including those of all subcommands.
+ */
 export async function listHelp(program: string, words: readonly string[] = []): Promise<string[]> {
   const { stdout } = await runProgram(program, [...words, "--help"]);
   const name = ["rusty-boat", ...words].join(" ");
-  // A description can continue on the next line, and a large group has several sections of
-  // commands.
+  // Descriptions can wrap onto the next line, so join those lines first. A large command group can
+  // also have several sections with commands, so collect the rows of every matching section.
   const text = stdout.replace(/\n {3,}/g, "  ");
   const rowsOf = (title: string): readonly string[] =>
     [...text.matchAll(new RegExp(`^${title}\\n((?:  .*\\n)+)`, "gm"))].flatMap(
@@ -38,8 +42,8 @@ export async function listHelp(program: string, words: readonly string[] = []): 
 }
 
 /**
- * The types of the fields of JSON objects by path, such as `items[].key`. Numbers in names become
- * `N`.
+ * Collects the types that occur in each field of the JSON objects, keyed by path, such as
+ * `items[].key`. Numeric field names are replaced with `N`.
  */
 export function fieldTypes(
   objects: readonly Record<string, unknown>[],
@@ -55,7 +59,8 @@ export function fieldTypes(
     }
   };
   for (const object of objects) {
-    // The objects of a stream are of several kinds. `mark` is the old name of `batch-header`.
+    // One output stream can mix several kinds of object, so the kind becomes part of the path.
+    // `mark` is the old name for `batch-header`.
     const kind = object["event"] ?? object["op"] ?? object["kind"];
     const prefix = kind === undefined ? "" : `(${kind === "mark" ? "batch-header" : kind})`;
     for (const [name, field] of Object.entries(object)) visit(field, `${prefix}.${name}`);
@@ -63,7 +68,9 @@ export function fieldTypes(
   return fields;
 }
 
-/** The fields that each command prints, and the codes of its errors with their exit codes. */
+/**
+ * Lists the JSON fields that each command prints, and each error code together with its exit code.
+ */
 export function listResults(results: readonly LineResult[], commands: readonly string[]): string[] {
   return results.flatMap(({ line, stdout, stderr, exitCode }) => {
     const name = commands
@@ -82,11 +89,14 @@ export function listResults(results: readonly LineResult[], commands: readonly s
   });
 }
 
-/** The names of the metrics in the text format of Prometheus. */
+/** Lists the name and type of each metric in a Prometheus text exposition. */
 export const listMetrics = (text: string): string[] =>
   [...text.matchAll(/^# TYPE (\S+) (\S+)/gm)].map(([, name, type]) => `metric ${name} ${type}`);
 
-/** The file with the types, in the conditions of an entry point. */
+/**
+ * Finds the type declaration file in an entry point's export conditions. Returns null if there is
+ * none.
+ */
 function typesOf(conditions: unknown): string | null {
   if (typeof conditions === "string") return /\.d\.[cm]?ts$/.test(conditions) ? conditions : null;
   return (
@@ -97,8 +107,9 @@ function typesOf(conditions: unknown): string | null {
 }
 
 /**
- * The entry points of a built package, their exports, and below each export its members, parameters
- * and results, as far as the package declares their types: `export . Boat#put(3).ttl`.
+ * Lists a built package's entry points and exports. For each export, it also lists the members,
+ * parameters and return values whose types the package itself declares, as in
+ * `export . Boat#put(3).ttl`.
  */
 export async function listPackage(folder: string): Promise<string[]> {
   const manifest = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
@@ -145,7 +156,7 @@ export async function listPackage(folder: string): Promise<string[]> {
       }
       if (type.isTypeParameter())
         return visit(path, await checker.getBaseConstraintOfType(type), depth);
-      // An array or a generator with further fields.
+      // An intersection can be an array or a generator with extra fields, so visit that part too.
       if (type.isIntersectionType()) {
         for (const member of await type.getTypes())
           if (member.isTypeReference()) await visit(path, member, depth);
@@ -153,7 +164,7 @@ export async function listPackage(folder: string): Promise<string[]> {
       if (type.isStringLiteralType() && depth <= 1) lines.push(`${path} = "${type.value}"`);
       if (!type.isObjectType() && !type.isIntersectionType()) return;
       const symbol = await type.getSymbol();
-      // A class is listed under its own name.
+      // Skip nested classes, because each class is listed under its own name.
       if (depth > 0 && symbol !== undefined && (symbol.flags & SymbolFlags.Class) !== 0) return;
       if (depth > 0 && type.isTypeReference()) {
         const [content] = await checker.getTypeArguments(type);
@@ -172,7 +183,8 @@ export async function listPackage(folder: string): Promise<string[]> {
       for (const property of await checker.getPropertiesOfType(type)) {
         const isOwn = property.declarations.some(({ path: file }) => file.startsWith(folder));
         if (!isOwn || /^(__)?#/.test(property.name)) continue;
-        // The compiler appends a number to the name of a symbol such as `Symbol.dispose`.
+        // Strip the number that the compiler appends to symbol-keyed names such as
+        // `Symbol.dispose`.
         const name = property.name.replace(/^__(@\w+)@\d+$/, "$1");
         const member = path.endsWith("#") ? `${path}${name}` : `${path}.${name}`;
         lines.push(member);
@@ -186,5 +198,8 @@ export async function listPackage(folder: string): Promise<string[]> {
   }
 }
 
-/** A member, its parameter, and the fields of that. */
+/**
+ * How deep the listing goes: far enough to cover a method, its parameter, and that parameter's
+ * fields.
+ */
 const depthMax = 2;

@@ -1,4 +1,4 @@
-/** A cluster of real processes, started from the built executable. */
+/** Runs a cluster of real processes, using the built executable. */
 import { rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { temporaryFolder } from "../../scripts/shared/leftovers.ts";
@@ -19,20 +19,21 @@ import { getOperation, type Operation, putOperation } from "../../src/store/oper
 const root = dirname(dirname(import.meta.dir));
 
 /**
- * `RUSTY_BOAT_MTU=1200 bun run verify tests cluster` runs the tests with the datagrams of a real
- * network. The nodes read the variable too.
+ * The datagram size limit for test clients. To test with the datagram size of a real network, run
+ * `RUSTY_BOAT_MTU=1200 bun run verify tests cluster`. The nodes read the same environment variable.
  */
 export const datagramBytesMax = Number(process.env["RUSTY_BOAT_MTU"] ?? 60_000);
 
 /**
- * `bun run verify tests cluster long --soak` repeats faults more often, and runs the released
- * commits of which the fixtures or a later release have the results.
+ * True in a soak run (`bun run verify tests cluster long --soak`). A soak run repeats faults more
+ * often. It also runs old releases that a normal run skips because the fixtures or a later release
+ * already cover their results.
  */
 export const isSoak = process.env["TEST_SOAK"] === "1";
 
 /**
- * The JIT options of this run (scripts/verify/tests.ts), for a process that gets an environment of
- * its own.
+ * The environment variables that hold this run's JIT options (see scripts/verify/tests.ts). Pass
+ * them to any child process that does not inherit the environment.
  */
 export const jitVariables = Object.fromEntries(
   Object.entries(process.env).filter(([name]) => name.startsWith("BUN_JSC_")),
@@ -40,7 +41,7 @@ export const jitVariables = Object.fromEntries(
 
 export const executable = join(root, "dist", "rusty-boat");
 
-/** Builds the executable if a source file is newer. Call it once per test file. */
+/** Builds the executable if it is out of date. Call this once per test file. */
 export async function buildExecutable(): Promise<void> {
   const build = Bun.spawn(
     [process.execPath, join(root, "scripts", "build", "executable.ts"), "--if-stale"],
@@ -58,11 +59,11 @@ export type ExecutableResult = {
   readonly stderr: string;
 };
 
-/** Runs the executable and waits for its exit. */
+/** Runs the built executable and waits for it to exit. */
 export const runExecutable = (args: readonly string[], stdin = ""): Promise<ExecutableResult> =>
   runProgram(executable, args, stdin);
 
-/** Runs a program, such as the executable of a release, and waits for its exit. */
+/** Runs a program, such as an earlier release's executable, and waits for it to exit. */
 export async function runProgram(
   program: string,
   args: readonly string[],
@@ -81,9 +82,9 @@ export async function runProgram(
 export { temporaryFolder };
 
 /**
- * Calls `look` until it returns a value other than null. After `withinMs`, throws an error with
- * `what`. A slow `look`, such as one that starts a program, is repeated less often, to leave the
- * CPU to the nodes.
+ * Polls `look` until it returns a non-null value, and returns that value. After `withinMs`, throws
+ * an error that includes `what`. If `look` is slow, for example because it starts a process, it is
+ * polled less often to leave CPU time for the nodes.
  */
 export async function eventually<T>(
   what: string,
@@ -100,7 +101,7 @@ export async function eventually<T>(
   }
 }
 
-/** The fields have the names that `cluster status --json` prints. */
+/** A node's status, with the same field names as in `cluster status --json`. */
 export type NodeStatus = {
   readonly id: number | null;
   readonly address: string;
@@ -152,16 +153,17 @@ export class RealCluster {
     size: number;
     basePort: number;
     folder?: string;
-    /** Additional flags of `cluster up`. */
+    /** Extra flags for `cluster up`. */
     flags?: readonly string[];
-    /** The executable that runs the cluster. Default: that of this tree. */
+    /** The executable that runs the cluster. Defaults to the one built from this checkout. */
     program?: string;
   }): Promise<RealCluster> {
     const { size, basePort, folder = temporaryFolder(), flags = [] } = options;
     const words = ["cluster", "up", `${size}`, "--data", folder, "--base-port", `${basePort}`];
     words.push(...flags);
     const supervisor = Bun.spawn([options.program ?? executable, ...words], {
-      // Bun's default is the environment at the start of this process.
+      // Pass the environment explicitly, because Bun defaults to the environment that this process
+      // started with.
       env: process.env,
       stdin: "ignore",
       stdout: "pipe",
@@ -188,7 +190,10 @@ export class RealCluster {
     return join(this.folder, `node${id}.log`);
   }
 
-  /** Asks the nodes from this process, which costs a fraction of a run of `cluster status`. */
+  /**
+   * Returns the cluster's status. It queries the nodes directly, which is much cheaper than running
+   * `cluster status`.
+   */
   async status(): Promise<Status> {
     const target = { nodes: this.#nodes, clusterId: this.clusterId, keys: this.keys };
     const { leader, term, nodes } = await queryCluster(target, 500);
@@ -209,7 +214,7 @@ export class RealCluster {
     });
   }
 
-  /** Waits until a quorum has a leader other than `not`, and returns it. */
+  /** Waits until the cluster has a leader other than `not`, and returns its ID. */
   leader(not: number | null = null): Promise<number> {
     return eventually("a leader", async () => {
       const { leader } = await this.status();
@@ -225,7 +230,7 @@ export class RealCluster {
     return must(this.#nodes.find((node) => node.id === id)?.pid, `node ${id} runs`);
   }
 
-  /** The process of the HTTP server. */
+  /** Waits until the HTTP gateway is running, and returns its process ID. */
   gatewayPid(): Promise<number> {
     const flags = `cluster gateway --http=127.0.0.1:${this.basePort - 1} `;
     return eventually("the HTTP server runs", () => {
@@ -247,7 +252,7 @@ export class RealCluster {
     return followSecretFile(this.secretFile);
   }
 
-  /** Opens a client with the addresses of the initial nodes. */
+  /** Opens a client that connects to the cluster's initial nodes. */
   client(): Promise<Client> {
     const nodes = Array.from({ length: this.size }, (_, at) => ({
       id: nodeId(at + 1),
@@ -280,7 +285,7 @@ export class RealCluster {
 
 export const keyOf = (text: string): string => toBinaryString(encodeUtf8(text));
 
-/** Sends a request and waits for its result. */
+/** Sends a linearizable request and waits for its result. The timeout defaults to 10 seconds. */
 export const request = (
   client: Client,
   operation: Operation,
@@ -294,7 +299,8 @@ export const request = (
   });
 
 /**
- * Returns the value of a key as text, or null if the key is absent. Throws if the request fails.
+ * Returns a key's value as a string, or null if the key does not exist. Throws if the request
+ * fails.
  */
 export async function getText(client: Client, key: string): Promise<string | null> {
   const result = await request(client, getOperation(keyOf(key)));

@@ -1,4 +1,7 @@
-/** The error of a job that fails in a fixture. Its stack is stored, so the stack is fixed. */
+/**
+ * Returns the error that failing jobs throw in the fixtures. Its stack trace is hard-coded, because
+ * the trace is stored with the job.
+ */
 export function recordedError(): Error {
   const error = new Error("no such mailbox");
   error.stack = `${error}\n    at send (mail.ts:1:1)`;

@@ -1,7 +1,9 @@
 /**
- * Separate hosts on this machine: network namespaces, joined by a switch in this process
- * (switch.ts). The process itself is a further host, for clients. It must run in new namespaces,
- * which tests/long/hosts/hosts.test.ts creates, so nothing remains when it ends.
+ * Simulates separate hosts on this machine, using network namespaces that are connected by a switch
+ * in this process (switch.ts). The process itself acts as one more host, which runs the clients.
+ *
+ * The process must run in the fresh namespaces that tests/long/hosts/hosts.test.ts creates, so that
+ * nothing is left behind when it exits.
  */
 import { closeSync, openSync, readlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,7 +12,7 @@ import { eventually, executable } from "../real-cluster.ts";
 import type { Switch } from "./switch.ts";
 
 const port = 7101;
-/** A datagram over IPv6 has at least this size. */
+/** The minimum MTU that IPv6 guarantees. */
 const mtu = 1280;
 const clientHost = 100;
 
@@ -22,7 +24,7 @@ async function run(...words: readonly string[]): Promise<void> {
 
 type Host = {
   readonly id: number;
-  /** Keeps the network namespace. */
+  /** An idle process that keeps the host's network namespace alive. */
   readonly anchor: Bun.Subprocess;
   node: Bun.Subprocess | null;
 };
@@ -31,7 +33,7 @@ export class Hosts {
   readonly #folder: string;
   readonly #network: Switch;
   readonly #hosts: Host[] = [];
-  /** All addresses change with it. */
+  /** The third byte of every node's IP address. Incrementing it gives all nodes new addresses. */
   #generation = 0;
 
   private constructor(folder: string, network: Switch) {
@@ -65,14 +67,17 @@ export class Hosts {
 
   nameOf = (id: number) => ({ host: `db-${id}`, port });
 
-  /** Creates an interface with this name, whose other end is connected to the switch. */
+  /**
+   * Creates a virtual Ethernet interface called `name`, and connects its other end to the switch.
+   */
   async #plugIn(id: number, name: string): Promise<void> {
     const [plug, address] = [`port${id}`, `02:00:00:00:00:${id.toString(16).padStart(2, "0")}`];
     await run("ip", "link", "add", "dev", plug, "type", "veth", "peer", "name", name);
     await run("ip", "link", "set", "dev", name, "address", address, "mtu", `${mtu}`, "up");
-    // A network card cuts a buffer of several datagrams into frames. The switch would get it whole.
+    // A real network card splits a buffer of several datagrams into separate frames. Without this
+    // setting, the switch would receive the buffer in one piece.
     await run("ip", "link", "set", "dev", name, "gso_max_segs", "1");
-    // This machine must not answer for the hosts behind the switch.
+    // This machine must not answer ARP requests on behalf of the hosts behind the switch.
     await run("ip", "link", "set", "dev", plug, "arp", "off", "up");
     this.#network.connect(id, plug);
   }
@@ -95,13 +100,13 @@ export class Hosts {
     return host;
   }
 
-  /** Words before a command that runs on the host. */
+  /** Returns the prefix that makes a command run in the host's network namespace. */
   #enter = (id: number): readonly string[] => [
     "nsenter",
     `--net=/proc/${this.#hostOf(id).anchor.pid}/ns/net`,
   ];
 
-  /** All hosts get new addresses at once, and their names follow. */
+  /** Gives every host a new IP address, and updates the host names to match. */
   async changeAddresses(): Promise<void> {
     this.#generation += 1;
     for (const id of this.ids) {
@@ -112,12 +117,12 @@ export class Hosts {
       await run(...ip, "link", "set", "dev", `eth${id}`, "up");
     }
     const lines = this.ids.map((id) => `${this.addressOf(id).host} ${this.nameOf(id).host}\n`);
-    // In place, and with the same length: a name that is missing for a moment would be looked up in
-    // the network.
+    // Overwrite the file in place, with content of the same length. If a name were missing even
+    // briefly, the resolver would look it up on the network.
     writeFileSync(join(this.#folder, "hosts"), lines.join(""), { flag: "r+" });
   }
 
-  /** Starts a node on each host. Only `--listen` can differ from the last start. */
+  /** Starts a node on each host. All flags except `--listen` are the same on every start. */
   startNodes(listenHost: "own" | "0.0.0.0"): void {
     const peers = this.ids.map((id) => `${id}=${this.nameOf(id).host}:${port}`).join();
     for (const host of this.#hosts) {

@@ -1,7 +1,9 @@
 /**
- * Three nodes on three hosts under load: partitions, one-way cuts, loss, and new addresses for all
- * nodes at once, while recorded datagrams are sent again all the time. Prints what it has measured
- * as JSON. Started by tests/long/hosts/hosts.test.ts.
+ * Runs three nodes on three hosts under load, and subjects them to partitions, one-way link
+ * failures, packet loss, and address changes on all nodes at once. Recorded datagrams are replayed
+ * throughout.
+ *
+ * tests/long/hosts/hosts.test.ts starts this script, which prints its measurements as JSON.
  */
 import { join } from "node:path";
 import { must } from "../../../src/base/assert.ts";
@@ -16,11 +18,14 @@ import { SharedKeys } from "../shared-keys.ts";
 import { Hosts } from "./hosts.ts";
 import { Switch } from "./switch.ts";
 
-/** On a busy machine, every step takes long. */
+/** Like `eventually`, but with a longer timeout, because every step is slow on a busy machine. */
 const waitFor = <T>(what: string, look: () => Promise<T | null> | T | null): Promise<T> =>
   eventually(what, look, 60_000);
 
-/** A busy machine can delay a cluster, but not make it faster: the best of some attempts counts. */
+/**
+ * Measurements use the best of up to this many attempts, because a busy machine can slow the
+ * cluster down but never speed it up.
+ */
 const attemptsMax = 3;
 const leaderWithinMs = 5000;
 const workers = 4;
@@ -41,14 +46,14 @@ const status = (): Promise<ClusterStatus> => {
   return queryCluster({ nodes, clusterId: 0, keys }, 2000);
 };
 
-/** Waits for a leader with a quorum, other than `not`. */
+/** Waits until a node other than `not` is the leader and has a quorum, and returns its ID. */
 const leader = (not: number | null = null): Promise<number> =>
   waitFor("a leader", async () => {
     const found = await status();
     return found.quorum === "yes" && found.leader !== not ? found.leader : null;
   });
 
-/** Sends recorded datagrams again, chosen at random. */
+/** Replays `count` randomly chosen recorded datagrams. */
 function replay(count: number): void {
   const { recorded } = network;
   for (let sent = 0; sent < count && recorded.length > 0; sent++) {
@@ -81,7 +86,7 @@ async function heal(): Promise<void> {
   await waitForRequests();
 }
 
-/** Cuts links of the leader until another node leads. */
+/** Cuts the leader's links, waits until another node takes over, and then heals the network. */
 async function cutLeader(cut: (leader: number, others: readonly number[]) => void): Promise<void> {
   const old = await leader();
   const others = hosts.ids.filter((id) => id !== old);
@@ -90,14 +95,15 @@ async function cutLeader(cut: (leader: number, others: readonly number[]) => voi
   await heal();
 }
 
-/** Returns the time from the change until a leader has committed a new request. */
+/** Applies `change`, and returns the number of milliseconds until a new request is committed. */
 async function measure(change: () => Promise<void>): Promise<number> {
   let best = Number.POSITIVE_INFINITY;
   for (let attempt = 0; attempt < attemptsMax && best > leaderWithinMs; attempt++) {
     await change();
     const startedAt = performance.now();
-    // A leader reports its quorum for a while after it has lost contact. Each worker may still
-    // receive one reply from before the change.
+    // Wait for commits rather than for the status, because a leader keeps reporting a quorum for a
+    // while after it loses contact. Each worker may still receive one reply from before the change,
+    // so more than `workers` commits are needed.
     await waitForRequests(workers);
     best = Math.min(best, Math.round(performance.now() - startedAt));
     await heal();
@@ -128,7 +134,7 @@ clearInterval(replayTimer);
 const verdict = await load.verdict();
 client.close();
 
-/** The leader and its term, when all nodes respond. */
+/** Waits until all nodes respond and there is a leader, then describes the leader and its term. */
 const summary = () =>
   waitFor("all nodes respond", async () => {
     const { leader, term, nodes } = await status();
@@ -136,7 +142,7 @@ const summary = () =>
     return isComplete ? `n${leader} in term ${term}` : null;
   });
 
-/** Sends everything again. Returns whether the leader is still the same. */
+/** Replays every recorded datagram. Returns true if the leader and term are unchanged afterward. */
 async function replayAll(): Promise<boolean> {
   const before = await summary();
   for (const [at, frame] of [...network.recorded].entries()) {

@@ -1,7 +1,7 @@
 /**
- * An Ethernet switch in this process, between network interfaces of Linux. It can lose and block
- * frames, records all UDP datagrams, and sends recorded ones again. So the tests need no packet
- * filter and no capture program.
+ * An in-process Ethernet switch that connects Linux network interfaces. It can drop and block
+ * frames, and it records all UDP datagrams so that they can be replayed. The tests therefore need
+ * neither a packet filter nor a packet capture tool.
  */
 import { dlopen, FFIType, ptr } from "bun:ffi";
 import { assert } from "../../../src/base/assert.ts";
@@ -18,13 +18,13 @@ const libc = () =>
     if_nametoindex: { args: [pointer], returns: u32 },
   }).symbols;
 
-/** Constants of Linux. */
+/** Socket constants from the Linux headers. */
 const linux = {
   ...{ AF_PACKET: 17, SOCK_RAW: 3, ETH_P_ALL: 0x0300, MSG_DONTWAIT: 0x40 },
   ...{ SOL_PACKET: 263, PACKET_IGNORE_OUTGOING: 23, SOL_SOCKET: 1, SO_RCVBUFFORCE: 33 },
 } as const;
 
-/** Offsets in a frame with an IPv4 header without options. */
+/** Byte offsets in an Ethernet frame whose IPv4 header has no options. */
 const frame = {
   source: 6,
   type: 12,
@@ -37,17 +37,17 @@ const frame = {
 const udpProtocol = 17;
 const frameBytesMax = 2000;
 
-/** Last byte of the Ethernet address of a host, from 1. */
+/** Identifies a host on the switch by the last byte of its MAC address, starting at 1. */
 export type Port = number;
 type RecordedFrame = { readonly to: Port; readonly bytes: Uint8Array };
 
 export class Switch {
   /** Every UDP datagram that was delivered. */
   readonly recorded: RecordedFrame[] = [];
-  /** `1>2`: frames from host 1 to host 2 are lost. */
+  /** The blocked links. For example, `1>2` drops all frames from host 1 to host 2. */
   readonly blocked = new Set<string>();
   lossPercent = 0;
-  /** Recorded datagrams that are sent again per millisecond. */
+  /** The number of recorded datagrams to replay per millisecond. */
   replaysPerMs = 0;
   readonly #libc = libc();
   readonly #sockets = new Map<Port, number>();
@@ -59,7 +59,7 @@ export class Switch {
     this.#random = random;
   }
 
-  /** Connects an interface of this network namespace to the switch. */
+  /** Connects an interface in the current network namespace to the switch. */
   connect(port: Port, interfaceName: string): void {
     const { socket, bind, setsockopt, if_nametoindex } = this.#libc;
     const descriptor = socket(linux.AF_PACKET, linux.SOCK_RAW, linux.ETH_P_ALL);
@@ -83,7 +83,7 @@ export class Switch {
     for (const one of from) for (const other of to) this.blocked.add(`${one}>${other}`);
   }
 
-  /** Sends a recorded datagram again, to the present address of its receiver. */
+  /** Resends a recorded datagram to `address`, the current IP address of its original receiver. */
   replay({ to, bytes }: RecordedFrame, address: readonly number[]): void {
     const copy = bytes.slice();
     copy.set(address, frame.target);
@@ -112,7 +112,8 @@ export class Switch {
       bytes[frame.type] === 8 &&
       bytes[frame.type + 1] === 0 &&
       bytes[frame.protocol] === udpProtocol;
-    // The sender leaves the checksum to the hardware, which does not exist. 0 means no checksum.
+    // The sender offloads the UDP checksum to the network card, but there is no card to compute it.
+    // Set it to 0, which means "no checksum".
     if (isUdp) bytes.fill(0, frame.udp + 6, frame.udp + 8);
     const receiver = bytes[5]!;
     const targets = this.#sockets.has(receiver) ? [receiver] : [...this.#sockets.keys()];
@@ -131,7 +132,10 @@ export class Switch {
   }
 }
 
-/** RFC 791: the one's complement of the sum of all 16-bit words. */
+/**
+ * Recomputes the IPv4 header checksum, which is the one's complement of the sum of the header's
+ * 16-bit words (RFC 791).
+ */
 function writeHeaderChecksum(bytes: Uint8Array): void {
   const header = new DataView(bytes.buffer, bytes.byteOffset + frame.ip, 20);
   header.setUint16(frame.checksum - frame.ip, 0);
