@@ -1,12 +1,14 @@
 /**
- * Data folders that the executable of a release has written, and what that executable reports about
- * them.
+ * Creates and copies data folders written by earlier releases, along with each release's own
+ * description of their contents.
  */
 import { cpSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { eventually, runProgram } from "./real-cluster.ts";
 
-/** What must be the same in every release that opens the folder. */
+/**
+ * The contents of a data folder, which every release that opens the folder must report identically.
+ */
 export type Contents = {
   readonly keys: readonly { key: unknown; value: unknown; revision: number }[];
   readonly leases: readonly { lease: number; ttlMs: number; keys: number }[];
@@ -15,13 +17,16 @@ export type Contents = {
 };
 
 export type FolderDescription = Contents & {
-  /** The revision of the store. In format 1, it is the last log index. */
+  /** The store's revision. In format 1, this is the last log index. */
   readonly revision: number;
-  /** The request id of `incr counter`, which has returned 3. */
+  /** The request ID of the `incr counter` call that returned 3. */
   readonly requestId: string;
 };
 
-/** Runs an executable on one data folder. Throws unless it exits with one of `exits`. */
+/**
+ * Returns a function that runs a command on the data folder and returns its stdout. The function
+ * throws unless the exit code is in `exits`.
+ */
 export const commandRunner =
   (executable: string, folder: string) =>
   async (line: string | readonly string[], { stdin = "", exits = [0] } = {}): Promise<string> => {
@@ -39,7 +44,10 @@ const jsonLines = (text: string) =>
     .filter((line) => line !== "")
     .map((line) => JSON.parse(line));
 
-/** The first release calls a revision `rev` or `index`. */
+/**
+ * Reads the contents of a running cluster through the CLI. It also accepts `rev` and `index`, which
+ * are the first release's names for a revision.
+ */
 export async function readContents(run: Runner): Promise<Contents & { readonly revision: number }> {
   const [first, ...items] = jsonLines(await run("client export")).slice(0, -1);
   const leases: Contents["leases"] = JSON.parse(await run("client lease ls --json")).items;
@@ -54,9 +62,11 @@ export async function readContents(run: Runner): Promise<Contents & { readonly r
 }
 
 /**
- * Runs a cluster with every kind of write, then stops it. Its last voter was killed before the last
- * writes. With `hasSnapshots`, the logs lack their first segments, node 1 is removed, node 4 is a
- * voter and node 5 a learner.
+ * Creates a data folder by starting a cluster, performing every kind of write, and stopping it. The
+ * last voter is killed before the final writes.
+ *
+ * If `hasSnapshots` is true, the first log segments have been compacted away, node 1 has been
+ * removed, node 4 is a voter and node 5 is a learner.
  */
 export async function writeFolder(options: {
   readonly executable: string;
@@ -137,7 +147,8 @@ export async function writeFolder(options: {
     await run("cluster down");
   }
   if (!isFirstRelease) return description;
-  // An election during the shutdown appends an entry.
+  // In the first release, the revision is the last log index. Read it from the logs, because an
+  // election during shutdown can append another entry.
   const logs = [...description.voters, ...description.learners].map((id) =>
     join(folder, `node${id}.log`),
   );
@@ -153,8 +164,8 @@ export const fixturesFolder = join(dirname(import.meta.dir), "fixtures");
 export const isDataOfFixture = (path: string): boolean => !/(\.txt|\.lock.*|secret)$/.test(path);
 
 /**
- * The folders in tests/fixtures. The log of a cluster whose members have changed contains its
- * ports.
+ * The data folders in tests/fixtures. Each has a fixed base port, because membership changes record
+ * the nodes' ports in the log.
  */
 export const fixtures = [
   { name: "format-1-log", release: "c388a25", hasSnapshots: false, basePort: 23_101 },
@@ -169,7 +180,8 @@ export const describeFixture = (name: FixtureName): FolderDescription =>
   JSON.parse(readFileSync(join(fixturesFolder, `${name}.json`), "utf8"));
 
 /**
- * The files have other inodes than those that the release wrote, so a node takes them for a copy.
+ * Copies a fixture to `folder` and returns its description. The files' inodes differ from the
+ * originals, so a node will detect that the data was copied.
  */
 export function copyFixture(name: FixtureName, folder: string): FolderDescription {
   cpSync(join(fixturesFolder, name), folder, { recursive: true });

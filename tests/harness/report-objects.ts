@@ -1,6 +1,6 @@
 /**
- * For `bun --preload`: the process responds to each message of its parent with the number of its
- * reachable objects.
+ * A `bun --preload` script that makes the process answer every message from its parent with the
+ * number of live objects on its heap.
  */
 import { heapStats } from "bun:jsc";
 

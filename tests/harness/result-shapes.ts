@@ -1,6 +1,6 @@
 /**
- * What programs can depend on in the result of a command line, without the values that differ in
- * each run.
+ * Describes the shape of a command's output: the parts that scripts can depend on, without the
+ * values that change from run to run.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,9 +11,9 @@ import { fieldTypes } from "./public-surface.ts";
 
 export type ResultShape = {
   readonly line: string;
-  /** The types of each JSON field, by its path. */
+  /** The types seen in each JSON field, keyed by the field's path. */
   readonly fields: Readonly<Record<string, readonly string[]>>;
-  /** The names of the fields of the s-expressions, and of the fields of an error. */
+  /** The field names in s-expression output, including the fields of errors. */
   readonly sexprFields: readonly string[];
   readonly errorCodes: string;
 };
@@ -49,13 +49,13 @@ export const unexpectedResults = (all: readonly LineResult[]) =>
 export const shapesPath = (release: ReleaseName): string =>
   join(import.meta.dir, `../fixtures/results-${release}.jsonl`);
 
-/** A copy of the listing of the public surface, as it was in the release. */
+/** Returns the path of the fixture that lists the release's public interface. */
 export const surfacePath = (release: ReleaseName): string =>
   join(import.meta.dir, `../fixtures/surface-${release}.txt`);
 
 /**
- * What the released executable has printed for its command lines
- * (tests/fixtures/record-results.ts).
+ * Returns the shapes of the output that a release printed for its command lines, as recorded by
+ * tests/fixtures/record-results.ts.
  */
 export const recordedShapes = (release: ReleaseName): readonly ResultShape[] =>
   objectsIn(readFileSync(shapesPath(release), "utf8")) as readonly ResultShape[];

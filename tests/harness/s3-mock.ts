@@ -1,12 +1,16 @@
 /**
- * A server on loopback with the rules of S3 that a backup depends on: checksums for Object Lock,
- * multipart uploads, pages, ranges.
+ * A mock S3 server on the loopback interface. It implements the behavior that backups depend on:
+ * the checksums that Object Lock requires, multipart uploads, paginated listings and range
+ * requests.
  */
 import { createHash } from "node:crypto";
 
 export type Kind = "list" | "get" | "put" | "start" | "part" | "complete" | "abort" | "delete";
 
-/** `serve` gives the regular response, with its effects. */
+/**
+ * An injected fault that handles one request. It can call `serve` to perform the request normally
+ * and get the normal response.
+ */
 export type Fault = (serve: () => Response, request: Request) => Response | Promise<Response>;
 
 export const s3Error = (status: number, code: string, headers = {}): Response =>
@@ -26,7 +30,9 @@ function kindOf(method: string, key: string, query: URLSearchParams): Kind {
 export function startS3({ pageKeys = 1000 } = {}) {
   const objects = new Map<string, Buffer>();
   const uploads = new Map<string, Buffer[]>();
-  /** Each request of a kind takes the first fault of its list. */
+  /**
+   * A queue of faults for each kind of request. Each request consumes the first fault in its queue.
+   */
   const faults: Partial<Record<Kind, Fault[]>> = {};
   const requests: { kind: Kind; headers: Headers; bytes: number }[] = [];
   const state = { isDown: false };

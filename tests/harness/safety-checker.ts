@@ -1,7 +1,9 @@
 /**
- * Checks the safety properties of the whole cluster after every step of every server (paper Fig.
- * 3); the invariants in src/raft see only one server. It remembers the history, so it finds a
- * second leader of a term even if the first one is gone.
+ * Checks Raft's cluster-wide safety properties (Fig. 3 of the paper) after every step of every
+ * server. The invariants in src/raft cannot do this, because they see only one server.
+ *
+ * The checker remembers the history, so it detects a second leader in a term even after the first
+ * leader is gone.
  */
 import { assert } from "../../src/base/assert.ts";
 import { logIndex, type NodeId, type Term } from "../../src/base/ids.ts";
@@ -34,7 +36,7 @@ export class RaftSafetyChecker {
   readonly #durableTerms = new Map<NodeId, Term>();
   readonly #restarted = new Set<NodeId>();
   readonly #observed = new Map<NodeId, ObservedServer>();
-  /** Highest matchIndex, by leader, term and follower. */
+  /** The last `matchIndex` seen for each combination of leader, term and follower. */
   readonly #matches = new Map<string, number>();
   readonly #readFloors = new Map<number, number>();
 
@@ -42,7 +44,7 @@ export class RaftSafetyChecker {
     this.#servers = servers;
   }
 
-  /** A server has started. Its whole log is checked again. */
+  /** Must be called when a server starts or restarts. Rechecks the server's entire log. */
   onStarted(server: Server): void {
     const { term, role } = server.live;
     if (this.#observed.has(server.id)) this.#restarted.add(server.id);
@@ -71,8 +73,8 @@ export class RaftSafetyChecker {
   }
 
   /**
-   * Log Matching (§5.3): entries with equal index and term are equal, and so are the entries before
-   * them.
+   * Checks Log Matching (§5.3): if two entries have the same index and term, then they are
+   * identical, and so are all preceding entries.
    */
   #checkLog(state: RaftState): void {
     const { log } = state;
@@ -87,8 +89,9 @@ export class RaftSafetyChecker {
   }
 
   /**
-   * Dissertation ch. 4: the latest configuration in the log is in force. Only one change is in
-   * progress, and it starts after a commit in the term of the leader.
+   * Checks the membership rules in chapter 4 of the dissertation. The latest configuration in the
+   * log must be the active one. Only one change may be in progress at a time, and the leader must
+   * commit an entry in its own term before it starts a change.
    */
   #checkConfiguration(state: RaftState): void {
     const { log, membership, role } = state;
@@ -117,7 +120,8 @@ export class RaftSafetyChecker {
       newest === null || membership.current === newest.body,
       "the latest configuration is in force",
     );
-    // The index of a configuration in a snapshot is not known.
+    // If the configuration came from a snapshot, its index is unknown, so accept the server's
+    // value.
     const since = newest?.index ?? (log.base.index === 0 ? 0 : membership.configurationIndex);
     assert(membership.configurationIndex === since, "a truncated configuration is not in force");
     assert(since <= log.lastIndex, "the configuration in force is in the log or in a snapshot");
@@ -143,7 +147,10 @@ export class RaftSafetyChecker {
     assert(entriesEqual(known.entry, entry), `the entry ${name} is the same in all logs`);
   }
 
-  /** §5.4.1: a server does not vote for a candidate whose log is less up to date. */
+  /**
+   * Checks that a server never votes for a candidate whose log is less up to date than its own
+   * (§5.4.1).
+   */
   #checkGrantedVotes(state: RaftState, input: RaftInput): void {
     if (input.kind !== "message" || input.message.kind !== "vote-request") return;
     const request: VoteRequest = input.message;
@@ -168,8 +175,8 @@ export class RaftSafetyChecker {
     assert(other === undefined || other === me, `term ${state.term} has one leader (§5.2)`);
     this.leaders.set(state.term, me);
     for (const { index, term } of this.committed) {
-      // Votes can arrive late: the winner of an old term need not have the entries that later terms
-      // committed.
+      // Delayed votes can elect a leader for an old term. That leader does not need to have the
+      // entries that were committed in later terms.
       if (this.#committedIn[index - 1]! >= state.term) break;
       if (index < state.log.base.index) continue;
       const held = state.log.termAt(index);
@@ -180,7 +187,7 @@ export class RaftSafetyChecker {
     }
   }
 
-  /** State Machine Safety (§5.4.3): all servers commit the same entry at an index. */
+  /** Checks State Machine Safety (§5.4.3): all servers commit the same entry at any given index. */
   #checkCommit(state: RaftState): void {
     const observed = this.#observedOf(state);
     const { base } = state.log;
@@ -195,7 +202,9 @@ export class RaftSafetyChecker {
     observed.commit = Math.max(observed.commit, state.commitIndex);
   }
 
-  /** The leader commits an entry. It must survive a power loss of all servers. */
+  /**
+   * Records a newly committed entry, and checks that it would survive a power loss on all servers.
+   */
   #onFirstCommit(state: RaftState, entry: Entry): void {
     assert(state.role.kind === "leader", "the leader is the first to commit an entry");
     assert(entry.index === this.committed.length + 1, "entries are committed in order");
@@ -213,10 +222,14 @@ export class RaftSafetyChecker {
     return this.#servers.get(id)?.durableTermAt(entry.index) === entry.term;
   }
 
-  /** Checks matchIndex and durableIndex of the leader against the disks. */
+  /**
+   * Checks the leader's `durableIndex` and each follower's `matchIndex` against what is actually on
+   * disk.
+   */
   #checkProgress(state: RaftState, role: Leader): void {
     const held = (id: NodeId, index: number, whose: string): void => {
-      // A server in a later term may have truncated the entry for its new leader.
+      // A server that has moved to a later term may have truncated the entry to match its new
+      // leader.
       const hasNewerTerm = (this.#servers.get(id)?.disk.hardState.term ?? 0) > state.term;
       if (index < Math.max(1, state.log.base.index) || hasNewerTerm) return;
       const term = state.log.termAt(logIndex(index));
@@ -226,13 +239,13 @@ export class RaftSafetyChecker {
     };
     held(state.settings.me, state.durableIndex, "the durable entry of the leader");
     for (const id of this.#servers.keys()) {
-      // A member that was removed and added again starts from the beginning.
+      // Forget removed members, because their `matchIndex` starts over if they are added again.
       if (!role.followers.has(id)) this.#matches.delete(`${state.settings.me}/${state.term}/${id}`);
     }
     for (const [id, { matchIndex }] of role.followers) {
       held(id, matchIndex, "the matching entry of a follower");
-      // matchIndex is reset only after a restart of the follower, never by a delayed or duplicated
-      // response (P9).
+      // Only a follower restart may reset `matchIndex`. A delayed or duplicated response must never
+      // do so (P9).
       const name = `${state.settings.me}/${state.term}/${id}`;
       const isReset = matchIndex === 0 && this.#restarted.has(id);
       assert(
@@ -244,8 +257,8 @@ export class RaftSafetyChecker {
   }
 
   /**
-   * One vote per server and term, across restarts (§5.2). No message is sent before its term is on
-   * the disk.
+   * Checks an outgoing message. A server may vote only once per term, even across restarts (§5.2).
+   * Except for pre-votes, it may send a message only after the message's term is on disk.
    */
   onSend(message: Message, sender: Server): void {
     const { kind, from, term } = message;
@@ -262,7 +275,10 @@ export class RaftSafetyChecker {
     this.#votes.set(`${from}/${term}`, choice);
   }
 
-  /** A read must include all entries that were committed before it began (dissertation 6.4). */
+  /**
+   * Records the start of a read. The read must reflect every entry that was committed before this
+   * point (dissertation 6.4).
+   */
   onRead(readId: number): void {
     this.#readFloors.set(readId, this.committed.length);
   }

@@ -1,7 +1,8 @@
 /**
- * Parses the text of a scenario: blocks of comments, commands, `----` and expected output,
- * separated by empty lines. An unknown command is an error. Formatting a parsed scenario gives the
- * same text.
+ * Parses and formats scenario files. A scenario is a series of blocks separated by blank lines.
+ * Each block consists of comments, commands, a `----` line and the expected output.
+ *
+ * An unknown command is an error. Formatting a parsed scenario reproduces the original text.
  */
 import { nodeId } from "../../src/base/ids.ts";
 import type { ConfigurationChange } from "../../src/raft/configuration-change.ts";
@@ -39,7 +40,10 @@ export function parseScenario(text: string): Block[] {
 export const formatScenario = (blocks: readonly Block[]): string =>
   blocks.map((b) => `${b.comments}${b.commands.join("\n")}\n----\n${b.expected}\n`).join("");
 
-/** Parses the first block: `cluster …`, and one row per server. */
+/**
+ * Parses a scenario's first block, which is a `cluster …` line, optionally followed by one row per
+ * server.
+ */
 export function clusterOptions([head = "", ...rows]: readonly string[]): ClusterOptions {
   const match =
     /^cluster(?: (\d+))?( without-pre-vote)?(?: append-bytes (\d+))?(?: voters((?: n\d+)+))?$/.exec(
@@ -74,7 +78,9 @@ export function wholeNumber(text: string | undefined): number {
   return Number(text);
 }
 
-/** `+n4` adds a learner, `^n4` promotes it, `-n3` removes a member. */
+/**
+ * Parses a membership change. `+n4` adds a learner, `^n4` promotes it, and `-n3` removes a member.
+ */
 export function parseEdit(text: string): ConfigurationChange {
   const id = nodeId(serverNumber(text.slice(1)));
   switch (text[0]) {

@@ -1,28 +1,39 @@
 /**
- * Runs text scenarios: executes the commands of each block and compares what they changed with the
- * expected output.
+ * Runs text scenarios. It executes the commands in each block and reports what they changed, for
+ * comparison with the block's expected output.
  *
- *     cluster 3           or `cluster`, then a row per server with its disk: n1 T2 voted=n3 [1 1 2]
- *     timeout n1          the election timeout of n1 ends (advances the clock if necessary)
- *     wait 600            advances the clock; servers notice it with their next input
- *     clock n1            n1 gets a tick
- *     beats n1 1000       advances the clock in steps of 60 ms; at each step n1 gets a tick, and all messages arrive
- *     propose n1 3        three client commands
- *     read n1             a linearizable read; the output shows when it is confirmed or failed
- *     transfer n1 n2      n1 transfers its leadership to n2
- *     compact n1 3        n1 takes a snapshot and compacts its log up to entry 3
- *     change n1 +n4 -n3   requests a membership change: +n4 adds a learner, ^n4 promotes it, -n3 removes a member
- *     exchange n1 n2      delivers all messages between these servers until there are none; without names: between all
- *                         servers; `only vote`: only messages of this type; `show append beat`: prints these messages,
- *                         `show` alone: all messages
- *     deliver n1 n2 vote? delivers the messages in flight from n1 to n2 (of this kind) and prints them
- *     lose, twice, late   the same arguments: drops them; delivers them and keeps a copy; delivers them in reverse order
- *     hold, release       sets them aside; puts them back, behind all other messages
- *     partition n1 n2 | n3, heal, crash n1, restart n1; stall n1: the disk of n1 does not respond
- *     disk n1 by-hand, sync n1       writes of n1 remain pending; completes the oldest one; `disk n1 at-once`
+ *     cluster 3             Creates three servers. Alternatively, follow a bare `cluster` with
+ *                           one row per server that describes its disk: n1 T2 voted=n3 [1 1 2]
+ *     timeout n1            Fires n1's election timeout, advancing the clock if necessary.
+ *     wait 600              Advances the clock. Servers see the new time on their next input.
+ *     clock n1              Sends n1 a tick.
+ *     beats n1 1000         Advances the clock in 60 ms steps. Each step sends n1 a tick and
+ *                           delivers all messages.
+ *     propose n1 3          Proposes three client commands.
+ *     read n1               Starts a linearizable read. The output shows when it is confirmed
+ *                           or fails.
+ *     transfer n1 n2        Transfers leadership from n1 to n2.
+ *     compact n1 3          Takes a snapshot on n1 and compacts its log up to entry 3.
+ *     change n1 +n4 -n3     Requests a membership change. +n4 adds a learner, ^n4 promotes it,
+ *                           and -n3 removes a member.
+ *     exchange n1 n2        Delivers messages between these servers (by default, all servers)
+ *                           until none are left. `only vote` delivers only that type.
+ *                           `show append beat` prints those types, and `show` prints all.
+ *     deliver n1 n2 vote?   Delivers and prints the messages in flight from n1 to n2,
+ *                           optionally only those of one kind.
+ *     lose ...              Like `deliver`, but drops the messages.
+ *     twice ...             Like `deliver`, but leaves a duplicate of each message in flight.
+ *     late ...              Like `deliver`, but in reverse order.
+ *     hold ...              Like `deliver`, but sets the messages aside.
+ *     release               Puts the held messages back in flight, behind all other messages.
+ *     partition n1 n2 | n3  Splits the network into groups. `heal` reconnects them.
+ *     crash n1              Crashes n1. `restart n1` starts it again.
+ *     stall n1              Tells n1 that its disk has stopped responding.
+ *     disk n1 by-hand       Leaves n1's writes pending. `disk n1 at-once` undoes this.
+ *     sync n1               Completes n1's oldest pending write.
  *
- * Impossible commands are errors. The safety checker runs after every input, and at the end the
- * cluster must converge.
+ * A command that is impossible in the current state is an error. The safety checker runs after
+ * every input, and the cluster must converge at the end.
  */
 import { must } from "../../src/base/assert.ts";
 import { nodeId } from "../../src/base/ids.ts";
@@ -36,7 +47,7 @@ import { formatMessage, formatServer, shortKind } from "./notation.ts";
 import type { Block } from "./scenario-text.ts";
 import { clusterOptions, parseEdit, serverNumber, wholeNumber } from "./scenario-text.ts";
 
-/** Returns the blocks with the actual output. */
+/** Runs a scenario, and returns its blocks with `expected` replaced by the actual output. */
 export function runScenario(blocks: readonly Block[]): Block[] {
   const first = must(blocks[0], "a scenario has a first block");
   const scenario = new Scenario(first.commands);
@@ -106,7 +117,7 @@ class Scenario {
     } else throw new Error("unknown command");
   }
 
-  /** Returns false if `verb` is not a command for a server. */
+  /** Runs a command that acts on one server. Returns false if `verb` is not such a command. */
   #runServerCommand(verb: string, rest: readonly string[]): boolean {
     const { cluster } = this;
     const id = /^n\d+$/.test(rest[0] ?? "") ? serverNumber(rest[0]) : 0;
@@ -189,7 +200,9 @@ class Scenario {
     return true;
   }
 
-  /** Returns false if `verb` is not a command for messages. */
+  /**
+   * Runs a command that acts on in-flight messages. Returns false if `verb` is not such a command.
+   */
   #runPacketCommand(verb: string, rest: readonly string[]): boolean {
     const { cluster } = this;
     if (!["deliver", "lose", "twice", "late", "hold"].includes(verb)) return false;
@@ -208,7 +221,10 @@ class Scenario {
     return true;
   }
 
-  /** `n1 n2 vote?`; each part can be `*`. */
+  /**
+   * Returns the in-flight packets that match a sender, receiver and kind, such as `n1 n2 vote?`.
+   * Any part can be `*`.
+   */
   #select([from = "*", to = "*", kind = "*"]: readonly string[]): Packet[] {
     return this.cluster.inFlight.filter(
       ({ message }) =>
@@ -245,5 +261,8 @@ class Scenario {
 
 const exchangedMessagesMax = 10_000;
 
-/** `vote` for both request and response. */
+/**
+ * Returns a message's short name without the `?` or `!`, so that `vote` covers both the request and
+ * the response.
+ */
 const messageType = ({ message }: Packet): string => shortKind(message).slice(0, -1);

@@ -1,7 +1,7 @@
 /**
- * One server of the harness: the real Raft state, a simulated disk that keeps only completed
- * writes, and the durability gate. Votes and acknowledgements are sent only when the disk has what
- * they promise, as in replica/.
+ * One server in the Raft test harness. It combines the real Raft state with a simulated disk that
+ * keeps only completed writes. As in replica/, a durability gate holds back votes and
+ * acknowledgements until the state that they depend on is on disk.
  */
 import { assert, must } from "../../src/base/assert.ts";
 import type { LogIndex, NodeId, Term } from "../../src/base/ids.ts";
@@ -20,13 +20,19 @@ import type {
   SnapshotMetadata,
 } from "../../src/raft/types.ts";
 
-/** "at-once": each write completes immediately. "by-hand": the test completes it. */
+/**
+ * Controls when disk writes complete: immediately ("at-once"), or when the test completes them
+ * ("by-hand").
+ */
 export type DiskMode = "at-once" | "by-hand";
 
-/** `terms` has the terms of all entries in the snapshot, for the safety checker. */
+/**
+ * A simulated snapshot. `terms` lists the term of every entry that it covers, for the safety
+ * checker.
+ */
 export type Snapshot = SnapshotMetadata & { readonly terms: readonly Term[] };
 
-/** The entries begin after the snapshot. */
+/** The durable state of a server. `entries` contains only the entries after the snapshot. */
 export type DiskContents = {
   hardState: HardState;
   commitIndex: LogIndex;
@@ -34,7 +40,7 @@ export type DiskContents = {
   entries: Entry[];
 };
 
-/** A pending write, and the messages that wait for it. */
+/** A pending disk write, along with the messages that cannot be sent until it completes. */
 type Write = {
   readonly hardState: HardState;
   /** The commit index at the time of the write. */
@@ -62,7 +68,7 @@ export class Server {
   #recorded: HardState;
   #writes: Write[] = [];
   #installing: Install | null = null;
-  /** null while crashed. */
+  /** The server's Raft state, or null while the server is down. */
   state: RaftState | null = null;
 
   constructor(parts: {
@@ -102,7 +108,7 @@ export class Server {
     this.state = createRaftState(this.#settings, recovered, this.#random);
   }
 
-  /** Power loss. The first `survivingWrites` pending writes have reached the disk. */
+  /** Simulates a power loss. Only the first `survivingWrites` pending writes reach the disk. */
   crash(survivingWrites: number): void {
     assert(
       survivingWrites <= this.#writes.length,
@@ -114,7 +120,10 @@ export class Server {
     this.state = null;
   }
 
-  /** Returns the effects of the last steps, and the messages that need not wait for the disk. */
+  /**
+   * Drains the effects of the latest steps and queues any resulting disk write. `free` contains the
+   * messages that can be sent without waiting for the disk.
+   */
   drainEffects(): { readonly free: readonly Message[]; readonly effects: RaftEffects } {
     const state = this.live;
     const effects = drainEffects(state);
@@ -147,8 +156,8 @@ export class Server {
   }
 
   /**
-   * Completes the oldest pending write. Returns its last entry, and the messages that waited for
-   * it.
+   * Completes the oldest pending write. Returns the last log entry as of that write, and the
+   * messages that were waiting for it.
    */
   completeWrite(): { readonly last: EntryId; readonly freed: readonly Message[] } {
     const write = must(this.#writes.shift(), `n${this.id} has a pending write`);
@@ -157,8 +166,8 @@ export class Server {
   }
 
   /**
-   * As in the journal, an entry replaces an existing one at the same index and all entries after
-   * it.
+   * Applies a write to the disk. As in the real journal, writing an entry replaces the existing
+   * entry at that index and discards all later entries.
    */
   #persist(write: Write): void {
     this.disk.hardState = write.hardState;
@@ -178,12 +187,15 @@ export class Server {
         : [];
   }
 
-  /** Installs a received snapshot with the next write. */
+  /** Queues a received snapshot to be installed by the next write. */
   install(snapshot: Snapshot, log: Install["log"]): void {
     this.#installing = { snapshot, log };
   }
 
-  /** Takes a snapshot up to `to`, which must be committed and on the disk, and compacts the log. */
+  /**
+   * Takes a snapshot up to index `to`, and compacts the log on disk. The entry at `to` must be
+   * committed and durable.
+   */
   compact(to: LogIndex): Snapshot {
     const { log, commitIndex, membership } = this.live;
     assert(
@@ -201,7 +213,7 @@ export class Server {
     return snapshot;
   }
 
-  /** Returns the term of the entry at `index` on the disk, or null. */
+  /** Returns the term of the entry at `index` on disk, or null if the disk has no such entry. */
   durableTermAt(index: number): Term | null {
     const { snapshot, entries } = this.disk;
     const inSnapshot = snapshot?.terms[index - 1];

@@ -1,8 +1,9 @@
 /**
- * Clients that send put, get, compare-and-set and delete requests for a few shared keys, and their
- * history for the linearizability checker. Timeouts are short, so that the outcome of some requests
- * is unknown when a leader crashes. These may take effect at any time after their call, or never,
- * and are not retried.
+ * A workload that sends put, get, compare-and-set and delete requests for a few shared keys, and
+ * records their history for the linearizability checker.
+ *
+ * Timeouts are short, so that a leader crash leaves some requests with an unknown outcome. Those
+ * requests are not retried. They may take effect at any time after they were sent, or never.
  */
 import { assert } from "../../src/base/assert.ts";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
@@ -20,9 +21,9 @@ export type SharedKeysOptions = {
   readonly random: Random;
   readonly keys: number;
   readonly workers: number;
-  /** Timeout of each request. */
+  /** The timeout for each request. */
   readonly withinMs: number;
-  /** Maximum pause of a worker between requests. */
+  /** The maximum time that a worker sleeps between requests. */
   readonly restMsMax: number;
 };
 
@@ -30,11 +31,14 @@ export class SharedKeys {
   readonly counts = { committed: 0, rejected: 0, unknown: 0 };
   readonly #options: SharedKeysOptions;
   readonly #history: HistoryOperation[] = [];
-  /** Last known value of each key, so that some compare-and-sets succeed. */
+  /**
+   * The last known value of each key. Compare-and-set requests expect this value, so that some of
+   * them succeed.
+   */
   readonly #lastValues = new Map<string, RegisterValue>();
   #running = true;
   readonly #workers: readonly Promise<void>[];
-  /** Number of calls and returns so far. Gives their order. */
+  /** A logical clock that orders the history. It advances whenever a request starts or returns. */
   #moment = 0;
   #written = 0;
 
@@ -44,7 +48,8 @@ export class SharedKeys {
   }
 
   /**
-   * Stops the workers and checks the history. Returns a counterexample if it is not linearizable.
+   * Stops the workers and checks the history. Returns the checker's result as a string, which
+   * includes a counterexample if the history is not linearizable.
    */
   async verdict(): Promise<string> {
     this.#running = false;
@@ -88,7 +93,8 @@ export class SharedKeys {
       "a request for an operation is not answered with a status",
     );
     this.counts[result.kind] += 1;
-    // Rejected requests are not in the history. This checks that they had no effect.
+    // Leave rejected requests out of the history, so that the check fails if one of them took
+    // effect.
     if (result.kind === "rejected") return;
     const { process, operation, called } = call;
     const { key } = operation;

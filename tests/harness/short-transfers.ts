@@ -1,13 +1,13 @@
 /**
- * Makes the reads and writes of platform/file-io.ts transfer only some of their bytes, as system
- * calls may.
+ * Forces short reads and writes in platform/file-io.ts, because real system calls may transfer
+ * fewer bytes than requested.
  */
 import { spyOn } from "bun:test";
 import * as fs from "node:fs";
 
 /**
- * Each call transfers a third of what was asked for, and at least one byte. After `roomBytes`,
- * writes fail with ENOSPC.
+ * Makes each read and write transfer only a third of the requested bytes, rounded up. After
+ * `roomBytes` bytes have been written, writes fail with ENOSPC.
  */
 export function shortenTransfers({ roomBytes = Number.POSITIVE_INFINITY } = {}) {
   const { readSync, writeSync } = fs;

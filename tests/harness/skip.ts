@@ -6,7 +6,10 @@ import { test } from "bun:test";
 import { isEtcdBuilt } from "../../scripts/shared/go-programs.ts";
 import { hasRelease, type ReleaseName } from "../../scripts/shared/releases.ts";
 
-/** Returns true, and says so, unless `isPresent`. `requirement` completes "some tests need …". */
+/**
+ * Returns true and prints a skip notice if `isPresent` is false. `requirement` completes the
+ * sentence "some tests need …".
+ */
 export function lacks(requirement: string, isPresent: boolean): boolean {
   if (!isPresent) process.stderr.write(`skipped: some tests need ${requirement}\n`);
   return !isPresent;
@@ -20,7 +23,7 @@ export const lacksRelease = (name: ReleaseName): boolean =>
 
 export const lacksLinux = (): boolean => lacks("Linux", process.platform === "linux");
 
-/** A test that cannot run on Windows. */
+/** Defines a test that is skipped on Windows. */
 export function posixTest(name: string, body: () => unknown): void {
   const requirement = "the signals, shell, terminals or file modes of POSIX";
   test.skipIf(lacks(requirement, process.platform !== "win32"))(name, body);

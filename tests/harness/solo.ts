@@ -1,7 +1,9 @@
 /**
- * A single server; the test plays all others. Sent messages are returned as a list, and writes
- * complete immediately. Made for tests of the form "on receiving X, a server does Y", one per
- * sentence of the paper.
+ * A single Raft server, with the test acting as all of its peers. Each call returns the messages
+ * that the server sent, and disk writes complete immediately.
+ *
+ * It is designed for tests of the form "on receiving X, a server does Y", with one test per
+ * sentence of the Raft paper.
  */
 
 import { assert } from "../../src/base/assert.ts";
@@ -18,7 +20,7 @@ import type { Configuration, EntryId } from "../../src/raft/types.ts";
 import { initialEntry } from "./cluster.ts";
 
 export type SoloOptions = {
-  /** Number of voters; default 3. */
+  /** The number of voters in the cluster. Defaults to 3. */
   readonly of?: number;
   readonly me?: number;
   readonly term?: number;
@@ -34,7 +36,9 @@ export type SoloOptions = {
 export class Solo {
   readonly state: RaftState;
   now: Millis = millis(0);
-  /** Of all followers. Default: none is reported. */
+  /**
+   * The network route that is reported to Raft for every follower. If null, no route is reported.
+   */
   route: FollowerRoute | null = null;
   /** All effects so far, except messages. */
   effects: RaftEffects;
@@ -62,7 +66,9 @@ export class Solo {
     this.input({ kind: "start" });
   }
 
-  /** Passes an input, flushes, completes the writes, and returns the sent messages. */
+  /**
+   * Handles an input, flushes, completes any disk writes, and returns the messages that were sent.
+   */
   input(input: RaftInput): readonly Message[] {
     step(this.state, this.now, input);
     const { route } = this;
@@ -99,7 +105,7 @@ export class Solo {
     return this.input({ kind: "tick" });
   }
 
-  /** Advances the clock exactly to the end of the election timeout. */
+  /** Advances the clock to the exact time at which the election timeout expires. */
   triggerElectionTimeout(): readonly Message[] {
     return this.advance(this.state.electionDeadline - this.now);
   }
@@ -108,7 +114,7 @@ export class Solo {
     return this.input({ kind: "propose", commands: [encodeUtf8(text)] });
   }
 
-  /** Lets the server campaign and win with the votes of all others. */
+  /** Makes the server start an election and win it with the votes of all other voters. */
   winElection(): readonly Message[] {
     this.triggerElectionTimeout();
     const { me } = this.state.settings;
@@ -129,7 +135,7 @@ export class Solo {
   }
 }
 
-// Messages of the other servers
+// Builders for messages from the other servers.
 
 const link = (from: number, to: number) => ({ from: nodeId(from), to: nodeId(to) });
 export const entryId = (index: number, t: number): EntryId => ({
@@ -179,7 +185,10 @@ export const heartbeat = (
     clusterTime: millis(more?.clusterTime ?? 0),
   }) satisfies Message;
 
-/** `last` is the confirmed index; the default is that of a follower that has lost nothing. */
+/**
+ * Builds a heartbeat response. `last` is the highest index that the follower confirms. The default
+ * is high enough to represent a follower that has not lost any entries.
+ */
 export const heartbeatResponse = (
   from: number,
   t: number,
@@ -193,7 +202,7 @@ export const heartbeatResponse = (
   matchIndex: logIndex(last),
 });
 
-/** `entries` has the terms of the entries after `previous`. */
+/** Builds an append request. `entries` lists the terms of the entries that follow `previous`. */
 export const appendRequest = (
   from: number,
   t: number,
@@ -229,7 +238,10 @@ export const appendRejected = (
   answer: { kind: "rejected", previous: logIndex(previous), hint },
 });
 
-/** Returns the first message of a kind, optionally only to one server. */
+/**
+ * Returns the first message of the given kind. If `to` is set, only messages to that server are
+ * considered.
+ */
 export function onlyMessage<K extends Message["kind"]>(
   sent: readonly Message[],
   kind: K,

@@ -1,12 +1,15 @@
 /**
- * Runs a few lines in a process that behaves as on another operating system, as far as its manual
- * describes the difference.
+ * Runs a code snippet in a child process that imitates another operating system, based on that
+ * system's documented behavior.
  */
 import { join } from "node:path";
 
-/** Each is code that replaces functions before the source imports them. */
+/**
+ * Setup code for each imitated system. It patches built-in functions before the code under test
+ * imports them.
+ */
 export const standIns = {
-  /** As Node.js 22 on NTFS. */
+  /** Imitates Node.js 22 on Windows with NTFS. */
   windows: `
     pretend("win32");
     wrap(fs, "mkdirSync", (mkdir, path, options) => {
@@ -26,7 +29,10 @@ export const standIns = {
       return file;
     });
     wrap(fs, "closeSync", (close, file) => (paths.delete(file), close(file)));`,
-  /** Bun reports a full queue of a Unix socket as a refusal, as macOS does. */
+  /**
+   * Imitates the file locks of macOS. Unix sockets need no patch, because Bun already reports a
+   * full queue as a refused connection, as macOS does.
+   */
   macos: `
     const { flock } = require("bun:ffi").dlopen("libc.so.6", { flock: { args: ["i32", "i32"], returns: "i32" } }).symbols;
     pretend("darwin");
@@ -53,7 +59,10 @@ const tools = `
   const wrap = (owner, name, use) => { const real = owner[name]; owner[name] = (...words) => use(real, ...words); };
   const load = (file) => import(${JSON.stringify(join(import.meta.dir, "../../src/"))} + file);`;
 
-/** The code can use `fs`, `wrap`, `fail`, and `load` for a file of src. */
+/**
+ * Starts a process that runs `code` on the imitated system. The code can use `fs`, `wrap` and
+ * `fail`, and can call `load` to import a file from src.
+ */
 export const startAs = (system: keyof typeof standIns, folder: string, code: string) =>
   Bun.spawn([process.execPath, "-e", `${tools}${standIns[system]}\n${code}`], {
     cwd: folder,
@@ -61,7 +70,7 @@ export const startAs = (system: keyof typeof standIns, folder: string, code: str
     timeout: 50_000,
   });
 
-/** Returns what it prints, with its errors. */
+/** Runs code like `startAs`, and returns the process's stdout followed by its stderr. */
 export async function runAs(...words: Parameters<typeof startAs>): Promise<string> {
   const { stdout, stderr } = startAs(...words);
   return (await Promise.all([stdout.text(), stderr.text()])).join("").trim();

@@ -1,6 +1,6 @@
 /**
- * A simulated cluster without random delays, for tests of what an operation costs: how long it
- * takes, and which datagrams the servers send for it.
+ * A simulated cluster with fixed delays, for testing the cost of an operation: how long it takes,
+ * and which datagrams the servers send for it.
  */
 
 import { expect } from "bun:test";
@@ -22,10 +22,13 @@ import { accessOf, holdLock } from "../simulator/lock-access.ts";
 export const networkMs = 10;
 export const syncMs = 7;
 export const heartbeatMs = 60;
-/** Size of the chunks of a snapshot. */
+/** The size of each snapshot chunk. */
 export const chunkBytes = 1000;
 
-/** These are sent at intervals, or belong to the search for members. */
+/**
+ * The datagram kinds that do not count toward an operation's cost, because they are sent
+ * periodically or are part of member discovery.
+ */
 const periodic = /^(heartbeat.*|level-exchange|link-probe|store-hash|status-response)$/;
 
 export class SteadyCluster {
@@ -33,7 +36,10 @@ export class SteadyCluster {
   client: SimClient;
   #sent = new Map<string, number>();
 
-  /** Among other things, the seed decides which server a client asks first. */
+  /**
+   * Starts the cluster and waits for a leader. The seed determines, among other things, which
+   * server a client contacts first.
+   */
   constructor(seed: number) {
     const snapshots = { everyEntries: 15, keptEntriesMax: 5, chunkBytes };
     this.cluster = new SimCluster({
@@ -68,7 +74,7 @@ export class SteadyCluster {
     return must(this.cluster.leaders()[0], "there is a leader");
   }
 
-  /** The initial members. There is also a server that has not joined. */
+  /** The three initial members, excluding the spare server that has not joined. */
   get members(): readonly SimServer[] {
     return [1, 2, 3].map((id) => this.cluster.server(id));
   }
@@ -81,19 +87,22 @@ export class SteadyCluster {
     return must(this.followers[0], "there are three servers");
   }
 
-  /** Ends a partition, after it has lasted so long that no stream delivers the missed entries. */
+  /**
+   * Heals a partition, after waiting long enough for the streams to give up on retransmitting the
+   * missed entries.
+   */
   heal(): void {
     this.cluster.clock.advance(streamBudgets.silenceMsMax);
     this.cluster.network.rules.clear();
   }
 
-  /** Cuts the server off from the others. */
+  /** Isolates a server from the other members. */
   cutOff({ id }: SimServer): void {
     const others = [1, 2, 3].filter((other) => other !== id);
     this.cluster.partition([id], others);
   }
 
-  /** Watches all keys from now on. */
+  /** Starts a watch on all keys at the current revision, and counts its events. */
   watch(): { readonly events: number; readonly close: () => void } {
     const from = must(this.leader.replica, "the leader runs").machine.store.keys.revision;
     const watcher = this.cluster.client();
@@ -124,7 +133,7 @@ export class SteadyCluster {
     return server.replica?.applied === this.leader.replica?.state.log.lastIndex;
   }
 
-  /** Runs a client of the lock "a". */
+  /** Makes `client` request the lock "a" and hold it until `release` is called. */
   lock(
     client: SimClient,
     nonce: number,
@@ -141,8 +150,8 @@ export class SteadyCluster {
   }
 
   /**
-   * Clients come and leave, a follower gets a snapshot, another one restarts, and the leader
-   * changes.
+   * Runs one round of disruptions: clients connect and disconnect, one follower catches up from a
+   * snapshot, the other follower restarts, and leadership is transferred.
    */
   disturb(round: number): void {
     const { cluster } = this;
@@ -172,14 +181,20 @@ export class SteadyCluster {
     this.client = this.cluster.client();
   }
 
-  /** Number of datagrams of each kind that the servers send in this time. */
+  /**
+   * Advances the clock by `ms`, and returns how many datagrams of each kind the servers sent in
+   * that time.
+   */
   sentIn(ms: number): Readonly<Record<string, number>> {
     this.#sent = new Map();
     this.cluster.clock.advance(ms);
     return Object.fromEntries(this.#sent);
   }
 
-  /** `start` returns whether the operation has ended. */
+  /**
+   * Measures an operation's duration and the datagrams that it causes. `start` must begin the
+   * operation and return a function that reports whether it has finished.
+   */
   costOf(start: () => () => boolean): {
     readonly ms: number;
     readonly datagrams: readonly string[];
@@ -200,7 +215,9 @@ export const get = getOperation("k");
 export const commitMs = 2 * networkMs + syncMs;
 export const commit = ["2 append-request", "2 append-response"] as const;
 
-/** Flips a bit of the last entry that contains the text. */
+/**
+ * Corrupts the server's journal by flipping a bit in the last occurrence of `text` in each segment.
+ */
 export function damage({ disk }: SimServer, text: string): void {
   for (const name of disk.list()) {
     const at = Buffer.from(disk.read(name, 0, disk.size(name))).lastIndexOf(text);

@@ -1,6 +1,6 @@
 /**
- * Runs one named step of a scenario: a test whose steps build on each other, because starting real
- * processes for each of them would be too slow. A failure names the step.
+ * Runs one named step of a multi-step test, and adds the step's name to any error. Tests use steps
+ * that build on each other when starting real processes for each step would be too slow.
  */
 export async function step(name: string, run: () => Promise<void>): Promise<void> {
   try {

@@ -1,6 +1,6 @@
 /**
- * Replaces functions and clocks of this process for one test. A file that uses it calls
- * `afterEach(restoreStubs)`.
+ * Stubs out functions and clocks for the duration of one test. Any file that uses these stubs must
+ * call `afterEach(restoreStubs)`.
  */
 import { spyOn } from "bun:test";
 import * as timers from "node:timers/promises";
@@ -19,10 +19,13 @@ export function stub(owner, name: string, replacement) {
   return spy;
 }
 
-/** Resolves when all promises that wait only for other promises have settled. */
+/**
+ * Resolves after all pending microtasks have run, so that promises that do not depend on I/O or
+ * timers have settled.
+ */
 export const settle = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-/** The result has the state of the promise at the time of each read. */
+/** Returns an object that is updated with the promise's value or error when the promise settles. */
 export function track(promise: Promise<unknown>) {
   const state = { isSettled: false, value: undefined, error: undefined };
   promise.then(
@@ -32,10 +35,16 @@ export function track(promise: Promise<unknown>) {
   return state;
 }
 
-/** Not 0, so that the sum of two times differs from their difference. */
+/**
+ * The simulated clock's start time. It is nonzero so that tests catch code that adds two times
+ * instead of subtracting them.
+ */
 const originMs = 1_000_000;
 
-/** Simulates the monotonic clocks and the timers. `now` counts from this call. */
+/**
+ * Replaces the monotonic clocks and timers with simulated ones. The returned `now` measures the
+ * time since this call.
+ */
 export function stubTime() {
   const clock = new SimClock();
   clock.advance(originMs);
@@ -71,14 +80,14 @@ export function stubTime() {
     now: (): number => clock.now() - originMs,
     timerCount: (): number => pending.size,
     async advance(ms: number): Promise<void> {
-      // The second round runs the alarms that were set for the end of the first.
+      // The second round fires the timers that became due at the very end of the first round.
       for (const roundMs of [ms, 0]) {
         await settle();
         const end = sleep(roundMs);
         while (Bun.peek.status(end) === "pending") await settle(clock.runNext());
       }
     },
-    /** Advances the time until the promise has settled. Returns its value or its error. */
+    /** Advances the clock until the promise settles, and returns its value or its error. */
     async finish(promise: Promise<unknown>) {
       const state = track(promise);
       for (await settle(); !state.isSettled; await settle())

@@ -1,6 +1,7 @@
 /**
- * `ROLE NODE SECRET_FILE`: adds a job, or runs it twice, and prints its spans in the order of their
- * ends.
+ * A sample application for tracing tests. Its arguments are `ROLE NODE SECRET_FILE`. The "producer"
+ * role adds a job, and any other role runs that job, which fails once and then succeeds. The
+ * program prints its spans in the order in which they ended.
  */
 import { context, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";

@@ -1,5 +1,6 @@
 /**
- * `bun run verify spec`: runs TLC on the models of models.ts, or on the mistakes of mistakes.ts.
+ * Implements `bun run verify spec`, which runs TLC on the models in models.ts or on the seeded bugs
+ * in mistakes.ts.
  */
 
 import { readFileSync } from "node:fs";
@@ -30,7 +31,7 @@ const print = (line: string): void => {
   process.stdout.write(`${line}\n`);
 };
 
-/** Returns whether TLC has found no violation. */
+/** Checks a model with TLC. Returns true if TLC finds no violation. */
 async function checkModel(model: SpecModel): Promise<boolean> {
   const { behaviours } = model;
   const startedAt = performance.now();
@@ -54,7 +55,7 @@ async function checkModel(model: SpecModel): Promise<boolean> {
   return true;
 }
 
-/** Returns every combination of logs that the servers can have, with every committed prefix. */
+/** Returns every reachable combination of server logs and committed prefixes in a model. */
 async function possibleLogs(model: BoundedSpec): Promise<ReadonlySet<string>> {
   const logs = new Set<string>();
   const { module, configuration } = runOfModel(model);
@@ -70,8 +71,8 @@ async function possibleLogs(model: BoundedSpec): Promise<ReadonlySet<string>> {
 }
 
 /**
- * Returns whether atomic.tla allows all logs that model.tla allows, with at least the same
- * committed entries.
+ * Returns true if every combination of logs that is reachable in model.tla is also reachable in
+ * atomic.tla, with at least the same entries committed.
  */
 async function compareModules({ name, bounds }: SpecModel): Promise<boolean> {
   const logs = await possibleLogs({ bounds });
@@ -84,7 +85,10 @@ async function compareModules({ name, bounds }: SpecModel): Promise<boolean> {
   return missing.length === 0;
 }
 
-/** Returns whether TLC has found the violation that the mistake causes. */
+/**
+ * Applies a seeded bug to raft.tla, and returns true if TLC reports the expected invariant
+ * violation.
+ */
 async function checkMistake(mistake: SpecMistake): Promise<boolean> {
   const { name, before, after, violates } = mistake;
   const text = readFileSync(join(specFolder, "raft.tla"), "utf8");

@@ -1,16 +1,17 @@
 /**
- * Seeded mistakes in docs/spec/raft.tla: each removes one rule of Raft. `bun run spec --mistakes`
- * expects TLC to find each one, so that the models and invariants are tested too.
+ * Seeded bugs for docs/spec/raft.tla, each of which breaks one rule of Raft.
+ * `bun run verify spec --mistakes` expects TLC to find every one of them, which tests the models
+ * and invariants themselves.
  */
 import type { BoundedSpec } from "./models.ts";
 
-/** A mistake, and a model that is large enough to find it. */
+/** A seeded bug, together with a model that is large enough to expose it. */
 export type SpecMistake = BoundedSpec & {
   readonly name: string;
-  /** Must occur exactly once in raft.tla. */
+  /** The text to replace with `after`. It must occur exactly once in raft.tla. */
   readonly before: string;
   readonly after: string;
-  /** The invariant that must fail. */
+  /** The name of the invariant that TLC must report as violated. */
   readonly violates: string;
 };
 

@@ -1,20 +1,25 @@
-/** The bounded models of docs/spec/model.tla and docs/spec/atomic.tla. */
+/** The bounded models that TLC checks, based on docs/spec/model.tla and docs/spec/atomic.tla. */
 import type { TlcRun } from "./tlc.ts";
 
 export type BoundedSpec = {
-  /** The default is model.tla. */
+  /** The TLA+ module to check. Defaults to model.tla. */
   readonly module?: "model" | "atomic";
-  /** Constants of the module that differ from `defaultBounds`. */
+  /** Values for the module's constants that override `defaultBounds`. */
   readonly bounds: Partial<Bounds>;
-  /** Whether states that differ only in the names of servers count as one. The default is true. */
+  /**
+   * Whether TLC treats states that differ only in server names as the same state. Defaults to true.
+   */
   readonly hasSymmetry?: boolean;
 };
 
 export type SpecModel = BoundedSpec & {
   readonly name: string;
-  /** What the model contains, for people. */
+  /** A human-readable summary of what the model covers. */
   readonly scope: string;
-  /** If the model has too many states: the number of random behaviours that TLC checks instead. */
+  /**
+   * The number of random behaviors to simulate. Set only if the model has too many states to check
+   * exhaustively.
+   */
   readonly behaviours?: number;
 };
 
@@ -38,7 +43,7 @@ const defaultBounds = {
 
 export type Bounds = Record<keyof typeof defaultBounds, number | string>;
 
-/** The model that the quick tests check. */
+/** The model that is small enough to check in the quick tests. */
 export const smallestModel: SpecModel = {
   name: "replication",
   scope: "3 servers, 1 term, 2 entries",
@@ -98,7 +103,9 @@ export const specModels: readonly SpecModel[] = [
   },
 ];
 
-/** Models of which model.tla and atomic.tla must allow the same logs. */
+/**
+ * The models used to check that atomic.tla allows every combination of logs that model.tla allows.
+ */
 export const specComparisons: readonly SpecModel[] = [
   {
     name: "comparison of elections",
@@ -127,7 +134,7 @@ const invariants = [
   "LinearizableReads",
 ];
 
-/** Returns how TLC checks the model. */
+/** Returns the module name and TLC configuration for checking a model. */
 export function runOfModel({ module = "model", bounds, hasSymmetry = true }: BoundedSpec): TlcRun {
   const isAtomic = module === "atomic";
   const constants = Object.entries({ ...defaultBounds, ...bounds });
