@@ -62,7 +62,7 @@ const acceptedBetween = ({ old, new: later }: Comparison): readonly Accepted[] =
 export async function compareReleases(comparison: Comparison): Promise<Report> {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-differential-"));
   const { emitWarning } = process;
-  // // placeholder
+  // Warnings are suppressed, because a new warning is not a breaking change.
   process.emitWarning = () => undefined;
   try {
     const old = await install(comparison.old, join(folder, "old"));

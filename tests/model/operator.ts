@@ -1,9 +1,11 @@
 /**
- * The operator of a run, with the production code of backups, restores and imports. A backup
- * follows the store, in small files, to a target in memory that is slow and sometimes down. What
- * can be read from it must equal a state of the log. Imports of earlier exports and restores of
- * prefixes run beside the applications, whose checks (model.ts, holders.ts) show whether they
- * disturb anything.
+ * Simulates an operator who runs backups, restores and imports, using the production code.
+ *
+ * A continuous backup writes small files to an in-memory target that is slow and sometimes
+ * unavailable. Any state read back from it must match a state in the log.
+ *
+ * Imports of earlier exports and prefix restores run concurrently with the applications. The checks
+ * in model.ts and holders.ts detect whether they interfere.
  */
 import { Backup } from "../../src/backup/backup.ts";
 import { DamagedBackupError } from "../../src/backup/backup-file.ts";
@@ -35,7 +37,7 @@ export class Operator {
   readonly #files = new Map<string, Uint8Array>();
   #client: Client | null = null;
   #options!: DestinationOptions;
-  /** While the keys of a lost store are not back. */
+  /** True until the keys of a lost store have been restored. */
   isRestoring = false;
   #exported: readonly KeyChange[] = [];
 
@@ -89,9 +91,9 @@ export class Operator {
   }
 
   /**
-   * The new installation is a second cluster with the same id, and its backup meets the files of
-   * the lost store. Then these are restored, with interruptions, over what the applications have
-   * written meanwhile.
+   * Restores a lost store into the new installation, which is a second cluster with the same ID. It
+   * first attempts a backup to the target that holds the lost store's files. It then restores those
+   * files, with interruptions, overwriting whatever the applications have written in the meantime.
    */
   recover(store: number): void {
     const process = this.#process;
@@ -128,7 +130,7 @@ export class Operator {
     });
   }
 
-  /** Whether the target has something to restore. */
+  /** Whether the target contains a full backup that can be restored. */
   get hasFullCopy(): boolean {
     return [...this.#files.keys()].some((name) => name.endsWith(".full"));
   }
@@ -153,7 +155,10 @@ export class Operator {
     this.#run.count("backupsRead");
   }
 
-  /** Imports the last export, without the keys that the model relies on, and makes the next one. */
+  /**
+   * Imports the previous export, then takes a new one. Exports omit the keys that the model relies
+   * on.
+   */
   async #import(): Promise<void> {
     const destination = new Destination("the import", this.#options);
     const live = new LiveKeys(destination);
@@ -189,7 +194,10 @@ export class Operator {
 
 const ended = new Error("the run has ended");
 
-/** Under faults, a command can fail with an error for its user. Nothing damages the backup. */
+/**
+ * Runs a command and ignores operator errors, which are expected under faults. A damaged backup is
+ * still a failure, because no fault damages it.
+ */
 const attempt = (command: Promise<unknown>): Promise<unknown> =>
   command.catch((error) => {
     if (error === ended) return;

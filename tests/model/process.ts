@@ -1,7 +1,7 @@
 /**
- * One life of a client's process, on a machine whose clock has its own rate. At any request, the
- * process can be paused, or the request or its result can be late. Promises continue after each
- * event, so a run is synchronous and depends only on its seed.
+ * A simulated client process, from start to exit, on a machine with its own clock rate. Any request
+ * can trigger a process pause, or a delay of the request or its result. Microtasks are drained
+ * after each event, so a run is synchronous and depends only on its seed.
  */
 import { drainMicrotasks } from "bun:jsc";
 import { formatAddress } from "../../src/base/address.ts";
@@ -16,7 +16,7 @@ import type { Operation } from "../../src/store/operations/command.ts";
 import { bernoulli } from "../simulator/chance.ts";
 import type { Site } from "./site.ts";
 
-/** What a process uses of its run (run.ts). */
+/** The subset of `Run` (run.ts) that a process uses. */
 type Run = {
   readonly site: Site;
   readonly processes: Process[];
@@ -30,11 +30,14 @@ type Run = {
 type OnResult = (result: RequestResult) => void;
 
 /**
- * The probability of a stall: for a third of the kinds of request in a run, and for the others. So
- * rare kinds get stalls too.
+ * Stall probabilities. Each kind of request picks one for the whole run, so about a third of the
+ * kinds stall often. This ensures that rare kinds also stall.
  */
 const stallChances = [0.08, 0.002, 0.002];
-/** With their channel, the messages that are on their way get lost. */
+/**
+ * The probability of dropping a `watch-part` message. This simulates the loss of in-flight messages
+ * when a channel breaks.
+ */
 const partLossChance = 0.03;
 
 export class Process {
@@ -46,11 +49,19 @@ export class Process {
   isDead = false;
   hasPaused = false;
   readonly #run: Run;
-  /** The last request of these kinds has stalled. Some faults need two stalls in a row. */
+  /**
+   * The kinds of request whose latest request stalled. Some bugs only show after two stalls in a
+   * row.
+   */
   readonly #stalledKinds = new Set<string>();
-  /** What has arrived or become due during a pause. null: there is no pause. */
+  /**
+   * Callbacks for the datagrams and timers held back by a pause. Null if the process is not paused.
+   */
   #delayed: (() => void)[] | null = null;
-  /** Called when the process has run what a pause has delayed. null: it has. */
+  /**
+   * Callbacks to run once the process has caught up after a pause. Null if it has already caught
+   * up.
+   */
   #onAwake: (() => void)[] | null = null;
 
   constructor(run: Run) {
@@ -97,14 +108,14 @@ export class Process {
     run.processes.push(this);
   }
 
-  /** One turn of its event loop. */
+  /** Runs `callback` as one event loop iteration, or queues it if the process is paused. */
   step(callback: () => void): void {
     if (this.#delayed !== null) return void this.#delayed.push(callback);
     callback();
     drainMicrotasks();
   }
 
-  /** Starts work. If it throws, the run fails. */
+  /** Starts an async task. The run fails if the task throws. */
   spawn(work: () => Promise<unknown>): void {
     this.step(() => this.guard(work()));
   }
@@ -118,7 +129,7 @@ export class Process {
     return new Promise((resolve) => clock.scheduleAt(addMs(clock.now(), ms), resolve));
   }
 
-  /** Begins after the current turn. */
+  /** Pauses the process for `ms`, starting after the current event loop iteration. */
   pauseFor(ms: number): void {
     if (this.#delayed !== null) return;
     const delayed: (() => void)[] = [];
@@ -145,13 +156,16 @@ export class Process {
     return this.#onAwake === null;
   }
 
-  /** Calls the function now; during a pause, when the timers that are due at its end have run. */
+  /**
+   * Calls `callback` immediately or, if the process is paused, after it resumes and its overdue
+   * timers have fired.
+   */
   whenAwake(callback: () => void): void {
     if (this.#onAwake === null) callback();
     else this.#onAwake.push(callback);
   }
 
-  /** `close` closes its clients. */
+  /** Kills the process. `close` must close the process's clients. */
   kill(close: () => void): void {
     this.isDead = true;
     close();
@@ -160,8 +174,8 @@ export class Process {
   }
 
   /**
-   * A request and its result are never late beyond the deadline, at which the client ends the
-   * request itself.
+   * Sends a request, sometimes with a random stall. A request or result is never delayed past the
+   * request's deadline, because the client would time the request out at that point.
    */
   submit(request: Request, onResult: OnResult, send: (onResult: OnResult) => void): void {
     const { random } = this;
@@ -208,16 +222,18 @@ export class Process {
 }
 
 /**
- * The operation and its keys without their variable parts; of a transaction, the first two steps.
+ * Classifies an operation by its kind and the constant part of its key. A transaction is classified
+ * by its first two steps.
  */
 function kindOf(operation: Operation): string {
   if (operation.kind === "txn") return operation.success.slice(0, 2).map(kindOf).join();
   const keys = "key" in operation ? operation.key : "prefix" in operation ? operation.prefix : "";
-  // The name of a worker, in the key of a running job, contains a slash.
+  // The key of a running job ends with the worker's name, which contains a slash, so that suffix is
+  // removed first.
   return `${operation.kind} ${keys.replace(/~.*$/, "").replace(/[^/]*$/, "")}`;
 }
 
-/** While `work` runs, the requests of these processes pass through `Process.submit`. */
+/** Runs `work` with all requests from these processes routed through `Process.submit`. */
 export function withStalls<T>(processes: readonly Process[], work: () => T): T {
   const { submit } = Client.prototype;
   Client.prototype.submit = function (this: Client, request, onResult) {

@@ -1,6 +1,6 @@
 /**
- * The worker processes of a program. Their handlers report what they do, and wait until the program
- * ends them.
+ * Manages a program's worker processes. Their handlers report events and block until the program
+ * tells them to finish.
  */
 import type { Boat, Job, JobContext, Worker } from "../../../src/index.ts";
 import {
@@ -15,7 +15,7 @@ import { namespace } from "../model/state.ts";
 import { library, queueOf } from "./library.ts";
 import { type Machine, type Testbed, upkeepMs } from "./testbed.ts";
 
-/** A lease outlasts a failover. */
+/** The job lease duration, which is long enough to survive a failover. */
 export const leaseMs = 7000;
 
 export type WorkerProcess = {
@@ -26,9 +26,9 @@ export type WorkerProcess = {
 
 export class Crew {
   readonly processes = new Map<number, WorkerProcess>();
-  /** Their times are those of the simulation. */
+  /** Events reported by the handlers, with timestamps in simulation time. */
   readonly events: HandlerEvent[] = [];
-  /** What `onError` has got, and the warnings of the process. */
+  /** Errors passed to `onError`, and warnings emitted by the process. */
   readonly warnings: string[] = [];
   readonly #testbed: Testbed;
   readonly #secret: string | null;
@@ -40,7 +40,9 @@ export class Crew {
     this.#secret = secret;
   }
 
-  /** A process whose worker has stopped starts the next one. */
+  /**
+   * Starts a worker. Reuses the process of a stopped worker with the same number, if there is one.
+   */
   start(worker: number, { isQuick, minusOne, ...options }: WorkerOptions): void {
     const process = this.processes.get(worker) ?? this.#newProcess();
     this.processes.set(worker, process);
@@ -49,7 +51,7 @@ export class Crew {
       const { id, data, attempt } = job;
       const run = ++this.#lastRun;
       const report = (fields: object): void => {
-        // A process that was killed reports nothing.
+        // A killed process must not report any events.
         if (this.processes.get(worker) === process)
           this.events.push({ at: this.#testbed.now, worker, run, ...fields } as HandlerEvent);
       };
@@ -66,7 +68,8 @@ export class Crew {
       return "r".repeat(data.resultBytes ?? 1);
     };
     const onError = (error: unknown): void => void this.warnings.push(`${error}`);
-    // Jobs that are taken ahead count as running, which only a handler that waits would show.
+    // Prefetched jobs are shown as running. That is observable only with blocking handlers, so
+    // those workers disable prefetching.
     const prefetch = isQuick ? {} : { prefetch: 0 };
     const backoffMs = minusOne === undefined ? options.backoffMs : this.#backoffOf(minusOne);
     const working = queue.work(handler, {
@@ -120,7 +123,10 @@ export class Crew {
   }
 }
 
-/** A real stack has the path of the checkout, whose length would change the run. */
+/**
+ * Creates the error that a handler throws, with a fixed stack trace. A real trace contains the
+ * checkout's path, whose length would affect the run.
+ */
 function errorOf({ throws }: JobData): Error {
   const type = throws === "permanent" ? library.PermanentError : Error;
   return Object.assign(new type("the job fails"), { stack: "    at handler (/app/worker.ts:1:1)" });

@@ -1,6 +1,6 @@
 /**
- * Draws the program of a seed: first a subset of the features, and then steps that use only those
- * (swarm testing).
+ * Generates a random program from a seed. It first picks a subset of the features, then generates
+ * steps that use only those features (swarm testing).
  */
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { Queue } from "../../../src/library/recipes/queue/queue.ts";
@@ -26,7 +26,10 @@ const hourMs = 3_600_000;
 const yearMs = 365 * 24 * hourMs;
 const keys = ["k/a", "k/b", "k/c", "other"];
 const ids = ["a", "b", "c"];
-/** Few, so that the steps of a program meet. */
+/**
+ * The durations that steps use. There are only a few, so that the steps of a program are likely to
+ * interact.
+ */
 const durationsMs = [2000, 2000, 5000, 20_000, hourMs / 2, 2 * hourMs];
 
 const ofGroups: readonly Feature[] = [
@@ -45,7 +48,7 @@ const ofQueueLimits: readonly Feature[] = [
   "overlap",
 ];
 
-/** The features of the library in this tree. */
+/** The features that the library in this checkout supports. */
 export const supported = features.filter(
   (feature) => "setLimits" in Queue.prototype || !ofQueueLimits.includes(feature),
 );
@@ -81,17 +84,21 @@ class Draw {
     const choices = Object.entries(this.#choices())
       .filter(([feature]) => feature === "always" || has(feature as Feature))
       .flatMap(([, draws]) => draws);
-    // Each seed prefers some of its steps.
+    // Each seed gives some kinds of step a higher weight.
     const weighted = choices.flatMap((draw) => Array<() => Step>(this.#pick(1, 1, 3)).fill(draw));
     const length = 8 + this.#random.below(22);
     const steps = Array.from({ length }, () => this.#withPrelude(this.#pick(...weighted)())).flat();
-    // Otherwise many programs would end before they have a worker, or a backup.
+    // Without these early steps, many programs would end before they start a worker or take a
+    // backup.
     if (has("restore")) steps.splice(this.#random.below(length >> 1), 0, { kind: "backup" });
     if (this.#pick(true, true, false)) steps.splice(this.#random.below(4), 0, this.#work());
     return { setup, steps };
   }
 
-  /** Faults of time come soon after something that has a deadline. */
+  /**
+   * Returns the step, preceded by a put or an add if it is a time-related fault, so that the fault
+   * has a deadline to affect.
+   */
   #withPrelude(step: Step): Step[] {
     if (!["downtime", "skip", "wrongClocks"].includes(step.kind)) return [step];
     const puts = () => (this.#subset.has("TTL") ? [this.#put(), this.#put()] : []);
@@ -194,7 +201,10 @@ class Draw {
     return pick(this.#random, choices);
   }
 
-  /** In half of the draws, if the seed has the feature. */
+  /**
+   * Returns the result of `draw` half of the time if this seed uses the feature. Otherwise returns
+   * an empty object.
+   */
   #maybe<T extends object>(feature: Feature, draw: () => T): T | Record<never, never> {
     return this.#subset.has(feature) && this.#pick(true, false) ? draw() : {};
   }
@@ -213,13 +223,13 @@ class Draw {
     return { ...put, ...size, ...only };
   }
 
-  /** Its keys never have a padded value. */
+  /** Generates an increment. It uses separate keys, which never hold a padded value. */
   #increment(): Write {
     const ttl = this.#maybe("TTL", () => ({ ttlMs: this.#pick(...durationsMs) }));
     return { kind: "increment", key: this.#pick("k/n", "k/m"), ...ttl };
   }
 
-  /** One that a transaction can have. */
+  /** Generates a write that is valid inside a transaction. */
   #write(): Write {
     const { only: _, ...put } = this.#put();
     const key = this.#pick(...keys, "k/n");
@@ -256,7 +266,7 @@ class Draw {
     return { kind, name: this.#pick("x", "x", "y"), limit: this.#pick(2, 3, 3), windowMs, cost };
   }
 
-  /** Its reply does not depend on what the workers do meanwhile. */
+  /** Generates a call whose reply does not depend on what the workers do concurrently. */
   #anyCall(): Call {
     const write = (): Call => ({ kind: "transact", steps: [this.#read(), this.#write()] });
     const reads = () => this.#reads();
@@ -269,7 +279,8 @@ class Draw {
     const add = (): Call => {
       const call = { ...this.#add(), id: `job${this.#lastNumber}` };
       const { group: _group, ...withoutGroup } = call;
-      // Whether a group is full depends on what the workers do during a fault.
+      // The group is omitted, because whether it is full would depend on what the workers do during
+      // the fault.
       return this.#subset.has("waitingPerGroup") ? withoutGroup : call;
     };
     const limited = this.#subset.has("rateLimit") ? [() => this.#rateCall("rateLimit")] : [];
@@ -286,7 +297,7 @@ class Draw {
       mark: ++this.#lastNumber,
       ...this.#maybe("failures", () => ({ throws: this.#pick(1, 1, 2, 9, "permanent") })),
       ...this.#maybe("writes of jobs", () => ({ writes: true })),
-      // These would fill the small store in which rate limits reach their share.
+      // Large results would fill the small store that the "many rate names" feature uses.
       ...(this.#subset.has("many rate names")
         ? {}
         : this.#maybe("large values", () => ({ resultBytes: 20_000 }))),
@@ -343,7 +354,7 @@ class Draw {
 
   #addMany(): Transact {
     const steps = [1, 2, 3].map(() => ({ ...this.#add(), id: `job${this.#lastNumber}` }));
-    // A rate would let a burst take long.
+    // A burst of jobs would take too long under a rate limit.
     const isSlow = this.#subset.has("limit of work") || this.#subset.has("rate of a queue");
     const isBurst = !isSlow && this.#subset.has("quota") && this.#burstsLeft-- > 0;
     const way = this.#lastNumber % 2 === 0 ? ({ isAddMany: true } as const) : {};

@@ -1,8 +1,11 @@
 /**
- * The features that a seed can draw, how to recognize each in a step, and how often two have met.
+ * Defines the features that a generated program can use, detects them in executed steps, and counts
+ * how often each pair is exercised together.
  */
 
-/** Each pattern is for the JSON of a step that has taken place, or of the setup. */
+/**
+ * A pattern for each feature. It is matched against the JSON of the setup and the executed steps.
+ */
 const patterns = {
   put: /"put"/,
   TTL: /"expiry"|"ttlMs"/,
@@ -65,13 +68,16 @@ export type Feature = keyof typeof patterns;
 
 export const features = Object.keys(patterns) as Feature[];
 
-/** `parts` are the setup, and the steps that have taken place, with their replies. */
+/**
+ * Returns the features that a run used. `parts` contains the setup and the executed steps with
+ * their replies.
+ */
 export function featuresIn(parts: readonly unknown[]): Feature[] {
   const text = JSON.stringify(parts);
   return features.filter((feature) => patterns[feature].test(text));
 }
 
-/** Counts the programs in which both features of a pair took place. */
+/** Counts, for each pair of features, the programs that exercised both. */
 export class Pairs {
   readonly counts = new Map<string, number>();
 
@@ -91,7 +97,7 @@ export class Pairs {
     return [...this.counts.keys()].filter((pair) => this.counts.get(pair) === 0);
   }
 
-  /** The rarest first. */
+  /** Formats the counts, one pair per line, rarest first. */
   format(linesMax: number): string {
     const sorted = [...this.counts].sort(([, a], [, b]) => a - b).slice(0, linesMax);
     return sorted.map(([pair, count]) => `${`${count}`.padStart(6)}  ${pair}\n`).join("");

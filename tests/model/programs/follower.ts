@@ -1,7 +1,7 @@
 /**
- * Keeps the model in step with a run. While time passes, it gives the model what the handlers
- * report and what public calls show of the workers' upkeep, and checks that each duty is done in
- * time.
+ * Keeps the model in sync with a running program. As time passes, it feeds the model the handlers'
+ * events and the workers' background activity, as observed through the public API. It also checks
+ * that everything the model expects (a `Duty`) happens in time.
  */
 import type { Boat } from "../../../src/index.ts";
 import { type Duty, deadlinesOf, dutiesOf, expire, outcomeOf } from "../model/model.ts";
@@ -16,34 +16,48 @@ import { type Crew, leaseMs } from "./crew.ts";
 import { queueOf } from "./library.ts";
 import type { Testbed } from "./testbed.ts";
 
-/** A call of `result`. `job` null: the store was restored, so any answer is right. */
+/**
+ * A pending call to `result`. `job` is null if the store has been restored since, in which case any
+ * reply is accepted.
+ */
 export type Waiter = { readonly id: string; job: Job | undefined | null; reply?: unknown };
 
-/** After a fault, a client can need this long to find the leader again. */
+/** How long a client may take to find the leader again after a fault. */
 const recoveryMs = 4000;
-/** A duty that needs room may be stuck if it is open for so long. */
+/**
+ * How long a duty that needs free space may stay pending before the program is considered stuck.
+ */
 const stuckMs = 1200;
-/** The results and errors of jobs may exceed the quota of a named key by its reserve. */
+/**
+ * The size of a named key's reserve: the amount by which job results and errors may exceed its
+ * quota.
+ */
 const keyReserveBytes = 256 << 10;
 
-/** The program cannot know when a write that waits for room takes place. */
+/**
+ * Thrown when the program cannot continue, typically because a write is waiting for space and the
+ * model cannot predict when it will happen.
+ */
 export class Stuck extends Error {}
 
 export class Follower {
   readonly state: State;
   readonly waiters = new Set<Waiter>();
-  /** What the nodes leave free. */
+  /** The free space on the nodes, ignoring the named key's quota. */
   storeRoom: Bytes = unlimited;
   readonly #testbed: Testbed;
   readonly #crew: Crew;
   readonly #operator: Boat;
   #hasQuota: boolean;
-  /** The time of the simulation that the clock of the model has. */
+  /** The simulation time at which the model's clock was last updated. */
   #syncedAt: number;
   #recoveredAt = 0;
   #dutiesSince = new Map<string, number>();
   #lookedAt = 0;
-  /** The real time of the last look that found no schedule due. */
+  /**
+   * The real time of the previous schedule check. Any run that is not yet accounted for was
+   * triggered after this time.
+   */
   #tickedAfter = 0;
 
   constructor(parts: { testbed: Testbed; crew: Crew; operator: Boat; hasQuota: boolean }) {
@@ -77,7 +91,9 @@ export class Follower {
     this.#hasQuota = false;
   }
 
-  /** Returns what the store and the quota of the named key leave free now. */
+  /**
+   * Returns the space currently available under both the store's quota and the named key's quota.
+   */
   measureRoom(): Bytes {
     if (!this.#hasQuota) return this.storeRoom;
     const [key] = this.#testbed.await(this.#operator.namedKeys());
@@ -88,7 +104,7 @@ export class Follower {
     return { least: Math.min(free, least), most: Math.min(free, most) };
   }
 
-  /** Whether one of the deadlines can pass within this time. */
+  /** Returns whether any of the deadlines may pass within `ms`. */
   isNear(deadlines: readonly Deadline[], ms: number): boolean {
     const { real } = this.state.clock;
     return deadlines.some(({ from, to }) => from <= real + ms && to > real);
@@ -99,8 +115,8 @@ export class Follower {
   }
 
   /**
-   * Returns when nothing is due, and no deadline is near. So the model knows the reply of the next
-   * call.
+   * Advances time until no duty is pending and no deadline is near, so that the model can predict
+   * the reply to the next call.
    */
   settle(isCalm = (): boolean => !this.isNear(deadlinesOf(this.state), 200)): void {
     const end = this.#testbed.now + 300_000;
@@ -111,12 +127,16 @@ export class Follower {
     for (const schedule of schedules.values()) checkOverlap(schedule, queue, isWarned);
   }
 
-  /** Returns the duties that are open after this time. */
+  /**
+   * Advances time by at least `ms`, updates the model, and returns the duties that are still
+   * pending.
+   */
   #follow(ms: number): Duty[] {
     const { state } = this;
     const { events } = this.#crew;
     this.#testbed.advance(ms);
-    // The model needs all starts that the store has decided before the last one.
+    // This waits for in-flight replies, because the model must see every start that the store
+    // decided before the latest one.
     while ((events.at(-1)?.at ?? -Infinity) > this.#testbed.now - replyMs / 2)
       this.#testbed.advance(replyMs / 2);
     const reported = events.splice(0);

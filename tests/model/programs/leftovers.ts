@@ -1,21 +1,23 @@
-/** When all is done, no lease, watch, timer or entry of a table is left. */
+/** Leak checks for the end of a program: no lease, watch, timer or collection entry may remain. */
 
 import { fieldsOf } from "../../../scripts/shared/private-fields.ts";
 import { storeOf } from "../../../src/simulator/server.ts";
 import { demand } from "../model/replies.ts";
 import type { Testbed } from "./testbed.ts";
 
-/** Classes and fields that are not searched. A new field is checked unless it is listed here. */
+/**
+ * Classes and fields that the leak check skips. New fields are checked unless they are listed here.
+ */
 const skipped = new Set([
-  // One entry for each node, and statistics.
+  // These hold statistics or one entry per node.
   ...["SecureChannels", "Nodes", "AddressMap", "StoreTracker.#byNode", "Stalls", "Schema"],
-  // The next write empties it.
+  // This is only cleared by the next write.
   "BusyLeader.#inflight",
-  // Its array keeps empty places. It has a size.
+  // This array keeps empty slots, so the map's size is checked instead.
   "SequentialMap.#values",
 ]);
 
-/** The numbers of entries in the tables that an object refers to, by their paths. */
+/** Returns the size of each collection reachable from `root`, keyed by field path. */
 function tablesOf(root: object): Map<string, number> {
   const sizes = new Map<string, number>();
   const visited = new Set<object>();
@@ -36,7 +38,8 @@ function tablesOf(root: object): Map<string, number> {
 }
 
 /**
- * Waits until `find` finds nothing. Replies and their acknowledgments are on their way for a while.
+ * Waits until `find` returns nothing, and fails if that takes too long. The wait is needed because
+ * replies and their acknowledgments may still be in flight.
  */
 function demandNone(testbed: Testbed, owner: string, find: () => Iterable<string>): void {
   for (let ms = 50; [...find()].length > 0; ms *= 2) {
@@ -46,7 +49,8 @@ function demandNone(testbed: Testbed, owner: string, find: () => Iterable<string
 }
 
 /**
- * No client, and no worker that has stopped, has more entries than a client that has done little.
+ * Checks that no client or stopped worker retains more collection entries than `fresh`, a lightly
+ * used client.
  */
 export function checkClients(testbed: Testbed, roots: readonly object[], fresh: object): void {
   const usual = tablesOf(fresh);

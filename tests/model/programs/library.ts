@@ -1,6 +1,6 @@
 /**
- * Makes the calls of a program with the library, and gives their replies the form that the model
- * has.
+ * Executes a program's calls with the real library, and converts the replies to the format that the
+ * model uses.
  */
 
 import { importWithFields } from "../../../scripts/shared/private-fields.ts";
@@ -16,21 +16,24 @@ import {
   type Write,
 } from "../model/calls.ts";
 
-/** A copy whose private fields leftovers.ts can read. */
+/** A copy of the library with its private fields exposed, so that leftovers.ts can inspect them. */
 export const library = await importWithFields<typeof import("../../../src/index.ts")>("index.ts");
 
 export const queueOf = (boat: Boat): Queue<JobData, string> => boat.queue("jobs");
 
 export type Caller = {
   readonly boat: Boat;
-  /** Another client, in the same namespace. */
+  /** A second client in the same namespace. */
   readonly other: Boat;
   readonly mirror: () => Promise<Mirror>;
-  /** When the call begins. */
+  /** The wall-clock time at the start of the call. */
   readonly timeOfDay: number;
 };
 
-/** An error of the library becomes `{ error: code }`. Any other one fails the run. */
+/**
+ * Converts a BoatError rejection to `{ error: code, message }`. Any other error is rethrown and
+ * fails the run.
+ */
 export const replyOf = (call: Promise<unknown>): Promise<unknown> =>
   call.catch((error: unknown) => {
     if (!(error instanceof library.BoatError)) throw error;
@@ -147,7 +150,7 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
       return await queue.remove();
     case "repeat": {
       const { kind: _kind, name, data, seconds, isCron, ...options } = call;
-      // Either day field matches, so both forms mean every day.
+      // A cron day matches if either day field matches, so both expressions mean every day.
       const days = seconds === 5 ? "* * *" : "1-31 * SUN";
       const timing = isCron ? { cron: `*/${seconds} * * ${days}` } : { everyMs: 1000 * seconds };
       return await queue.repeat(name, data, { ...timing, ...options });

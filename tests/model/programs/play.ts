@@ -1,7 +1,4 @@
-/**
- * Runs a program on a simulated cluster, one step after the other, and checks each against the
- * model.
- */
+/** Runs a program step by step on a simulated cluster, and checks each step against the model. */
 import type { BackupTarget } from "../../../src/backup/target.ts";
 import type { Boat, Mirror } from "../../../src/index.ts";
 import type { Call } from "../model/calls.ts";
@@ -35,10 +32,13 @@ export type Failure = { readonly check: Check | "crash"; readonly problem: strin
 
 export type Outcome = {
   readonly failure: Failure | null;
-  /** stuck: the last steps were left out. undecided: so were the checks at the end. */
+  /**
+   * How the run ended. "stuck" means that the remaining steps were skipped. "undecided" means that
+   * the final checks were skipped as well.
+   */
   readonly end: "complete" | "stuck" | "undecided";
   readonly met: readonly Feature[];
-  /** The steps that have taken place, with their times and replies. */
+  /** The executed steps, with their times and replies. */
   readonly log: readonly unknown[];
 };
 
@@ -64,11 +64,14 @@ export function play({ setup, steps }: Program): Outcome {
 
 const roomyBytes = 1e9;
 const fullBytes = 1;
-/** Small enough that a few long names use up the share of rate limits. */
+/**
+ * A capacity small enough that a few long rate limit names exhaust the rate limits' share of the
+ * quota.
+ */
 const modestBytes = 8e5;
-/** The quota follows the room of the nodes within this time. */
+/** The maximum time for the quota to adjust to a change in the nodes' capacity. */
 const quotaDelayMs = 3500;
-/** A call that meets a fault can take this long. */
+/** The maximum duration of a call that is hit by a fault. */
 const faultMs = 2500;
 const harmlessCall: Call = { kind: "delete", key: "absent" };
 const dayMs = 86_400_000;
@@ -82,8 +85,8 @@ const lastWorker: Step = {
 };
 
 /**
- * The deadlines on which the reply of a call can depend. Calls that meet a fault ask nothing about
- * other jobs.
+ * Returns the deadlines that can affect a call's reply. For a call made during a fault, only key
+ * deadlines matter, because such calls never depend on other jobs.
  */
 function deadlinesFor(state: State, call: Call, meetsFault: boolean): Deadline[] {
   if (matches(harmlessCall, call)) return [];
@@ -100,7 +103,10 @@ class Player {
   readonly #crew: Crew;
   readonly #follower: Follower;
   readonly #state: State;
-  /** The jobs of paused workers. Their next lease can be longer, also after a restore. */
+  /**
+   * IDs of the jobs that were running on a worker when it was paused. Their next lease may be
+   * longer, even after a restore.
+   */
   readonly #blockedIds = new Set<string>();
   #boat: Boat;
   #mirror: Mirror | null = null;
@@ -130,7 +136,7 @@ class Player {
     this.#crew.warnings.push(text);
   }
 
-  /** The first write of a client registers its session. */
+  /** Connects a client and makes one write, which registers its session. */
   #connect(): Boat {
     const boat = this.#testbed.connect(this.#machine, this.#secret);
     this.#testbed.await(boat.delete(`${namespace}absent`));
@@ -141,7 +147,7 @@ class Player {
     let end: Outcome["end"] = "complete";
     try {
       for (const step of steps) this.#step(step);
-      // The jobs that are left first meet the faults and limits that are left.
+      // The remaining jobs first run under whatever faults and limits are still in effect.
       if (jobsIn(this.#state.store.queue, "queued").length > 0) this.#step(lastWorker);
       this.#follower.settle();
     } catch (error) {
@@ -158,10 +164,10 @@ class Player {
   }
 
   #step(step: Step): void {
-    // A mirror learns with its next keep-alive that its node has restarted. That node then gets
-    // its entries with the next heartbeat.
+    // A mirror only notices that its node has restarted at its next keep-alive, and that node only
+    // catches up at the next heartbeat.
     if (step.kind === "readMirror" && this.#follower.isRecovering) this.#follower.wait(1250);
-    // A follower that serves a mirror learns of the last commit with the next heartbeat.
+    // A follower that serves a mirror only learns of the latest commit at the next heartbeat.
     if (step.kind === "readMirror" && this.#setup.nodes > 1) this.#follower.wait(heartbeatMs);
     if (step.kind === "selected") this.#settleAges(step);
     else if (step.kind !== "wait") this.#follower.settle();
@@ -172,13 +178,14 @@ class Player {
   }
 
   /**
-   * If the clocks were set while a job ran, the age is in doubt for too long to wait. Then the step
-   * is left out.
+   * Waits until it is clear which jobs are old enough for the call's selector. If the clocks
+   * changed while a job was running, its age stays uncertain for too long, and the step is skipped
+   * instead.
    */
   #settleAges(call: Call): void {
     const state = this.#state;
     const ages = () => ageDeadlines(state, call).filter(({ from, to }) => to - from < 10_000);
-    // A schedule adds jobs while this waits, so the wait has an end.
+    // The wait must be bounded, because a schedule may keep adding jobs.
     const end = this.#testbed.now + 10_000;
     this.#follower.settle(() => {
       const awaited = this.#testbed.now < end ? ages() : [];
@@ -186,7 +193,7 @@ class Player {
     });
   }
 
-  /** Other steps are left out. */
+  /** Returns whether the step can run in the current state. Steps that cannot are skipped. */
   #isPossible(step: Step): boolean {
     const state = this.#state;
     const isFull = this.#capacityBytes === fullBytes;
@@ -216,10 +223,11 @@ class Player {
       case "manyRateNames":
         return !isFull && !state.store.isShareUsed;
       case "replyAfterRestart":
-        // The model would not learn of a refusal.
+        // The caller never sees the reply, so the model would not know if the call was rejected.
         return hasAmpleRoom(state) && !state.store.isShareUsed;
       default:
-        // Of two writers, only one could be refused.
+        // With little free space, one of two concurrent writers might be rejected while the other
+        // succeeds.
         return hasAmpleRoom(state) || (step.kind !== "race" && !("meanwhile" in step));
     }
   }
@@ -283,7 +291,7 @@ class Player {
 
   // Calls
 
-  /** `fault` runs while the call is on its way. */
+  /** Makes a call and checks its reply. `fault`, if given, runs while the call is in flight. */
   #call(call: Call, fault?: () => void): void {
     const state = this.#state;
     const follower = this.#follower;
@@ -295,7 +303,8 @@ class Player {
     follower.sync();
     const { calledAt, real } = state.clock;
     if (deadlines.some(({ from, to }) => from <= real && to > calledAt)) throw new Undecided();
-    // The other client has written, although the transaction has not.
+    // If the transaction is rejected, the other client's write may still have taken effect, which
+    // the model does not track.
     const isRefused = ["store-full", "group-full"].some((error) => matches({ error }, reply));
     if ("meanwhile" in call && isRefused) throw new Undecided();
     if (fault !== undefined) {
@@ -349,10 +358,13 @@ class Player {
     this.#call(call, fault);
   }
 
-  /** The store applies the call, and the next process of the caller gets the reply. */
+  /**
+   * Restarts the caller's process after the store has applied the call, so that the reply reaches
+   * the new process.
+   */
   #restartDuring(call: Call): void {
     const testbed = this.#testbed;
-    // After a failover, the client must first find the leader.
+    // This write makes the client find the leader first, in case there was a failover.
     testbed.await(this.#boat.delete(`${namespace}absent`));
     this.#follower.settle();
     this.#machine.state = "unreachable";
@@ -372,7 +384,7 @@ class Player {
     const result = queueOf(this.#boat.namespace(namespace)).result(id);
     void replyOf(result.then((text) => text?.length)).then((reply) => (waiter.reply = reply));
     this.#follower.waiters.add(waiter);
-    // It looks for the job before the next step changes that.
+    // This gives `result` time to look up the job before the next step changes it.
     this.#testbed.advance(100);
   }
 
@@ -387,8 +399,8 @@ class Player {
   }
 
   /**
-   * After these faults, the model cannot tell whether a lease has counted as a crash. So a job that
-   * has lost one ends before.
+   * Finishes running jobs that have lost a lease before or were on a paused worker. Call this
+   * before faults after which the model cannot tell whether a lost lease counted as a crash.
    */
   #finishSuspects(): void {
     this.#finishRuns(({ id, lostLeases }) => lostLeases > 0 || this.#blockedIds.has(id));
@@ -425,7 +437,7 @@ class Player {
     for (const [id, run] of state.runs) if (run.worker === worker) state.runs.delete(id);
   }
 
-  /** It stays paused at least until its leases have ended. */
+  /** Pauses a worker and waits until its leases have expired. The worker stays paused afterward. */
   #pause(worker: number): void {
     this.#finishSuspects();
     for (const run of this.#state.runs.values())
@@ -437,7 +449,8 @@ class Player {
     try {
       this.#follower.wait(leaseMs);
     } catch (error) {
-      // The model has revoked the jobs, so their leases must end, also if the program is cut short.
+      // The model has already revoked the jobs, so their leases must expire even if the program is
+      // cut short.
       if (error instanceof Stuck) this.#testbed.advance(Math.max(0, end - this.#testbed.now));
       throw error;
     }
@@ -486,7 +499,8 @@ class Player {
   #restore(isNew: boolean): void {
     const state = this.#state;
     const testbed = this.#testbed;
-    // A restore over a store in use spares a job that runs since before the backup.
+    // Restoring over a live store would spare jobs that have been running since before the backup,
+    // so their workers are killed first.
     if (!isNew)
       for (const { worker } of [...state.runs.values()])
         if (state.workers.has(worker)) this.#kill(worker);
@@ -496,7 +510,7 @@ class Player {
     restore(state, this.#backup!.model);
     if (isNew) state.clock.setBackMs = 0;
     this.#follower.onRestored();
-    // The first call of a client learns of the new store.
+    // A client only discovers the new store on its next call, so each client makes a dummy call.
     for (const boat of [this.#operator, this.#boat])
       testbed.await(replyOf(boat.delete(`${namespace}absent`)));
     this.#follower.onFaultEnded();
@@ -518,7 +532,10 @@ class Player {
     follower.onFaultEnded();
   }
 
-  /** Another program has one name for each visitor. Long names need few calls. */
+  /**
+   * Exhausts the rate limits' share of the quota, like an application that uses one rate limit per
+   * visitor. Long names keep the number of calls low.
+   */
   #useUpRateNames(): void {
     const { store } = this.#state;
     this.#setCapacity(modestBytes);
@@ -533,9 +550,9 @@ class Player {
     }
   }
 
-  // The end
+  // Final checks
 
-  /** Ends all faults, lets the workers do all that is left, and looks for leftovers. */
+  /** Clears all faults, lets the workers finish the remaining jobs, and checks for leaks. */
   #windUp(): void {
     const state = this.#state;
     const follower = this.#follower;
@@ -545,7 +562,7 @@ class Player {
       testbed.removeQuota("app");
       follower.onQuotaRemoved();
     }
-    // A worker that has waited for room asks again after a while.
+    // A worker that was waiting for space needs some time before it retries.
     follower.onFaultEnded();
     if (this.#capacityBytes !== roomyBytes) this.#setCapacity(roomyBytes);
     state.room = unlimited;
@@ -556,7 +573,8 @@ class Player {
     if (store.queue.isPaused) this.#step({ kind: "resume" });
     for (const group of store.queue.pausedGroups) this.#step({ kind: "resumeGroup", group });
     if (store.queue.jobs.size > 0) this.#step(lastWorker);
-    // The window of a limit outlasts the last job that it has counted.
+    // A rate limit window outlives the last job that it counted, so the loop needs one more round
+    // after that job.
     let mayHaveWindow = true;
     const isBusy = (): boolean =>
       store.queue.jobs.size > 0 || keyDeadlines(state).length > 0 || store.isShareUsed;
@@ -569,7 +587,7 @@ class Player {
       if (runs.length > 0) continue;
       if (jobsIn(store.queue, "failed").length > 0) this.#step({ kind: "discard" });
       follower.settle();
-      // Far enough for a moment that was given while the clocks were ahead.
+      // The jump must be large enough to pass timestamps that were set while the clocks were ahead.
       if (this.#liveRuns().length === 0) this.#stepClocks(1000 * dayMs);
       store.isShareUsed = false;
       follower.settle();

@@ -1,50 +1,56 @@
 /**
- * A program is a list of steps: public calls, what its workers do, and faults. Any part of it is a
- * program too.
+ * A program is a list of steps: public API calls, worker actions and faults. Any subset of the
+ * steps is also a valid program.
  */
 import type { Call, JobLimit, WorkerOptions } from "../model/calls.ts";
 
 export type WorkerStep =
   | ({ readonly kind: "work"; readonly worker: number } & Omit<WorkerOptions, "limit">)
-  /** `nth` counts the workers or the handlers that exist, in a circle. */
+  /** `nth` selects one of the current workers or handlers, modulo their number. */
   | { readonly kind: "finish" | "stop" | "killWorker" | "pauseWorker"; readonly nth: number }
   | { readonly kind: "resumeWorkers" }
-  /** The program goes on while it waits. */
+  /** Starts waiting for a job's result in the background while the program continues. */
   | { readonly kind: "result"; readonly id: string };
 
-/** The fault meets `call` on its way. */
+/** An injected fault. If it has a `call`, the fault hits while that call is in flight. */
 export type Fault =
   | { readonly kind: "failover"; readonly call: Call; readonly afterMs: number }
-  /** All nodes are down. The call begins when they start again. */
+  /** Crashes all nodes. The call starts as they restart. */
   | { readonly kind: "downtime"; readonly call: Call; readonly isLong: boolean }
-  /** The replies arrive late: at the caller, or at its next process, which has the same address. */
+  /**
+   * Delays the replies. They reach either the caller, or the caller's restarted process at the same
+   * address.
+   */
   | { readonly kind: "lateReply" | "replyAfterRestart"; readonly call: Call }
-  /** All clocks, or that of one node of three, are wrong by this much from now on. */
+  /** Sets a clock error of `ms` from now on, either on all machines or on one of three nodes. */
   | { readonly kind: "wrongClocks" | "oneWrongClock"; readonly ms: number }
   | { readonly kind: "backup" | "fillStore" | "freeStore" | "manyRateNames" }
-  /** Over the keys of the store, or into a new installation. */
+  /**
+   * Restores the backup into a new installation if `isNew` is true, and otherwise over the existing
+   * store.
+   */
   | { readonly kind: "restore"; readonly isNew: boolean };
 
 export type Step =
   | Call
   | WorkerStep
   | Fault
-  /** A skip moves the time of day forward at once. */
+  /** "wait" lets `ms` pass normally. "skip" makes the wall clock jump forward by `ms`. */
   | { readonly kind: "wait" | "skip"; readonly ms: number };
 
 export type Setup = {
-  /** For the simulator. */
+  /** The simulator's random seed. */
   readonly seed: number;
   readonly nodes: 1 | 3;
   readonly syncMs: number;
-  /** The program has a named key with this quota. */
+  /** If set, the program uses a named key with this quota. */
   readonly quotaBytes?: number;
-  /** That of all workers. */
+  /** The rate limit that every worker uses. */
   readonly limit?: JobLimit;
 };
 
 export type Program = { readonly setup: Setup; readonly steps: readonly Step[] };
 
-/** JSON, with one step in each line. */
+/** Formats a program as JSON with one step per line. */
 export const formatProgram = ({ setup, steps }: Program): string =>
   `{"setup":${JSON.stringify(setup)},"steps":[\n${steps.map((step) => `  ${JSON.stringify(step)}`).join(",\n")}\n]}`;

@@ -1,4 +1,4 @@
-/** Makes a failing program as short and as plain as it can be while the same check fails. */
+/** Shrinks a failing program to a shorter, simpler one that still fails the same check. */
 import { type Failure, play } from "./play.ts";
 import type { Program } from "./program.ts";
 
@@ -9,7 +9,10 @@ const optionalFields = new Set(
   ),
 );
 
-/** For these kinds of step, the field is not optional. */
+/**
+ * Exceptions to `optionalFields`, each written as the step kind followed by the field that it
+ * requires.
+ */
 const requiredFields = new Set([
   "work attempts",
   "rateLimit limit",
@@ -17,7 +20,9 @@ const requiredFields = new Set([
   "reschedule delay",
 ]);
 
-/** Copies of the value that each lack one optional field, or one item of an array. */
+/**
+ * Yields simplified copies of the value. Each omits one optional field or a run of array elements.
+ */
 function* simpler(value: unknown): Generator<unknown> {
   if (typeof value !== "object" || value === null) return;
   if (Array.isArray(value)) {
@@ -37,7 +42,10 @@ function* simpler(value: unknown): Generator<unknown> {
   }
 }
 
-/** The text without its names and numbers. */
+/**
+ * Returns the failure message with names and numbers removed, so that similar failures compare
+ * equal.
+ */
 export const kindOf = ({ check, problem }: Failure): string =>
   `${check}: ${problem.split(/[;\n]|the reply is/)[0]!.replaceAll(/(?<=job |schedule |before |of )\S+|-?[\d.]+/g, "_")}`;
 
@@ -49,7 +57,8 @@ export function shrink(
 ): Failing {
   const { failure } = failing;
   let best = failing;
-  // After a success, the search goes on at the same place, so a pass is linear.
+  // After a successful simplification, the search continues from the same position, so each pass
+  // tries a linear number of candidates.
   for (let isSmaller = true; isSmaller; ) {
     isSmaller = false;
     for (let at = 0; ; ) {

@@ -1,6 +1,6 @@
 /**
- * The simulated cluster of a program, and the machines of its clients. Promises continue after each
- * event, so a run is synchronous and depends only on the program.
+ * The simulated cluster and client machines on which a program runs. Microtasks are drained after
+ * each event, so a run is synchronous and depends only on the program.
  */
 import { drainMicrotasks } from "bun:jsc";
 import { Backup } from "../../../src/backup/backup.ts";
@@ -23,22 +23,31 @@ import { demand } from "../model/replies.ts";
 import { library } from "./library.ts";
 import type { Setup } from "./program.ts";
 
-/** Longer than any fault, so each call gets its reply. */
+/** The call timeout. It is longer than any fault, so every call gets a reply. */
 const callMsMax = 30_000;
-/** In this time, the store follows its clocks, or a worker that wakes has looked at its queue. */
+/**
+ * Enough time for the store to notice a clock change, or for a worker that wakes up to check its
+ * queue.
+ */
 export const upkeepMs = 100;
-/** Longer than the default, because heartbeats take most of the time of a run. */
+/**
+ * The heartbeat interval. It is longer than the default, because simulating heartbeats dominates
+ * the run time.
+ */
 export const heartbeatMs = 200;
 
 export class Machine {
-  /** Those that are set, and have not run. */
+  /** The timers that are scheduled and have not fired yet. */
   readonly timers = new Set<object>();
   readonly skipListeners = new Set<() => void>();
   readonly parts: ClientMachine & { readonly unixMs: () => number };
-  /** Datagrams wait on their way to it. A paused machine runs no timers either. */
+  /**
+   * Incoming datagrams are held back while the machine is unreachable or paused. A paused machine
+   * also fires no timers.
+   */
   state: "running" | "unreachable" | "paused" = "running";
   readonly #delayed: (() => void)[] = [];
-  /** The address belongs to the last process that has opened it. */
+  /** The datagram handler of the process that most recently opened the machine's address. */
   #onDatagram: Parameters<ClientMachine["openSocket"]>[1]["onDatagram"] | null = null;
 
   constructor(cluster: SimCluster, host: string) {
@@ -81,7 +90,7 @@ export class Machine {
     };
   }
 
-  /** One turn of its event loop. */
+  /** Runs `callback` as one event loop iteration, or queues it if the machine is paused. */
   run(callback: () => unknown): void {
     if (this.state === "paused") return void this.#delayed.push(callback);
     callback();
@@ -120,7 +129,9 @@ export class Testbed {
     this.cluster.clock.advance(ms);
   }
 
-  /** Lets time pass until the promise has settled. */
+  /**
+   * Advances the simulation until the promise settles, then returns its value or throws its error.
+   */
   await<T>(promise: Promise<T>): T {
     let outcome = null as { value: T } | { error: unknown } | null;
     promise.then(
@@ -150,12 +161,14 @@ export class Testbed {
     };
   }
 
-  /** Without a secret, the client is an operator. */
+  /** Connects a client from the machine. If `secret` is null, the client has operator rights. */
   connect(machine: Machine, secret: string | null): Boat {
     return this.await(library.Boat.open(this.#targetOf(machine, secret), callMsMax));
   }
 
-  /** Moves the time of day of all machines. As `testCluster` does, it tells the clients. */
+  /**
+   * Moves the wall clock of every machine by `ms` and notifies the clients, as `testCluster` does.
+   */
   stepClocks(ms: number): void {
     this.cluster.clock.epochMs += ms;
     this.#onClockChanged();
@@ -174,7 +187,7 @@ export class Testbed {
     for (const server of this.servers) server.changeClock(() => {});
   }
 
-  /** The leader loses its power after this time, and soon starts again. */
+  /** Cuts the leader's power after `afterMs`, and restarts it shortly afterward. */
   failOver(afterMs: number): void {
     this.advance(afterMs);
     const [leader] = this.cluster.leadersByTerm();
@@ -183,7 +196,7 @@ export class Testbed {
     leader?.start();
   }
 
-  /** The machine gets its datagrams only after this time. */
+  /** Holds back all datagrams to the machine for `ms`, then delivers them. */
   cutOff(machine: Machine, ms: number): void {
     machine.state = "unreachable";
     this.advance(ms);
