@@ -1,11 +1,11 @@
 /**
- * Records the Raft steps of all servers as a trace for docs/spec/trace.tla: which action of the
- * specification each step is, the messages that it sent, and the state after it. A step that
- * changes nothing and sends nothing is not recorded.
+ * Records every server's Raft steps as a trace for docs/spec/trace.tla. For each step, the trace
+ * contains the corresponding action in the specification, the messages sent, and the resulting
+ * state. Steps that change nothing and send nothing are omitted.
  *
- * One step of the code can be several actions: at the end of a turn, a leader sends heartbeats and
- * appends together. An effect that belongs to no action is recorded as `NoAction`, which the
- * specification rejects.
+ * One step in the code can map to several actions. For example, a leader sends heartbeats and
+ * appends together at the end of a replica turn. An effect that does not belong to any action is
+ * recorded as `NoAction`, which the specification rejects.
  */
 import { type NodeId, noIndex } from "../../src/base/ids.ts";
 import { formatSexp } from "../../src/base/sexpr.ts";
@@ -18,12 +18,12 @@ import type { SimServer } from "../../src/simulator/server.ts";
 import { describeMessage } from "../simulator/describe-message.ts";
 import type { World } from "../simulator/world.ts";
 
-/** What the recorder uses of a simulated server. */
+/** The parts of a simulated server that the recorder uses. */
 export type RecordedServer = Pick<SimServer, "id" | "runRaftStep" | "hooks" | "repairer"> & {
   readonly replica: { readonly state: RaftState } | null;
 };
 
-/** The synced content of a disk. */
+/** A view of the data that has been synced to a server's disk. */
 type RecordedDisk = {
   refresh(): void;
   termAt(index: number): number | null | undefined;
@@ -31,7 +31,7 @@ type RecordedDisk = {
   readonly hardState: HardState;
 };
 
-/** What the recorder uses of the simulated world. */
+/** The parts of the simulated world that the recorder uses. */
 export type RecordedWorld = Pick<World, "steps" | "downReasons"> & {
   readonly plan: Pick<World["plan"], "servers" | "start" | "preVote" | "steps">;
   readonly servers: readonly RecordedServer[];
@@ -39,34 +39,37 @@ export type RecordedWorld = Pick<World, "steps" | "downReasons"> & {
   readonly safety: Pick<World["safety"], "exempt">;
 };
 
-/** A line of the trace. All texts are TLA+ expressions. */
+/** One line of the trace. The arguments, messages, state and reads are TLA+ expressions. */
 type RecordedLine = {
   readonly server: NodeId;
   readonly action: string;
   readonly arguments: string;
   readonly sent: readonly string[];
-  /** The state after the line, or `<<>>` if the step has further lines. */
+  /**
+   * The server's state after this line, or `<<>>` if no state is checked here, for example because
+   * more lines follow for the same step.
+   */
   readonly after: string;
-  /** The reads that were completed, with the index at which they can be answered. */
+  /** The reads that completed, each with the log index at which it can be served. */
   readonly readsReady: string;
-  /** The received message, if there is one. */
+  /** The message that the server received in this step, or null if there was none. */
   readonly received: { readonly from: NodeId; readonly summary: string } | null;
-  /** The step in words. */
+  /** A human-readable description of the step. */
   readonly text: string;
 };
 
 export type RaftTrace = {
-  /** Settings of the run and state of the initial members, as fields of a TLA+ record. */
+  /** The run's settings and the initial members' starting state, as fields of a TLA+ record. */
   readonly settings: string;
   readonly lines: readonly RecordedLine[];
 };
 
-/** What the recorder needs to know about the state before a step. */
+/** The parts of a server's state that the recorder captures before each step. */
 type Before = {
   readonly role: RaftState["role"]["kind"];
   readonly round: number;
   readonly pendingReads: number;
-  /** Reads that wait for the answers to a heartbeat round. */
+  /** The reads that are waiting for responses to a heartbeat round. */
   readonly confirmingReads: readonly ReadRequest[];
   readonly transfer: NodeId | null;
   readonly lastIndex: number;
@@ -82,7 +85,7 @@ type Before = {
 
 type ReadyRead = RaftEffects["readsReady"][number];
 
-/** What one step of the code has done. */
+/** The observed effects of one Raft step. */
 type StepResult = {
   readonly before: Before;
   readonly sent: readonly Message[];
@@ -113,18 +116,20 @@ const answeredIndex = (answer: AppendAnswer): number =>
 export class RaftRecorder {
   readonly #world: RecordedWorld;
   readonly #lines: RecordedLine[] = [];
-  /** TLC has 32-bit integers, so each id of a read gets a small number. */
+  /** Maps read IDs to small numbers, because TLC supports only 32-bit integers. */
   readonly #readNumbers = new Map<string, number>();
-  /** What each server has written to its journal, and whether it is synced. */
+  /**
+   * The state that each server last wrote to its journal, and whether that write has been synced.
+   */
   readonly #written = new Map<NodeId, { readonly state: string; isSynced: boolean }>();
   readonly #hasSent = new Set<NodeId>();
   /**
-   * The configuration of each server when its turn began. The replica checks the incarnations of
-   * senders against it.
+   * Each server's configuration at the start of its current replica turn. The replica uses this
+   * configuration to check the incarnations of senders.
    */
   readonly #turnConfigurations = new Map<NodeId, Configuration>();
 
-  /** Must be called before the servers start. */
+  /** Hooks into every server. The recorder must be created before the servers start. */
   constructor(world: RecordedWorld) {
     this.#world = world;
     for (const one of world.servers) {
@@ -159,15 +164,18 @@ export class RaftRecorder {
     return { settings, lines: this.#lines };
   }
 
-  /** A wiped server is not part of the cluster any more. */
+  /**
+   * Returns whether to record the server's steps. Recording stops after the planned number of
+   * steps, or when the server is wiped, because it then no longer belongs to the cluster.
+   */
   #isRecorded({ id }: RecordedServer): boolean {
     const { plan, steps, downReasons } = this.#world;
     return steps < plan.steps && downReasons.get(id) !== "wiped";
   }
 
   /**
-   * Some runs begin with large numbers. In the trace, the last entry before the run is entry 1 of
-   * term 1.
+   * Converts a log index to its value in the trace. Some runs start at a large index and term, so
+   * the trace renumbers the last entry before the run as index 1 in term 1.
    */
   #index(index: number): number {
     const { start } = this.#world.plan;
@@ -224,7 +232,7 @@ export class RaftRecorder {
     };
   }
 
-  /** The fields that `HasRecordedState` in trace.tla compares. */
+  /** Formats the state fields that `HasRecordedState` in trace.tla compares. */
   #stateText(state: RaftState): string {
     const { role, log } = state;
     const followers = role.kind === "leader" ? [...role.followers] : [];
@@ -361,9 +369,12 @@ export class RaftRecorder {
   }
 
   /**
-   * A server accepts messages of non-members without knowing their incarnation (replica/peers.ts),
-   * so those of a wiped server can reach Raft. Returns such a message as a record of the
-   * specification, otherwise null. A wiped server is never a leader.
+   * Formats a message as a TLA+ record if it comes from a wiped server that is not a member.
+   * Returns null for any other message.
+   *
+   * Such messages can reach Raft because a server accepts messages from non-members without knowing
+   * their incarnation (replica/peers.ts). A wiped server is never a leader, so messages that only
+   * leaders send are not handled.
    */
   #messageOfWiped(m: Message): string | null {
     if (this.#world.downReasons.get(m.from) !== "wiped") return null;
@@ -425,9 +436,10 @@ export class RaftRecorder {
       add("ContinueChange", server(timeoutNow[0]?.to ?? null), timeoutNow);
       return actions;
     }
-    // Reads complete at two points of a flush. First those that were waiting for a round, if a
-    // change removes the voters that had not answered. Then those of a new round, if the leader is
-    // the only voter. A repeated request can be in both groups, so they are separated by count.
+    // Reads can complete at two points during a flush. First, reads that were waiting for a
+    // heartbeat round complete if a membership change removes the voters that had not responded.
+    // Then, the reads of a new round complete if the leader is the only voter. A retried request
+    // can be in both groups, so the groups are split by count.
     const responses = sent.filter(({ kind }) => kind === "read-index-response");
     const reads = [...readsReady];
     if (membership.configurationIndex !== before.configurationIndex) {
@@ -460,7 +472,7 @@ export class RaftRecorder {
     return actions;
   }
 
-  /** The fields that `Summary` in trace.tla compares. */
+  /** Formats the message fields that `Summary` in trace.tla compares. */
   #summary(m: Message): string {
     const begin = [text(m.kind), m.to, this.#term(m.term)] as const;
     const index = (value: number): number => this.#index(value);
@@ -495,7 +507,7 @@ export class RaftRecorder {
     }
   }
 
-  /** A line about the disk, which is no step of Raft. */
+  /** Adds a trace line for a disk event, which is not a Raft step. */
   #recordDisk(
     one: RecordedServer,
     line: Pick<RecordedLine, "action" | "arguments" | "text">,
@@ -520,7 +532,7 @@ export class RaftRecorder {
     });
   }
 
-  /** The end of a turn: the replica writes what has changed. */
+  /** Records the journal write in which the replica saves its changes at the end of a turn. */
   #recordWrite(one: RecordedServer): void {
     const { replica, id } = one;
     if (replica === null) return;
@@ -538,7 +550,10 @@ export class RaftRecorder {
     });
   }
 
-  /** Reads the disk itself, not what the replica believes about it. */
+  /**
+   * Records a completed sync. The state is read from the disk itself, so the trace does not rely on
+   * what the replica believes is durable.
+   */
   #recordSync(one: RecordedServer): void {
     const { id } = one;
     const durable = this.#world.durableStates.get(id);
@@ -593,8 +608,8 @@ export class RaftRecorder {
 }
 
 /**
- * Adds a line for what the step has done outside `actions`, so that no message, read or change of
- * state escapes the check.
+ * Appends a `NoAction` line for any of the step's effects that `actions` does not account for, so
+ * that no message, read or state change escapes the check.
  */
 function withRemainingEffects(actions: readonly Action[], result: StepResult): readonly Action[] {
   const sent = result.sent.filter((m) => !actions.some((one) => one.sent.includes(m)));
@@ -612,7 +627,8 @@ const describeInput = (id: NodeId, input: RaftInput): string =>
     : `n${id}: ${input.kind}`;
 
 /**
- * Returns the trace as a TLA+ record. Each sent message is marked if a server receives it later.
+ * Formats the trace as a TLA+ record. Each sent message is flagged with whether a server receives
+ * it later in the trace.
  */
 export function formatTrace({ settings, lines }: RaftTrace): string {
   const receivedLater = new Set<string>();

@@ -1,6 +1,7 @@
 /**
- * Runs TLC, the model checker of TLA+, on the modules of docs/spec. Its jar file is downloaded from
- * Maven Central once. Without Java or network, callers skip what needs TLC and print the reason.
+ * Runs TLC, the TLA+ model checker, on the modules in docs/spec. The TLC jar is downloaded from
+ * Maven Central once and then cached. If Java or the download is unavailable, callers skip the
+ * checks that need TLC and print the reason.
  */
 
 import {
@@ -24,7 +25,7 @@ const jar = {
   path: join(root, "node_modules/.cache/tlatools-1.1.0.jar"),
 } as const;
 
-/** TLC can run, or the reason why it cannot. */
+/** Whether TLC can run, with the reason if it cannot. */
 export type TlcAvailability =
   | { readonly kind: "available" }
   | { readonly kind: "unavailable"; readonly reason: string };
@@ -39,7 +40,8 @@ export async function prepareTlc(): Promise<TlcAvailability> {
     const sha256 = new Bun.CryptoHasher("sha256").update(bytes).digest("hex");
     if (sha256 !== jar.sha256) throw new Error(`its SHA-256 is ${sha256}`);
     mkdirSync(dirname(jar.path), { recursive: true });
-    // Several processes can download the file at the same time.
+    // Write to a temporary file and rename it, because several processes may be downloading the jar
+    // at the same time.
     const incomplete = `${jar.path}.${process.pid}`;
     writeFileSync(incomplete, bytes);
     renameSync(incomplete, jar.path);
@@ -51,13 +53,13 @@ export async function prepareTlc(): Promise<TlcAvailability> {
 }
 
 export type TlcRun = {
-  /** Name of the root module. */
+  /** The name of the root TLA+ module. */
   readonly module: string;
-  /** The configuration file. */
+  /** The contents of the TLC configuration file. */
   readonly configuration: string;
   /**
-   * Modules by name, in addition to those of docs/spec. A module with the same name replaces the
-   * one there.
+   * The source of extra modules, keyed by module name. They are added to the modules in docs/spec,
+   * and replace any with the same name.
    */
   readonly modules?: Readonly<Record<string, string>>;
   readonly flags?: readonly string[];
@@ -67,7 +69,10 @@ export type TlcRun = {
 
 export type TlcResult = { readonly exitCode: number; readonly output: string };
 
-/** `prepareTlc` must have returned "available". */
+/**
+ * Runs TLC in a temporary folder, and returns its exit code and output. Call this only after
+ * `prepareTlc` has returned "available".
+ */
 export async function runTlc(run: TlcRun): Promise<TlcResult> {
   const folder = mkdtempSync(join(tmpdir(), "rusty-boat-tlc-"));
   try {
@@ -80,7 +85,8 @@ export async function runTlc(run: TlcRun): Promise<TlcResult> {
         ...[
           "java",
           "-Xmx4g",
-          // TLC writes its standard modules there, under names that are the same in every process.
+          // Each run needs its own temporary directory, because TLC extracts its standard modules
+          // there under fixed names.
           `-Djava.io.tmpdir=${folder}`,
           ...(run.javaFlags ?? ["-XX:+UseParallelGC"]),
           "-cp",
@@ -108,5 +114,8 @@ export async function runTlc(run: TlcRun): Promise<TlcResult> {
   }
 }
 
-/** In a short run, the optimizing compiler and a parallel collector cost more than they save. */
+/**
+ * JVM flags for short runs, in which the optimizing compiler and the parallel garbage collector
+ * cost more time than they save.
+ */
 export const shortRunFlags: readonly string[] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];

@@ -1,5 +1,5 @@
 /**
- * Decides with TLC whether recorded simulator runs are behaviours of the specification
+ * Uses TLC to check that recorded simulator runs are valid behaviors of the specification
  * (docs/spec/trace.tla).
  */
 import { formatTrace, type RaftTrace } from "./raft-recorder.ts";
@@ -18,12 +18,12 @@ CONSTANTS
   AfterReceipt <- StillReceivedLater
 `;
 
-/** Number of earlier steps in the description of a step that the specification does not allow. */
+/** The number of preceding steps to show as context when the specification rejects a step. */
 const earlierSteps = 5;
 
 /**
- * Returns null for each trace that the specification allows; otherwise a description of the first
- * step that it does not allow. One Java process checks all traces.
+ * Checks all traces in a single Java process. For each trace, returns null if the specification
+ * allows it, or else a description of the first step that the specification rejects.
  */
 export async function checkTraces(
   traces: readonly RaftTrace[],
