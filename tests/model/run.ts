@@ -1,9 +1,10 @@
-/** What the processes of one run share. */
+/** State shared by all processes in a run. */
 import type { Process } from "./process.ts";
 import type { Site } from "./site.ts";
 
 /**
- * What a run counts. A counter that stays zero in many runs shows a situation that is not tested.
+ * The names of a run's coverage counters. A counter that stays at zero across many runs indicates
+ * an untested situation.
  */
 export const countNames = [
   ...["commits", "unknownCommits", "audits", "reservations", "admissions", "mirrorUpdates"],
@@ -27,15 +28,15 @@ export type CountName = (typeof countNames)[number];
 
 export class Run {
   readonly site: Site;
-  /** Also the dead ones. */
+  /** All processes of the run, including those that were killed. */
   readonly processes: Process[] = [];
-  /** Errors and violations inside promises. The first one fails the run. */
+  /** Errors and invariant violations raised in async code. The first one fails the run. */
   readonly bugs: unknown[] = [];
   readonly counts = Object.fromEntries(countNames.map((name) => [name, 0])) as Record<
     CountName,
     number
   >;
-  /** No more faults begin, and no more calls. */
+  /** Once true, no new faults or random calls are started. */
   isFinishing = false;
   #lastId = 0;
 
@@ -43,12 +44,15 @@ export class Run {
     this.site = site;
   }
 
-  /** The lease of locks and jobs. */
+  /** The lease duration for locks and jobs. */
   get ttlMs(): number {
     return this.site.world.plan.leases.lockTtlMs;
   }
 
-  /** Long enough for a lease to end, and for another worker to do the upkeep that has stalled. */
+  /**
+   * The maximum duration of a stall. It is long enough for a lease to expire and for another worker
+   * to take over the stalled maintenance work.
+   */
   get stallMsMax(): number {
     return 3 * this.ttlMs + 1500;
   }

@@ -1,6 +1,6 @@
 /**
- * The addresses at which the processes of a run find their cluster. Their timers and sockets
- * outlive that cluster.
+ * Connects a run's processes to whichever cluster is currently installed. Their timers and sockets
+ * survive when the cluster is replaced.
  */
 import type { Address } from "../../src/base/address.ts";
 import type { Clock } from "../../src/base/clock.ts";
@@ -12,9 +12,9 @@ import type { RecipesModel } from "./model.ts";
 export type Installation = World<RecipesModel>;
 
 export class Site implements Clock {
-  /** The last one runs. */
+  /** Every installation so far. Only the last one is running. */
   readonly installations: Installation[];
-  /** Each of these sets a timer or opens a socket in the current installation. */
+  /** One function per live timer or socket, which recreates it in the current installation. */
   readonly #attachments = new Set<() => void>();
 
   constructor(first: Installation) {
@@ -61,7 +61,10 @@ export class Site implements Clock {
     };
   }
 
-  /** The nodes lose their disks and never run again. Those of `next` have the same addresses. */
+  /**
+   * Replaces the cluster with `next`, whose nodes have the same addresses. The old nodes lose their
+   * disks and never run again.
+   */
   reinstall(next: Installation): void {
     next.cluster.clock.advance(this.now());
     this.installations.push(next);

@@ -1,7 +1,7 @@
 /**
- * A job keeps the stacks of its errors. They contain the path of the checkout and the callers of
- * the run, and their length changes the number of datagrams. So the same seed would give another
- * run in another folder.
+ * Gives job errors a fixed stack trace. A job stores the stack traces of its errors, which contain
+ * the checkout's path and the run's callers. Their length affects the number of datagrams, so the
+ * same seed would otherwise behave differently in a different folder.
  */
 import type { JobError } from "../../src/library/recipes/queue/job-errors.ts";
 import { TakenJob } from "../../src/library/recipes/queue/worker/taken-job.ts";
@@ -14,7 +14,8 @@ const withFixedStack = ({ cause: _cause, ...error }: JobError): JobError => ({
 });
 
 /**
- * While `work` runs, all jobs store the same stack. Errors that fail the run keep their real one.
+ * Runs `work` with every job storing the same stack trace. Errors that fail the run keep their real
+ * trace.
  */
 export function withFixedStacks<T>(work: () => T): T {
   const { retryAfter, fail } = TakenJob.prototype;

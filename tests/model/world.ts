@@ -1,7 +1,7 @@
 /**
- * The library in the simulator, with all its faults. Applications (application.ts) run in processes
- * that are stalled, paused and killed (process.ts). The log (model.ts), the signals (holders.ts)
- * and what the applications were told must agree.
+ * Runs the library in the simulator under all kinds of faults. Applications (application.ts) run in
+ * processes that get stalled, paused and killed (process.ts). The committed log (model.ts), the
+ * abort signals (holders.ts) and the results reported to the applications must all agree.
  */
 import { seededRandom } from "../../src/base/random.ts";
 import { newLog } from "../../src/simulator/cluster.ts";
@@ -27,7 +27,7 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
   };
   const progressProblem = (): string | null => {
     const { model } = site.world;
-    // In a full store, a job that writes more than it frees stays failed.
+    // If the store is full, a job that writes more than it frees remains failed.
     const { hasLowQuota } = model;
     const failed = model.keys(`${queuePrefix}failed/`).length;
     if (!hasLowQuota && failed > 0 && applications[0]!.pending === 0)
@@ -62,8 +62,8 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
     finish() {
       throwBugs();
       const { servers, plan } = site.world;
-      // Jobs that write more than they free need room. A fault that ends later sets these objects
-      // again.
+      // Jobs that write more than they free need extra space. The plan's capacity objects are
+      // modified in place, because a fault that ends later assigns them to the servers again.
       for (const server of servers) {
         const capacity = plan.capacities[server.id - 1];
         if (capacity !== undefined)
@@ -103,7 +103,10 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
   };
 }
 
-/** A write is in the log of one store, or of none. */
+/**
+ * Checks the results reported to the applications against the logs. For example, a write must be in
+ * exactly one store's log if it was reported as applied, and in none otherwise.
+ */
 function checkClaims(claims: Claims, models: readonly RecipesModel[]): void {
   for (const [id, isApplied] of claims.commits) {
     const stores = models.filter(({ commits }) => commits.has(id)).length;
@@ -134,12 +137,15 @@ function checkClaims(claims: Claims, models: readonly RecipesModel[]): void {
 }
 
 /**
- * Under all faults, the applications get little done, and clocks are rarely exact. So every second
- * run has only these.
+ * The only faults used in every second run. With all faults enabled, the applications make little
+ * progress and the clocks are rarely accurate.
  */
 const mildFaults: readonly FaultKind[] = ["duplicate", "kill", "client-cut", "client-restart"];
 
-/** The plan of the seed, with at least two clients, which fail, and room for some jobs. */
+/**
+ * Returns the simulation plan for a seed, adjusted to have at least two clients, client restarts,
+ * and enough space for some jobs.
+ */
 export function planOf(seed: number): SimulationPlan {
   const random = seededRandom(seed + 2 ** 45);
   const isMild = seed % 2 === 0;
@@ -152,14 +158,14 @@ export function planOf(seed: number): SimulationPlan {
     ...(isMild
       ? { servers: pick(random, [1, 1, 3]), sliceKeys: 1, syncMs: Math.min(5, plan.syncMs) }
       : {}),
-    // An old log begins at feature level 1, which has no queues.
+    // Most runs use a new log, because an old log starts at feature level 1, which has no queues.
     start: random.below(4) === 0 ? plan.start : newLog,
     clients,
     steps: 2 * plan.steps,
     requestsInFlight: Math.max(2, plan.requestsInFlight),
     thinkTimeMsMean: isMild ? 200 : Math.min(50, plan.thinkTimeMsMean),
     leases: { ...leases, lockTtlMs: isMild ? pick(random, [300, 600]) : leases.lockTtlMs },
-    // In smaller slices, the snapshots of these stores can outlast the time in which a server must
+    // With smaller slices, a snapshot of these stores could take longer than a server is given to
     // become idle.
     snapshots: { ...snapshots, sliceBytes: Math.max(1000, snapshots.sliceBytes ?? 0) },
     storeLimits: {
@@ -182,8 +188,8 @@ export const install = (plan: SimulationPlan, saved: RecipesModel | null = null)
   new World(plan, { createModel: () => new RecipesModel(plan, saved) });
 
 /**
- * In every fourth run, the nodes lose their disks and are installed again, while the applications
- * go on.
+ * Runs the simulation. In every fourth run, the nodes lose their disks and are reinstalled while
+ * the applications keep running.
  */
 function runInstallations(run: Run, claims: Claims) {
   const { site } = run;

@@ -1,6 +1,6 @@
 /**
- * The seeded bugs: errors of design that no generator of mutants makes. Slips of one line are left
- * to `verify mutants --sample`.
+ * All seeded bugs. These are design errors that a mutant generator would not produce. Simple
+ * one-line mistakes are covered by `verify mutants --sample`.
  */
 
 import { durabilityMutants } from "./durability.ts";

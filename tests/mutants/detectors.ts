@@ -1,16 +1,20 @@
 /**
- * Parts of the test suite that can detect a seeded bug, and the order in which they run. Each is a
- * command that fails.
+ * Defines the detectors and the order in which they run. A detector is a command that runs part of
+ * the test suite and fails if it detects a seeded bug.
  */
 import { basename, join } from "node:path";
 import { Glob } from "bun";
 import { areaOf, type Mutant } from "./mutant.ts";
 
 /**
- * "units": unit and contract tests. "scenarios": Raft over time, as text. "explorer": random runs
- * of one part (Raft, the client, the simulator's checkers). "simulator": whole clusters with all
- * faults. "specification": the steps of simulated servers, compared with docs/spec/raft.tla.
- * "recipes": the library on such clusters.
+ * The kinds of detector:
+ *
+ * - "units": unit and contract tests.
+ * - "scenarios": text scenarios that test Raft over time.
+ * - "explorer": randomized runs of one component (Raft, the client or the simulator's checkers).
+ * - "simulator": whole clusters under all faults.
+ * - "specification": traces of simulated servers, checked against docs/spec/raft.tla.
+ * - "recipes": the library running on simulated clusters.
  */
 export const detectorKinds = [
   "units",
@@ -24,11 +28,11 @@ export type DetectorKind = (typeof detectorKinds)[number];
 
 export type Detector = {
   readonly kind: DetectorKind;
-  /** The area that the tests belong to; "" for all. */
+  /** The source area that the tests cover, or "" if they cover all areas. */
   readonly area: string;
-  /** The test file below tests/, or the kind. */
+  /** The test file's path relative to tests/, or the kind if the detector is not a test file. */
   readonly name: string;
-  /** Arguments for bun. */
+  /** Command-line arguments for bun. */
   readonly words: readonly string[];
 };
 
@@ -44,7 +48,7 @@ const explorers = [
 ];
 const scenarios = "unit/raft/scenarios.test.ts";
 
-/** Areas whose tests run as early as those of the mutant's own area. */
+/** For each area, the related areas whose tests get the same priority as its own. */
 const neighbours: Readonly<Record<string, readonly string[]>> = {
   machine: ["store"],
   store: ["protocol", "replica", "storage", "backup"],
@@ -54,7 +58,7 @@ const neighbours: Readonly<Record<string, readonly string[]>> = {
   embedded: ["platform"],
 };
 
-/** Test files outside tests/unit that detect the seeded bugs of an area. */
+/** Additional test files for each area, outside tests/unit, that detect its seeded bugs. */
 const testsOutsideArea: Readonly<Record<string, readonly string[]>> = {
   replica: ["simulation/access.test.ts", "long/simulation/long-run.test.ts"],
   backup: ["simulation/backup.test.ts"],
@@ -70,7 +74,10 @@ const areas = [
   "embedded",
 ];
 
-/** Returns all detectors of the tree at `root`: one per test file, and the simulator. */
+/**
+ * Returns all detectors for the source tree at `root`: one per test file, plus the simulator,
+ * recipes and specification runs.
+ */
 export function findDetectors(root: string): readonly Detector[] {
   const files = areas.flatMap((area) => {
     const folder = area === "contract" ? area : `unit/${area}`;
@@ -118,8 +125,8 @@ export function findDetectors(root: string): readonly Detector[] {
 }
 
 /**
- * Orders detectors by their estimated chance to detect a mutant, divided by their duration. Both
- * are learned during a run.
+ * Orders detectors by their estimated chance of detecting a mutant divided by their duration. Both
+ * estimates are updated during a run.
  */
 export class DetectorOrder {
   readonly #all: readonly Detector[];
@@ -139,7 +146,8 @@ export class DetectorOrder {
   }
 
   /**
-   * Test files come first, so a report names the simulator only if no test file detects the mutant.
+   * Returns the detectors in the order in which to try them. Test files come first, so a report
+   * names the simulator only if no test file detects the mutant.
    */
   detectorsFor(mutant: Mutant): readonly Detector[] {
     const priority = (detector: Detector): number =>

@@ -1,6 +1,6 @@
 /**
- * Errors of design in what is durable when: the order of writes, fsyncs and messages, and what is
- * trusted after damage.
+ * Seeded durability bugs: the wrong order of writes, fsyncs and messages, and trusting the wrong
+ * data after corruption.
  */
 import type { Mutant } from "./mutant.ts";
 

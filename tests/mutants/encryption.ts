@@ -1,4 +1,4 @@
-/** Errors of design in the secure channels: keys, nonces, cookies and replays. */
+/** Seeded bugs in the secure channels, covering keys, nonces, cookies and replay protection. */
 import type { Mutant } from "./mutant.ts";
 
 export const encryptionMutants: readonly Mutant[] = [

@@ -1,21 +1,24 @@
 /**
- * A seeded bug: a small patch of the source, kept as data. `bun run verify mutants`
- * (tests/mutants/run.ts) applies each one to a copy of the tree and expects a test to fail.
+ * Defines a seeded bug: a small source patch, stored as data. `bun run verify mutants`
+ * (tests/mutants/run.ts) applies each one to a copy of the source tree and expects a test to fail.
  */
 
 export type Mutant = {
   /** Unique name, used in reports and by `--only`. */
   readonly name: string;
-  /** What breaks, in one sentence. docs/verification.md lists the invariants. */
+  /**
+   * A one-sentence description of what the bug breaks. Invariant numbers refer to
+   * docs/verification.md.
+   */
   readonly why: string;
-  /** Path below src/. */
+  /** The file to patch, relative to src/. */
   readonly file: string;
-  /** Must occur exactly once in the file. */
+  /** The code to replace. It must occur exactly once in the file. */
   readonly before: string;
   readonly after: string;
 };
 
-/** Returns the folder of src/ that the mutant changes. */
+/** Returns the top-level folder in src/ that the mutant changes. */
 export const areaOf = ({ file }: Mutant): string => file.slice(0, file.indexOf("/"));
 
 /** The patched file, or the reason why the mutant does not apply. */
@@ -36,8 +39,8 @@ export function patch(text: string, { before, after }: Mutant): Patched {
 }
 
 /**
- * Returns a pattern that ignores white space and trailing commas, so that formatting does not
- * matter.
+ * Returns a regular expression that matches `source` regardless of whitespace and trailing commas,
+ * so that reformatting does not break a patch.
  */
 function patternOf(source: string): RegExp {
   const tokens = source.trim().match(/[\w$]+|\S/g) ?? [];

@@ -1,4 +1,7 @@
-/** The quick part of `bun run verify mutants`: every seeded bug applies to the current source. */
+/**
+ * A fast subset of `bun run verify mutants`: checks that every seeded bug still applies to the
+ * current source.
+ */
 import { expect, test } from "bun:test";
 import { mutants } from "./all.ts";
 import { areaOf, patch } from "./mutant.ts";
@@ -6,14 +9,14 @@ import { areaOf, patch } from "./mutant.ts";
 const source = (file: string): Promise<string> =>
   Bun.file(`${import.meta.dir}/../../src/${file}`).text();
 
-test("there are seeded bugs in every area that guards consensus, data or rights", () => {
+test("every area responsible for consensus, data or access rights has seeded bugs", () => {
   const areas = new Set(mutants.map(areaOf));
   for (const area of ["raft", "store", "protocol", "storage", "replica"]) {
     expect(areas, area).toContain(area);
   }
 });
 
-test("each has a name of its own", () => {
+test("every seeded bug has a unique name", () => {
   expect(new Set(mutants.map(({ name }) => name)).size).toBe(mutants.length);
 });
 

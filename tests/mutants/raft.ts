@@ -1,4 +1,4 @@
-/** Errors of design in Raft: elections, membership, replication and reads. */
+/** Seeded Raft bugs, covering elections, membership, replication and reads. */
 import type { Mutant } from "./mutant.ts";
 
 export const raftMutants: readonly Mutant[] = [

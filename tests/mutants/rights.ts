@@ -1,4 +1,4 @@
-/** Errors of design in the rights of named keys and of etcd's users. */
+/** Seeded bugs in access control for named keys and etcd users. */
 import type { Mutant } from "./mutant.ts";
 
 export const rightsMutants: readonly Mutant[] = [

@@ -1,6 +1,6 @@
 /**
- * `bun run verify mutants`: tests the tests, with the seeded bugs or with a sample of generated
- * mutants.
+ * `bun run verify mutants`: measures how well the test suite detects bugs, using either the seeded
+ * bugs or a random sample of generated mutants.
  */
 
 import { randomInt } from "node:crypto";

@@ -1,4 +1,4 @@
-/** Applies the seeded bugs, and expects a test to fail for each one. */
+/** Applies each seeded bug and expects at least one test to fail. */
 
 import { root } from "../../scripts/shared/programs.ts";
 import { mutants } from "./all.ts";
@@ -6,11 +6,11 @@ import { type Detector, DetectorOrder, detectorKinds, findDetectors } from "./de
 import type { Mutant } from "./mutant.ts";
 import type { Finding, TreeCopy } from "./tree-copy.ts";
 
-/** How much longer than without a mutant a detector may take before it counts as hung. */
+/** A detector is considered hung after `max(msMin, times * its duration without a mutant)`. */
 const hangLimits = { times: 8, msMin: 12_000 } as const;
 
 export type SeededOptions = {
-  /** Parts of files or names, separated by commas. */
+  /** Comma-separated substrings. A bug is selected if its file or name contains one of them. */
   readonly only: string;
   readonly detector: Detector["kind"] | undefined;
   readonly triesAllDetectors: boolean;
@@ -21,7 +21,7 @@ export type SeededOptions = {
 type Verdict = {
   readonly mutant: Mutant;
   readonly findings: readonly Finding[];
-  /** Why the mutant counts as failed; null if it was detected. */
+  /** The reason why the check failed for this mutant, or null if the mutant was detected. */
   readonly failure: string | null;
 };
 
@@ -38,13 +38,16 @@ export const say = (line: string): void => {
 const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;
 
 /**
- * Runs detectors on the unchanged tree, where they must pass, to measure how long they take. Each
- * one runs when a mutant needs it for the first time.
+ * Runs detectors on the unmodified tree to measure their duration and confirm that they pass. Each
+ * detector is run lazily, the first time a mutant needs it.
  */
 class Baseline {
   readonly #copy: TreeCopy;
   readonly #findings = new Map<Detector, Promise<Finding>>();
-  /** The copy runs one detector at a time. */
+  /**
+   * The most recently queued run. Runs are chained because a tree copy can only run one detector at
+   * a time.
+   */
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(copy: TreeCopy) {
@@ -65,7 +68,10 @@ class Baseline {
   }
 }
 
-/** A hung detector runs once more with a longer limit, because the machine may have been busy. */
+/**
+ * Runs a detector. If it hangs, retries once with twice the time limit, because the machine may
+ * have been busy.
+ */
 async function ask(copy: TreeCopy, detector: Detector, usualMs: number): Promise<Finding> {
   const msMax = Math.max(hangLimits.msMin, hangLimits.times * usualMs);
   const first = await copy.ask(detector, msMax);
@@ -81,7 +87,7 @@ async function examine(
   let broken: string | null = null;
   const patched = await copy.with(mutant, async () => {
     for (const detector of order.detectorsFor(mutant)) {
-      // One detector per kind is enough for the table.
+      // The table only needs one detection for each kind of detector.
       if (findings.some((one) => one.noticed !== null && one.detector.kind === detector.kind)) {
         continue;
       }
@@ -126,7 +132,10 @@ function report({ mutant, findings, failure }: Verdict): void {
   }
 }
 
-/** Formats a Markdown table of what detected each mutant, with the seed if there was one. */
+/**
+ * Formats a Markdown table that shows which kinds of detector caught each mutant, including the
+ * failing seed if there is one.
+ */
 function table(verdicts: readonly Verdict[]): string {
   const cell = (verdict: Verdict, kind: Detector["kind"]): string => {
     const notices = verdict.findings.flatMap(({ detector, noticed }) =>
@@ -144,7 +153,7 @@ function table(verdicts: readonly Verdict[]): string {
   return [head, `|${" --- |".repeat(2 + detectorKinds.length)}`, ...rows].join("\n");
 }
 
-/** Each copy takes the next mutant when it is idle. */
+/** Tests the mutants in parallel. Each tree copy takes the next mutant as soon as it is idle. */
 async function examineAll(
   wanted: readonly Mutant[],
   copies: readonly TreeCopy[],
@@ -163,7 +172,7 @@ async function examineAll(
   return wanted.flatMap((mutant) => verdicts.get(mutant) ?? []);
 }
 
-/** Returns whether every bug was detected. */
+/** Tests the selected seeded bugs and returns whether all of them were detected. */
 export async function runSeeded(options: SeededOptions): Promise<boolean> {
   const { only, detector, triesAllDetectors, jobs, createCopy } = options;
   const wanted = mutants.filter(({ name, file }) =>

@@ -1,7 +1,7 @@
 /**
- * Runs the specification as a detector: `bun tests/mutants/specification.ts A B` records the seeds
- * from A to B, whether or not a checker of the simulator fails, and reports the first one that is
- * no behaviour of docs/spec/raft.tla. Detects nothing without Java.
+ * Uses the TLA+ specification as a detector. `bun tests/mutants/specification.ts A B` records a
+ * trace for each seed from A to B, even if a simulator check fails, and reports the first trace
+ * that docs/spec/raft.tla does not allow. If Java is not installed, it detects nothing.
  */
 
 import { runSeed } from "../simulator/run.ts";

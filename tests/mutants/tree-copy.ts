@@ -1,6 +1,6 @@
 /**
- * A copy of the tree in which mutants are tested one after the other. The working tree is never
- * changed.
+ * A copy of the source tree in which mutants are tested one at a time, so that the working tree is
+ * never modified.
  */
 import {
   closeSync,
@@ -18,32 +18,35 @@ import { type Mutant, type Patched, patch } from "./mutant.ts";
 
 const copied = ["src", "tests", "scripts", "docs", "package.json", "tsconfig.json", "bunfig.toml"];
 
-/** The result of one detector. */
+/** The result of running one detector. */
 export type Finding = {
   readonly detector: Detector;
   readonly ms: number;
-  /** Null if the detector passed, so it did not detect the mutant. */
+  /** Details of the failure, or null if the detector passed and therefore missed the mutant. */
   readonly noticed: Notice | null;
 };
 
 export type Notice = {
-  /** The first failed test, or the last output. */
+  /** The name of the first failed test, or else an error message or the last line of output. */
   readonly by: string;
   /** The simulator seed that failed, if any. */
   readonly seed: number | null;
-  /** "broken": the copy could not run at all, which gives no information about the tests. */
+  /**
+   * How the detector failed. "broken" means that the patched code could not run at all, which says
+   * nothing about the tests.
+   */
   readonly kind: "failed" | "hung" | "broken";
 };
 
 export type RunOptions = {
   readonly ms: number;
-  /** Unlike `ms`, this limit does not depend on what else the machine does. */
+  /** CPU time limit. Unlike the wall-clock limit `ms`, it does not depend on the machine's load. */
   readonly cpuMs?: number;
   readonly env?: Readonly<Record<string, string>>;
 };
 
 export type Run = {
-  /** "hung": it reached a limit. */
+  /** How the run ended. "hung" means that it was killed for exceeding a time limit. */
   readonly end: "passed" | "failed" | "hung";
   readonly ms: number;
   readonly cpuMs: number;
@@ -52,14 +55,17 @@ export type Run = {
 
 export class TreeCopy {
   readonly root: string;
-  /** For the files that killed tests leave behind. */
+  /** The tests' TMPDIR, which collects the files that killed tests leave behind. */
   readonly #temporary: string;
   readonly #originals = new Map<string, string>();
   readonly #outputPath: string;
-  /** Process group of the running detector. */
+  /** The process group ID of the running detector, or null if none is running. */
   #running: number | null = null;
 
-  /** `folder` must be new. The caller removes it. */
+  /**
+   * Copies the tree from `origin` into `folder`, which must be new. The caller is responsible for
+   * removing the folder.
+   */
   constructor(origin: string, folder: string) {
     this.root = join(folder, "tree");
     this.#outputPath = join(folder, "output.txt");
@@ -70,7 +76,7 @@ export class TreeCopy {
       cpSync(join(origin, name), join(this.root, name), { recursive: true });
     }
     symlinkSync(join(origin, "node_modules"), join(this.root, "node_modules"));
-    // Some tests read recorded histories from a folder beside the tree.
+    // Some tests read recorded histories from a folder next to the source tree.
     const beside = join(dirname(origin), "shared");
     if (existsSync(beside)) symlinkSync(beside, join(folder, "shared"));
   }
@@ -79,7 +85,7 @@ export class TreeCopy {
     return readFileSync(join(this.root, path), "utf8");
   }
 
-  /** Lasts until `restore`. */
+  /** Writes a file in the copy. `restore` reverts the change if the file already existed. */
   write(path: string, text: string): void {
     if (!this.#originals.has(path) && existsSync(join(this.root, path))) {
       this.#originals.set(path, this.read(path));
@@ -92,7 +98,7 @@ export class TreeCopy {
     this.#originals.clear();
   }
 
-  /** Runs `work` while the mutant is applied. */
+  /** Applies the mutant, runs `work`, and then reverts the mutant. */
   async with(mutant: Mutant, work: () => Promise<void>): Promise<Patched> {
     const path = join("src", mutant.file);
     if (!existsSync(join(this.root, path))) {
@@ -109,14 +115,15 @@ export class TreeCopy {
     return patched;
   }
 
-  /** Runs bun in the copy. */
+  /** Runs bun in the copy with the given arguments and time limits. */
   async run(words: readonly string[], limits: RunOptions): Promise<Run> {
     const began = performance.now();
-    // A file instead of a pipe: a process left behind by a failing test would keep the pipe open.
+    // Output goes to a file, because a process left behind by a failing test would keep a pipe
+    // open.
     const output = openSync(this.#outputPath, "w");
     const cpuSeconds = limits.cpuMs === undefined ? null : Math.ceil(limits.cpuMs / 1000);
     const limited = `ulimit -c 0; ulimit -t ${cpuSeconds ?? "unlimited"}; exec "$@"`;
-    // With one of these, `bun test` does not print the tests that pass.
+    // If any of these environment variables is set, `bun test` does not print passing tests.
     const { AGENT, CLAUDECODE, REPL_ID, ...inherited } = process.env;
     const child = Bun.spawn(["sh", "-c", limited, "sh", process.execPath, ...words], {
       cwd: this.root,
@@ -162,7 +169,7 @@ export class TreeCopy {
     try {
       process.kill(-this.#running, "SIGKILL");
     } catch {
-      // All processes have exited.
+      // All processes in the group have already exited.
     }
     this.#running = null;
   }
@@ -173,7 +180,8 @@ const runsSeeds = ({ kind }: Detector): boolean => kind !== "units" && kind !== 
 function noticeIn(text: string): Omit<Notice, "seed"> {
   const test = /^\(fail\) (.*?)(?: \[[\d.]+m?s\])?$/m.exec(text)?.[1];
   const error = /^.*\berror: (.*)$/im.exec(text)?.[1];
-  // A test that parses missing output fails with a SyntaxError too.
+  // JSON syntax errors do not count as "broken", because a test that parses missing output also
+  // throws them.
   const kind = /\b(ReferenceError|SyntaxError(?!: JSON)|Cannot find module)\b/.test(text)
     ? "broken"
     : "failed";

@@ -1,4 +1,7 @@
-/** Mistakes that the types catch, each beside the right form. `npm run check` compiles them. */
+/**
+ * Mistakes that the type checker must catch, next to the correct usage. `npm run check` compiles
+ * this file.
+ */
 import {
   AddManyError,
   type AsJson,
@@ -81,6 +84,6 @@ boat.queue("q", { defaults: { attempts: 5 } });
 // @ts-expect-error: each job has its own id
 boat.queue("q", { defaults: { id: "a" } });
 
-// An editor completes the literals of a union.
+// The error codes must remain literal types so that editors can autocomplete them.
 true satisfies Same<Extract<typeof error.code, "store-full">, "store-full">;
 if (error instanceof AddManyError) error.ids.slice(error.doneCount) satisfies string[];

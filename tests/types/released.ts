@@ -1,4 +1,7 @@
-/** Right programs that compile against release 0.3.0. `npm run check` compiles them. */
+/**
+ * Valid programs that compile against release 0.3.0 and must keep compiling. `npm run check`
+ * compiles this file.
+ */
 import {
   type Boat,
   BoatError,
@@ -26,7 +29,8 @@ await exports.work(async () => {
   throw new Error("never returns");
 });
 
-// A handler with the type that has no result, which its test calls with a job of its own.
+// This handler is declared without a result type, and is also called directly with a fake job, as a
+// unit test would do.
 const handler: JobHandler<{ year: number }> = async (job) => ({ rows: job.data.year });
 await exports.work(handler);
 handler({ id: "a", data: { year: 2030 }, attempt: 1 }, context);
@@ -45,7 +49,7 @@ await boat.queue<Json, Json>("q").work(({ data }): Json => [data]);
 await boat.queue<Json, Json>("q").work(({ data }) => ({ data, at: new Date() }));
 await boat.queue("q").work(() => {});
 
-// The program knows that its Date arrives as a string.
+// This application knows that its Date arrives as a string, and converts it back.
 const mails = boat.queue<Mail>("mails");
 await mails.work((job: Job<Mail>) => {
   job.data.at = new Date(job.data.at);

@@ -1,4 +1,7 @@
-/** Handlers whose type is wider than the result of their queue. They work, so they compile. */
+/**
+ * Handlers whose return type is wider than their queue's result type. They work at runtime, so they
+ * must compile.
+ */
 import type { Boat, Job, Queue } from "../../src/index.ts";
 
 declare const boat: Boat;
@@ -48,7 +51,7 @@ export async function serveAny<Data, Result, Other>(
   await exports.work(async () => ({ rows: await some<Other>() }));
 }
 
-// Test doubles of the calls that have gained an overload or a type parameter.
+// Test doubles must still compile for methods that have gained an overload or a type parameter.
 export const worker: Pick<typeof exports, "work"> = {
   work: (_handler: (job: Job<number>, context: never) => unknown) => some(),
 };

@@ -1,6 +1,6 @@
 /**
- * What one sample leaves for the next: values that are found by the content from which they were
- * computed. All checkouts share them.
+ * An on-disk cache that lets a sample reuse results from earlier samples. Values are keyed by a
+ * hash of their inputs, and all checkouts share the cache.
  */
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

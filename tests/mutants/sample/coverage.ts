@@ -1,7 +1,7 @@
 /**
- * Learns which probes each test sets, and what it costs. A test file is run again only when its own
- * text changes. Outdated coverage can make a sample miss the test that detects a mutant, but it
- * cannot cause a detection.
+ * Measures which probes each test sets and how much CPU time it uses. A test file is measured again
+ * only when its own source changes. Stale coverage can make a sample miss the test that would
+ * detect a mutant, but it cannot cause a false detection.
  */
 import { join } from "node:path";
 import { Glob } from "bun";
@@ -10,28 +10,32 @@ import { hashOf, readCached, writeCached } from "./cache.ts";
 import { addProbes } from "./probes.ts";
 
 /**
- * Tests that have not ended by then stay unknown, and detect nothing. Most simulations are too long
- * for the budget of a mutant. The runs of model.test.ts and simulator-seeds.test.ts are short, and
- * each is a test.
+ * Returns the time limits for measuring a test file. Tests that have not finished by then get no
+ * coverage and are never used to detect mutants.
+ *
+ * Simulations get a lower limit, because most are too long for a mutant's budget. model.test.ts and
+ * simulator-seeds.test.ts are exempt, because each of their runs is a short, separate test.
  */
 const learningLimits = (path: string) => ({
   cpuMs: /^tests\/simulation\/(?!model\.|simulator-seeds\.)/.test(path) ? 6000 : 25_000,
   ms: 300_000,
 });
 
-/** The names of the probes of each source file, in the order of their bytes. */
+/**
+ * For each source file, the index of its first probe and the names of its probes in index order.
+ */
 type ProbeTable = Readonly<Record<string, { readonly first: number; readonly names: string[] }>>;
 
 type Learned<Bits> = {
   readonly cpuMs: number;
-  /** One bit for each probe. */
+  /** A bitmap with one bit per probe. */
   readonly bits: Bits;
 };
 
 type LearnedFile<Bits> = {
-  /** What runs outside the tests: imports, `describe` and `beforeAll`. */
+  /** Coverage of the code that runs outside the tests: imports, `describe` and `beforeAll`. */
   readonly setup: Learned<Bits>;
-  /** Those that passed. */
+  /** The tests that passed. */
   readonly tests: readonly (Learned<Bits> & { readonly name: string; readonly ms: number })[];
 };
 
@@ -47,22 +51,25 @@ const scan = (root: string, pattern: string): string[] =>
   [...new Glob(pattern).scanSync(root)].sort();
 
 /**
- * The files that can have mutants. The simulator is a part of the tests, and the page needs a
- * browser.
+ * Returns the source files to mutate. Excludes the simulator, which is test infrastructure, and the
+ * web UI, which needs a browser.
  */
 export const findSources = (root: string): string[] =>
   scan(root, "src/**/*.ts").filter((path) => !/^src\/(simulator|page)\/|\.d\.ts$/.test(path));
 
 /**
- * The tests of `npm test` that run in one process. The others need Java or the executable, or they
- * test tools.
+ * Returns the test files from `npm test` that run in a single process. The other files need Java or
+ * the built executable, or they test tooling.
  */
 const findTests = (root: string): string[] =>
   scan(root, "tests/{unit,contract,simulation}/**/*.test.ts").filter(
     (path) => !/\/(linearizability|measure|mutants)\/|\/specification\./.test(path),
   );
 
-/** Returns the name of the table in the cache. */
+/**
+ * Instruments every source file in the copy. Returns the cache key of the probe table and the total
+ * number of probes.
+ */
 function addAllProbes(copy: TreeCopy, path: string): { table: string; count: number } {
   const table: Record<string, ProbeTable[string]> = {};
   let first = 0;
@@ -77,7 +84,10 @@ function addAllProbes(copy: TreeCopy, path: string): { table: string; count: num
   return { table: name, count: first };
 }
 
-/** Bun prints the name of a test after report-probes.ts has printed its probes. */
+/**
+ * Parses the output of an instrumented test run. Each test's probes, printed by report-probes.ts,
+ * appear before the line on which Bun prints its name.
+ */
 export function parseProbeReports(output: string): LearnedFile<string> {
   const tests: LearnedFile<string>["tests"][number][] = [];
   let setup = { cpuMs: 0, bits: Buffer.alloc(0) };
@@ -98,7 +108,10 @@ export function parseProbeReports(output: string): LearnedFile<string> {
 
 type Options = { readonly relearns: boolean; readonly say: (line: string) => void };
 
-/** The copies are unchanged afterwards. */
+/**
+ * Returns the coverage of every test file, measuring the files that are not cached. Restores the
+ * tree copies afterward.
+ */
 export async function learnCoverage(
   copies: readonly TreeCopy[],
   { relearns, say }: Options,
@@ -123,7 +136,8 @@ export async function learnCoverage(
         env: { MUTANTS_PROBES: probesPath },
       });
       const learned = { ...parseProbeReports(run.output), table };
-      // It may be broken only today.
+      // A file that fails without any passing test is not cached, because the failure may be
+      // temporary.
       const isBroken = run.end === "failed" && learned.tests.length === 0;
       stored.set(path, isBroken ? learned : writeCached(nameOf(path), learned));
       const note = { passed: "", failed: ", some fail and are left out", hung: ", cut short" };

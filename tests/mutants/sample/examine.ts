@@ -1,7 +1,7 @@
 /**
  * Runs tests against one mutant. A failure counts only if the same tests then pass without the
- * mutant, and fail with it again. So a test that is broken, flaky or slowed down by a busy machine
- * detects nothing.
+ * mutant and fail again with it. This prevents false detections from tests that are broken, flaky
+ * or slowed down by a busy machine.
  */
 import type { Run, TreeCopy } from "../tree-copy.ts";
 import { applyChange, type GeneratedMutant } from "./generate.ts";
@@ -9,25 +9,29 @@ import { type Batch, cpuMsOf } from "./plan.ts";
 
 export type Verdict =
   | { readonly kind: "detected"; readonly by: string }
-  /** No test runs the code in a way that lets the mutant differ. */
+  /** No test executes the code in a way that could make the mutant behave differently. */
   | { readonly kind: "unreached" }
   | { readonly kind: "survived"; readonly batchesRun: number; readonly batches: number };
 
 type Tree = Pick<TreeCopy, "read" | "write" | "restore" | "run">;
 
-/** A loop without an end reaches `cpuMs`, and a promise that is never settled reaches `testMs`. */
+/**
+ * Returns the time limits for a batch. `cpuMs` catches infinite loops, and `testMs` catches
+ * promises that never settle.
+ */
 const limitsOf = (batch: Batch) => ({
   cpuMs: 2000 + 3 * cpuMsOf(batch),
   testMs: Math.ceil(3000 + 6 * Math.max(...batch.tests.map(({ ms, cpuMs }) => ms + cpuMs))),
 });
 
 /**
- * Bun prints " > " between the names of a group and its test, but matches them joined by a space.
+ * Converts a printed test name to a `-t` pattern. Bun prints " > " between the group and test
+ * names, but joins them with a space when matching.
  */
 const patternOf = (name: string): string =>
   name.replaceAll(/[\\^$.*+?()[\]{}|/]/g, "\\$&").replaceAll(" > ", " (?:> )?");
 
-/** `share`: the part of the limits that the run may use. */
+/** Runs a batch of tests. `share` is the fraction of the time limits that the run may use. */
 function runBatch(tree: Tree, batch: Batch, share: number): Promise<Run> {
   const { cpuMs, testMs } = limitsOf(batch);
   const { file, tests } = batch;
@@ -46,7 +50,10 @@ const failedTestIn = ({ output }: Run): string | undefined =>
 const reachedLimit = (run: Run): boolean =>
   run.end === "hung" || /timed out after \d+ms/.test(run.output);
 
-/** `budgetMs`: the processor time after which the mutant has survived. */
+/**
+ * Runs batches against the mutant until one detects it. The mutant counts as a survivor once
+ * `budgetMs` of CPU time is used up.
+ */
 export async function examine(
   tree: Tree,
   mutant: GeneratedMutant,
@@ -58,7 +65,7 @@ export async function examine(
     tree.write(mutant.path, mutated);
     return runBatch(tree, batch, 1).finally(() => tree.restore());
   };
-  // A limit says something about the mutant only if the source stays far below it.
+  // A timeout only counts against the mutant if the original source finishes well within the limit.
   const isConfirmed = async (batch: Batch, first: Run): Promise<boolean> =>
     (await runBatch(tree, batch, reachedLimit(first) ? 0.5 : 1)).end === "passed" &&
     (await runMutated(batch)).end !== "passed";

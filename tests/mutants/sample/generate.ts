@@ -1,6 +1,6 @@
 /**
- * Generates mutants, and draws a sample of them. Stryker makes most; removed statements and removed
- * operands are added here.
+ * Generates mutants and picks a random sample of them. Stryker generates most of them. This file
+ * adds mutants that remove a statement or an operand.
  */
 import { createRequire } from "node:module";
 import { hashOf, readCached, writeCached } from "./cache.ts";
@@ -18,12 +18,12 @@ export type GeneratedMutant = Change & { readonly path: string };
 export const applyChange = (source: string, { start, end, replacement }: Change): string =>
   source.slice(0, start) + replacement + source.slice(end);
 
-/** Counts from 1. */
+/** Returns the 1-based line number of an offset. */
 export const lineAt = (source: string, offset: number): number =>
   source.slice(0, offset).split("\n").length;
 
-// Stryker reads `.default` of this default import, as Node.js needs. In Bun, the import is already
-// the function.
+// Stryker accesses `.default` on this default import, as Node.js requires. In Bun, the import is
+// already the function, so it needs a `default` property that points to itself.
 const generator = createRequire(import.meta.resolve("@stryker-mutator/instrumenter"))(
   "@babel/generator",
 );
@@ -31,8 +31,8 @@ generator.default.default = generator.default;
 const { Instrumenter } = await import("@stryker-mutator/instrumenter");
 
 /**
- * Stryker still reports the mutants of an excluded mutator, but does not build them into a copy of
- * the file, which is slow.
+ * An exclusion list that matches every mutator. Stryker still reports excluded mutants, but skips
+ * the slow step of building them into a copy of the file.
  */
 const everyMutator = Object.assign([], { includes: () => true });
 const silentLogger = new Proxy({}, { get: () => () => false });
@@ -47,7 +47,7 @@ async function strykerChanges(source: string): Promise<readonly Change[]> {
     mutator: mutatorName,
     start: lineStarts[start.line]! + start.column,
     end: lineStarts[end.line]! + end.column,
-    // The new operator has another precedence.
+    // Parentheses are needed because the new operator has a different precedence.
     replacement: mutatorName === "LogicalOperator" ? `(${replacement})` : replacement,
   }));
 }
@@ -58,7 +58,8 @@ const isRemovable = (node: Node): boolean =>
 
 function* removals(parent: Node): Generator<Change> {
   const children = childrenOf(parent);
-  // Stryker empties each block.
+  // Removing a block's only statement would be redundant, because Stryker already empties every
+  // block.
   const isAlone = parent.type === "BlockStatement" && children.length === 1;
   for (const { node, isInList } of children) {
     const { start, end } = node;
@@ -72,7 +73,7 @@ function* removals(parent: Node): Generator<Change> {
   }
 }
 
-/** Returns each change once. */
+/** Returns all mutations of the source, without duplicates. */
 export async function generateChanges(source: string): Promise<readonly Change[]> {
   const all = [...(await strykerChanges(source)), ...removals(parseSource(source))];
   const byEffect = new Map(all.map((one) => [`${one.start} ${one.end} ${one.replacement}`, one]));
@@ -86,7 +87,8 @@ export async function mutantsOf(path: string, source: string): Promise<Generated
 }
 
 /**
- * Each mutant has the same chance. A larger sample with the same seed begins with the smaller one.
+ * Picks `count` mutants uniformly at random. For a given seed, a smaller sample is a prefix of a
+ * larger one.
  */
 export function draw(
   mutants: readonly GeneratedMutant[],
@@ -100,8 +102,8 @@ export function draw(
 }
 
 /**
- * Returns the numbers of the new and changed lines of each file in the output of
- * `git diff --unified=0`.
+ * Parses the output of `git diff --unified=0` and returns the added and changed line numbers for
+ * each file.
  */
 export function parseChangedLines(diff: string): ReadonlyMap<string, ReadonlySet<number>> {
   const linesByPath = new Map<string, Set<number>>();

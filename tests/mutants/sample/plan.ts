@@ -1,18 +1,21 @@
-/** Chooses the tests that can detect a mutant, and orders them by their chance for their cost. */
+/**
+ * Selects the tests that could detect a mutant, and orders them by likelihood of detection relative
+ * to cost.
+ */
 import { basename } from "node:path";
 import { hasProbe, type Test, type TestFile } from "./coverage.ts";
 import type { Change, GeneratedMutant } from "./generate.ts";
 import type { Probe } from "./probes.ts";
 
-/** Tests of one file that run in one process. */
+/** Tests from one file that run together in a single process. */
 export type Batch = { readonly file: TestFile; readonly tests: readonly Test[] };
 
 export const cpuMsOf = ({ file, tests }: Batch): number =>
   tests.reduce((sum, { cpuMs }) => sum + cpuMs, file.setup.cpuMs);
 
 /**
- * What must happen at the changed code for the mutant to differ from the source, besides that it
- * runs.
+ * Returns the probe event that must occur at the changed code for the mutant to behave differently.
+ * Returns "runs" if executing the code may be enough.
  */
 function eventFor({ start, end, mutator, replacement }: Change, source: string): Probe["event"] {
   if (replacement === "true") return "false";
@@ -24,7 +27,7 @@ function eventFor({ start, end, mutator, replacement }: Change, source: string):
   return isBoundary ? "equal" : "runs";
 }
 
-/** Returns the probes that a test must set to detect the change, the most telling one first. */
+/** Returns the probes that a test must set in order to detect the change, most specific first. */
 export function probesFor(change: Change, source: string, probes: readonly Probe[]): Probe[] {
   const { start, end, mutator } = change;
   const event = eventFor(change, source);
@@ -32,7 +35,8 @@ export function probesFor(change: Change, source: string, probes: readonly Probe
   const inside = probes.filter((one) => one.start > start && one.end <= end);
   const around = probes.filter((one) => one.start <= start && one.end >= end);
   const runs = (one: Probe): boolean => one.event === "runs";
-  // These replace a node whose code runs later than the code around it.
+  // The body of an arrow function or a switch case does not run together with the surrounding code,
+  // so a probe inside it is more precise.
   const hasBody = mutator === "ArrowFunction" || /^(case |default:)/.test(change.replacement);
   return [
     ...exact.filter((one) => !runs(one) && one.event === event),
@@ -42,8 +46,8 @@ export function probesFor(change: Change, source: string, probes: readonly Probe
 }
 
 /**
- * The tests of a file with their chance to detect the mutant, relative to a test that sets its
- * probe.
+ * Groups a file's tests by their chance of detecting the mutant. A test that sets the mutant's
+ * probe has a relative chance of 1.
  */
 function candidatesIn(
   file: TestFile,
@@ -52,7 +56,8 @@ function candidatesIn(
 ): readonly (readonly [readonly Test[], number])[] {
   const known = file.table[path];
   if (known === undefined) return isOwn(file, path) ? [[file.tests, 0.2]] : [];
-  // Code that is newer than the coverage has no probe there, so the code around it stands in.
+  // Code that is newer than the cached coverage has no recorded probe, so the nearest enclosing
+  // probe is used instead.
   const at = known.first + probes.map(({ name }) => known.names.indexOf(name)).find((i) => i >= 0)!;
   const direct = file.tests.filter((test) => hasProbe(test, at));
   if (!hasProbe(file.setup, at)) return [[direct, 1]];
@@ -69,7 +74,10 @@ function candidatesIn(
 const isOwn = (file: TestFile, path: string): boolean =>
   file.path.includes(`/${path.split("/")[1]}/`);
 
-/** For each file, how much of the source file it reaches that few others reach, from 0 to 1. */
+/**
+ * Returns a score from 0 to 1 for each test file. The score is high if the file covers parts of the
+ * source file that few other test files cover.
+ */
 function measureFocus(path: string, files: readonly TestFile[]): readonly number[] {
   const reached = files.map(({ table, tests }) => {
     const { first = 0, names = [] } = table[path] ?? {};
@@ -89,8 +97,8 @@ function affinity(file: TestFile, path: string): number {
 }
 
 /**
- * Splits tests into batches of growing cost, so that the cheap tests of many files run before the
- * expensive ones of any.
+ * Splits tests into batches of increasing cost, so that cheap tests from many files run before any
+ * expensive ones.
  */
 function split(file: TestFile, tests: readonly Test[]): readonly Batch[] {
   const batches: Test[][] = [];
@@ -106,7 +114,10 @@ function split(file: TestFile, tests: readonly Test[]): readonly Batch[] {
   return batches.map((batch) => ({ file, tests: batch }));
 }
 
-/** `probes` come from `probesFor`. Returns no batch if no test can detect the mutant. */
+/**
+ * Returns the batches to run against a mutant, most promising first, or an empty array if no test
+ * can detect it. `probes` is the result of `probesFor`.
+ */
 export function plan(
   { path }: GeneratedMutant,
   probes: readonly Probe[],

@@ -1,8 +1,10 @@
 /**
- * Adds probes to a source file. A probe is a byte of a mapped file, which threads and child
- * processes share. It is set when a piece of code runs, when a condition is true or false, or when
- * both sides of `<` are equal. So it tells in which tests a mutant can differ from the source at
- * all.
+ * Instruments a source file with probes. A probe is one byte in a memory-mapped file that is shared
+ * with threads and child processes.
+ *
+ * A probe is set when a piece of code runs, when a condition is true or false, or when both
+ * operands of a comparison such as `<` are equal. Probes therefore show in which tests a mutant
+ * could behave differently from the original.
  */
 import { type Child, childrenOf, isAndOr, type Node, parseSource } from "./syntax.ts";
 
@@ -10,12 +12,14 @@ export type Probe = {
   readonly event: "runs" | "true" | "false" | "equal";
   readonly start: number;
   readonly end: number;
-  /** Unique in the file, and usually the same after edits elsewhere in the file. */
+  /**
+   * A name that is unique within the file, and usually unaffected by edits elsewhere in the file.
+   */
   readonly name: string;
 };
 
 export type Probed = {
-  /** The first one is set when the file is loaded. */
+  /** The file's probes. The first probe is set when the file is loaded. */
   readonly probes: readonly Probe[];
   readonly text: string;
 };
@@ -38,7 +42,7 @@ const isCondition = ({ node, field }: Child, parent: Node): boolean =>
   isAndOr(node) ||
   (node.type === "BinaryExpression" && [...orderings, ...equalities].includes(node.operator!));
 
-/** Whether the expression may be skipped although the code around it runs. */
+/** Returns whether the expression can be skipped even though the surrounding code runs. */
 const isBranch = ({ field }: Child, parent: Node): boolean =>
   (parent.type === "ConditionalExpression" && field !== "test") ||
   (parent.type === "ArrowFunctionExpression" && field === "body") ||
@@ -50,7 +54,10 @@ const isStatement = ({ node, field }: Child, parent: Node): boolean =>
   bodyFields.includes(field) &&
   !["Program", "LabeledStatement", "TSModuleBlock"].includes(parent.type);
 
-/** The probes of the file are the bytes from `first` on in the file at `path`. */
+/**
+ * Returns the instrumented source and its probes. The probes are stored in the file at `path`,
+ * starting at byte `first`.
+ */
 export function addProbes(source: string, { path = "", first = 0 } = {}): Probed {
   const probes: Probe[] = [{ event: "runs", start: 0, end: source.length, name: "" }];
   const counts = new Map<string, number>();

@@ -1,6 +1,6 @@
 /**
- * Preloaded while coverage is learned. Prints the probes and the processor time of each test, and
- * of the code between tests.
+ * Preloaded during coverage measurement. Prints the probes set and the CPU time used by each test,
+ * and by the code between tests.
  */
 import { afterEach, beforeEach } from "bun:test";
 import { writeSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** Formats the results of a sample. */
+/** Formats the results of testing a sample of mutants. */
 import type { Verdict } from "./examine.ts";
 import { applyChange, type GeneratedMutant, lineAt } from "./generate.ts";
 
@@ -13,7 +13,7 @@ export function describeVerdict(verdict: Verdict): string {
   return `SURVIVED ${verdict.batchesRun} of ${verdict.batches} batches of tests that reach it`;
 }
 
-/** A unified diff that `git apply` accepts. */
+/** Formats a mutant as a unified diff that `git apply` accepts. */
 export function formatDiff(mutant: GeneratedMutant, source: string): string {
   const [before, after] = [source, applyChange(source, mutant)].map((text) =>
     text.replace(/\n$/, "").split("\n"),
@@ -35,7 +35,7 @@ export function formatDiff(mutant: GeneratedMutant, source: string): string {
   ].join("\n");
 }
 
-/** A Markdown table with a row for each folder of src/. */
+/** Formats the mutation scores as a Markdown table with one row per folder in src/. */
 export function formatScores(results: readonly Result[]): string {
   const row = (name: string, part: readonly Result[]): string => {
     const [detected, survived, unreached] = ["detected", "survived", "unreached"].map(

@@ -1,4 +1,4 @@
-/** The parts of `bun run verify mutants --sample` on which its score depends. */
+/** Tests the parts of `bun run verify mutants --sample` that determine the mutation score. */
 import { describe, expect, test } from "bun:test";
 import { examine } from "./examine.ts";
 import { applyChange, draw, generateChanges, parseChangedLines } from "./generate.ts";
@@ -22,7 +22,7 @@ const source = `function f(a, b) {
 `;
 const changes = await generateChanges(source);
 
-test("single operands and statements are removed", () => {
+test("the generator creates mutants that remove a single operand or statement", () => {
   const texts = changes.map((change) => applyChange(source, change));
   for (const part of ["(true && b)", "(a < b && true)", "(a === 2 || false)", "&& b) {}"]) {
     expect(texts.filter((text) => text.includes(part)).length, part).toBe(1);
@@ -30,7 +30,7 @@ test("single operands and statements are removed", () => {
   expect(texts).toContain(source.replace("break;", ""));
 });
 
-test("probes change no result, and a mutant differs only in a call that sets its probe", () => {
+test("probes do not change results, and a mutant behaves differently only in calls that set its probe", () => {
   const { probes, text } = addProbes(source);
   const compile = (code, set) =>
     new Function("globalThis", `${code}; return f;`)({ __probes: set });
@@ -53,26 +53,26 @@ test("probes change no result, and a mutant differs only in a call that sets its
   expect(excluded).toBeGreaterThan(500);
 });
 
-test("the seed alone decides the sample", () => {
+test("the sample depends on the seed, not on the order of the mutants", () => {
   const all = changes.map((change) => ({ ...change, path: "src/a.ts" }));
   const sample = draw(all, { seed: 1, count: 10 });
   expect(draw(all.toReversed(), { seed: 1, count: 20 }).slice(0, 10)).toEqual(sample);
   expect(draw(all, { seed: 2, count: 10 })).not.toEqual(sample);
 });
 
-test("a survivor is printed as a diff", () => {
+test("a surviving mutant is formatted as a unified diff", () => {
   const mutant = { path: "src/a.ts", start: 2, end: 5, replacement: "x" };
   expect(formatDiff(mutant, "a\nb\nc\nd\n")).toBe(
     "--- a/src/a.ts\n+++ b/src/a.ts\n@@ -1,4 +1,3 @@\n a\n-b\n-c\n+x\n d",
   );
 });
 
-test("--since finds new and changed lines, and no line for a removal", () => {
+test("--since selects added and changed lines, and ignores deleted lines", () => {
   const diff = "+++ b/src/a.ts\n@@ -1 +1 @@\n-a\n+b\n@@ -4,2 +3,0 @@\n@@ -9,0 +8,2 @@ f\n";
   expect(parseChangedLines(diff)).toEqual(new Map([["src/a.ts", new Set([1, 8, 9])]]));
 });
 
-describe("a failure", () => {
+describe("a test failure", () => {
   const cases = [
     ["counts if the test fails only with the mutant", ["failed", "passed", "failed"], "detected"],
     ["counts if the test hangs only with the mutant", ["hung", "passed", "hung"], "detected"],

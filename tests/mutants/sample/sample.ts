@@ -1,6 +1,6 @@
 /**
- * `bun run verify mutants --sample N`: draws mutants that nobody chose, and reports which ones the
- * tests detect.
+ * `bun run verify mutants --sample N`: picks N generated mutants at random and reports which ones
+ * the tests detect.
  */
 import { root } from "../../../scripts/shared/programs.ts";
 import type { TreeCopy } from "../tree-copy.ts";
@@ -16,7 +16,7 @@ export type SampleOptions = {
   readonly count: number;
   readonly seed: number;
   readonly since: string | undefined;
-  /** Folders or files, with or without src/ before them. */
+  /** The folders or files to mutate. The src/ prefix is optional. */
   readonly places: readonly string[];
   readonly budgetMs: number;
   readonly relearns: boolean;
@@ -24,7 +24,9 @@ export type SampleOptions = {
   readonly usageError: (reason: string) => never;
 };
 
-/** Returns whether a line differs from the commit. */
+/**
+ * Returns a function that tests whether a file, or one of its lines, has changed since the commit.
+ */
 function changesSince(commit: string, { usageError }: SampleOptions) {
   const git = (...words: string[]): string => {
     const { success, stdout, stderr } = Bun.spawnSync(["git", ...words], { cwd: root });
@@ -59,7 +61,7 @@ async function findMutants(copy: TreeCopy, options: SampleOptions): Promise<Gene
   return mutants;
 }
 
-/** Changes with every file on which a verdict can depend. */
+/** Returns a hash of all files that can affect a verdict. */
 function hashTree(copy: TreeCopy): string {
   const paths = [...new Bun.Glob("{src,tests,scripts}/**/*.ts").scanSync(copy.root)].sort();
   return hashOf(paths.map((path) => hashOf(path, copy.read(path))));

@@ -1,4 +1,4 @@
-/** The syntax tree of a source file, as far as the generator of mutants and the probes need it. */
+/** The subset of the syntax tree that the mutant generator and the probes need. */
 import { parse } from "@babel/parser";
 
 export type Node = {
@@ -13,7 +13,7 @@ export type Node = {
   readonly left?: Node;
 };
 
-/** A node with the field of its parent that holds it. */
+/** A child node, with the name of the parent's field that contains it. */
 export type Child = { readonly node: Node; readonly field: string; readonly isInList: boolean };
 
 export const parseSource = (text: string): Node =>
@@ -26,7 +26,7 @@ export const parseSource = (text: string): Node =>
 
 const isNode = (value: unknown): value is Node => typeof (value as Node | null)?.type === "string";
 
-/** In the order of the text. */
+/** Returns a node's children in source order. */
 export function childrenOf(parent: Node): readonly Child[] {
   const children: Child[] = [];
   for (const [field, value] of Object.entries(parent)) {
