@@ -1,6 +1,6 @@
 /**
- * Exports fast-check, seeded with the `PROPERTY_SEED` environment variable if it is set. The
- * verification gate derives that seed from the commit, so that its failures are reproducible.
+ * Exports fast-check, seeded with the `PROPERTY_SEED` environment variable if it is set. CI
+ * (`.ci/run`) derives that seed from the commit hash, so that CI failures are reproducible.
  */
 import fc from "fast-check";
 

@@ -47,7 +47,6 @@ export class Switch {
   /** The blocked links. For example, `1>2` drops all frames from host 1 to host 2. */
   readonly blocked = new Set<string>();
   lossPercent = 0;
-  /** The number of recorded datagrams to replay per millisecond. */
   replaysPerMs = 0;
   readonly #libc = libc();
   readonly #sockets = new Map<Port, number>();
