@@ -64,8 +64,8 @@ async function runNode(
 ): Promise<void> {
   const { backup = null, cluster: expected = null } = task;
   const hasPort = config.listen.port !== 0;
-  // On a takeover, check that the node's files still exist. Otherwise the node would start with an
-  // empty store in place of the one that the clients have been using.
+  // On a takeover, check that the node's files still exist. If the files were gone, the node would
+  // start with an empty store, and clients would find their data missing.
   if (expected !== null && !nodesInFolder(listFolder(config.dataFolder)).includes(config.id))
     throw folderLostError(config.dataFolder);
   const place = { folder: config.dataFolder, node: config.id };

@@ -35,9 +35,9 @@ export type PageSession = {
 };
 
 /**
- * Returns the role that an `Authorization` header grants, or null if it contains no valid key. A
- * key has the same format as a secret file, as in `Bearer client:1234…`. The cluster secret is also
- * accepted.
+ * Returns the role that an `Authorization` header grants, or null if the header contains no valid
+ * key. The key is written in the same format as in a secret file, for example
+ * `Bearer client:1234…`. The cluster secret is also accepted.
  */
 export function roleOf(authorization: string | null, { keys, token }: Access): HttpRole | null {
   const given = /^Bearer +(\S+)$/i.exec(authorization ?? "")?.[1];
@@ -100,9 +100,9 @@ export type EtcdSite = {
  * Returns whether to accept a request to the etcd JSON API. That API requires no key, so cross-site
  * requests must be rejected.
  *
- * If the server listens on a network without TLS, a browser must address it by a name listed in
- * `--etcd-host`. Other clients may use any host name. Browsers are recognized by the `Origin`
- * header, which they send with every POST.
+ * If the server listens on a network without TLS, a browser must use a host name that is listed in
+ * `--etcd-host`. Other clients may use any host name. The server recognizes a browser by the
+ * `Origin` header, which browsers send with every POST.
  */
 export function isEtcdRequestPermitted(
   { host, origin }: { readonly host: string | null; readonly origin: string | null },
@@ -116,11 +116,12 @@ const isOriginOf = (origin: string, host: string | null): boolean =>
   URL.canParse(origin) && new URL(origin).host === host;
 
 /**
- * Returns true for same-origin requests and for requests from non-browser clients. The latter have
- * no `Origin` header, whereas browsers send one with every WebSocket request.
+ * Returns true for same-origin requests and for requests from non-browser clients. A request
+ * without an `Origin` header counts as a non-browser request, since browsers send that header with
+ * every WebSocket request.
  *
  * For the sites listed in `origins`, the `Host` header may lack the port, because a reverse proxy
- * can strip it.
+ * can strip the port.
  */
 export function isOwnOrigin(headers: Headers, origins: readonly string[] = []): boolean {
   const origin = headers.get("origin");

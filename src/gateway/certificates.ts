@@ -152,8 +152,9 @@ function describeValidity({ from, to }: Validity, flag: string): string | null {
 }
 
 /**
- * Throws if the certificate has expired or is not valid yet. This check is not run at startup: a
- * server starts even with such a certificate, and then waits for the files to be replaced.
+ * Throws if the certificate has expired or is not valid yet. A server does not run this check at
+ * startup. Instead, the server starts with the invalid certificate and waits for the certificate
+ * files to be replaced.
  */
 export function checkValidity(certificates: Certificates, { flag }: CertificateFiles): void {
   const message = describeValidity(validityOf(certificates), flag);
@@ -174,9 +175,10 @@ type FollowerEvents = {
 };
 
 /**
- * Reloads the certificate files when they change. It compares file contents, because tools replace
- * the files in many ways: in place, by renaming, or by switching a symlink to another folder. If
- * the new files are unusable, the server keeps its current certificate.
+ * Reloads the certificate files when they change. Tools replace these files in many ways: in place,
+ * by renaming, or by switching a symlink to another folder. This class therefore detects a change
+ * by comparing the file contents. If the new files are unusable, the server keeps its current
+ * certificate.
  */
 export class CertificateFollower {
   readonly #files: CertificateFiles;
@@ -193,8 +195,8 @@ export class CertificateFollower {
   }
 
   /**
-   * A message saying that the current certificate has expired or is not valid yet. Null if it is
-   * within its validity period.
+   * A message saying that the current certificate has expired or is not valid yet. Null if the
+   * certificate is within its validity period.
    */
   get problem(): string | null {
     return describeValidity(this.#validity, this.#files.flag);

@@ -8,8 +8,8 @@ const nodeActions = ["kill", "stop", "restart", "pause", "resume"] as const;
 export type NodeAction = (typeof nodeActions)[number];
 
 /**
- * A simulated network partition. A node that is not in any group keeps all its links, so it can act
- * as a bridge between two groups. If only one group is given, that group is cut off from all other
+ * A simulated network partition. A node that is not in any group keeps all its links and can act as
+ * a bridge between two groups. If only one group is given, that group is cut off from all other
  * nodes.
  */
 export type Partition = {

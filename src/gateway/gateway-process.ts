@@ -1,6 +1,6 @@
 /**
- * Runs the HTTP or etcd gateway as a child process of a node or of `cluster up`. The child is
- * restarted if it crashes, and exits when its parent does.
+ * Runs the HTTP or etcd gateway as a child process of a node or of `cluster up`. The parent
+ * restarts the child after a crash. When the parent exits, the child exits too.
  */
 import { errorMessage } from "../base/error.ts";
 import { describeExit, exitOf, spawnProgram } from "../platform/child-process.ts";
@@ -111,8 +111,8 @@ export class GatewayProcess {
   }
 
   /**
-   * Stops the process gracefully, letting its open calls finish, and resolves when it has exited.
-   * Kills it after `stopTiming.killMs`.
+   * Stops the gateway process gracefully, letting its open calls finish. Resolves when the process
+   * has exited. A process that is still running after `stopTiming.killMs` is killed.
    */
   async stop(): Promise<void> {
     this.#end("SIGTERM");
@@ -133,8 +133,8 @@ export class GatewayProcess {
 }
 
 /**
- * The status message that a gateway sends to its parent process. A running gateway sends it twice a
- * second. A gateway that cannot start sends it once, with a null port.
+ * The status message that a gateway sends to its parent process. A running gateway sends this
+ * message twice a second. A gateway that cannot start sends the message once, with a null port.
  */
 export type GatewayMessage = { readonly port: number | null; readonly problem: string | null };
 

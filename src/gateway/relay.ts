@@ -1,14 +1,15 @@
 /**
  * Implements `/client`, which relays datagrams over a WebSocket for clients that cannot use UDP.
- * The datagrams stay encrypted end to end between client and node, so the gateway cannot read or
- * modify them, and the client needs no additional key.
+ * The datagrams stay encrypted end to end between client and node. The gateway therefore cannot
+ * read or modify the datagrams, and the client needs no additional key.
  *
  * The gateway first sends one text message:
  * `{"nodes":["10.0.0.1:7101",…],"datagramBytesMax":1200}`. After that, each binary message carries
  * one datagram: a u8 address length, the node's address as text, and the datagram itself.
  *
- * Like a network, the relay drops datagrams instead of buffering them without limit. If a client
- * reads too slowly, datagrams for it are dropped, and the nodes retransmit whatever matters.
+ * Like a network, the relay does not buffer without limit. If a client reads too slowly, the relay
+ * drops datagrams addressed to that client. The nodes retransmit any data that the client still
+ * needs.
  */
 import type { Server, ServerWebSocket, WebSocketHandler } from "bun";
 import { type Address, formatAddress } from "../base/address.ts";
@@ -39,8 +40,8 @@ export type RelayedClient = {
   readonly udp: Network;
   /**
    * Maps a node's numeric address to the address string that the client last used for that node.
-   * Responses are labeled with that string, because the client expects them to come from the
-   * address that it sent to.
+   * The client expects a response to come from the same address that the request was sent to, so
+   * the relay labels responses with that string.
    */
   readonly names: Map<string, string>;
   webSocket: ServerWebSocket<RelayedClient> | null;
@@ -69,8 +70,9 @@ export class Relay {
   constructor(options: RelayOptions) {
     this.#options = options;
     for (const node of options.nodes) {
-      // An embedded node that does not listen on a port has port 0, which clients reject. Advertise
-      // port 1 instead. The number does not matter, because such a node responds at any address.
+      // An embedded node that does not listen on a port has port 0. Clients reject port 0, so
+      // advertise port 1 instead. Any valid port would do, because such a node responds at any
+      // address.
       const address = { ...node.address, port: node.address.port || 1 };
       this.#addresses.set(formatAddress(address), address);
     }
@@ -101,8 +103,9 @@ export class Relay {
   }
 
   /**
-   * Adds an address, evicting the least recently added one if the map is full. Every refresh adds
-   * the current members again, so only outdated addresses are evicted.
+   * Adds an address, evicting the least recently added address if the map is full. Every refresh of
+   * the member list adds the current members' addresses again, so only outdated addresses are
+   * evicted.
    */
   #addAddress(name: string, numeric: Address): void {
     const addresses = this.#addresses;
@@ -123,9 +126,9 @@ export class Relay {
     const udp = await openSocket(localAddressFor(this.#options), {
       onDatagram: (from, bytes) => {
         const source = formatAddress(from);
-        // Only the port has to match, because a node with several IP addresses may respond from an
-        // address other than the one that was contacted. The client identifies the node by its
-        // encrypted channel rather than by its address.
+        // Only the port has to match. A node with several IP addresses may receive a request on one
+        // address and respond from another. The client identifies the node by the encrypted channel
+        // rather than by the address.
         const mayBeNode =
           names.has(source) || this.#addresses.values().some(({ port }) => port === from.port);
         if (mayBeNode) client.webSocket?.send(encodeFrame(names.get(source) ?? source, bytes));
@@ -138,8 +141,8 @@ export class Relay {
 
   /**
    * Closes the WebSockets gracefully. The relay cannot see which requests are pending, so it waits
-   * for a pause in traffic. Clients retry unanswered requests through another gateway, and their
-   * sessions ensure that each is applied only once.
+   * for a pause in traffic. Clients retry any unanswered request through another gateway, and
+   * client sessions ensure that a retried request is applied only once.
    */
   async drain(): Promise<void> {
     const deadline = performance.now() + limits.drainMs;

@@ -1,7 +1,7 @@
 /**
  * The HTTP server of a node or a cluster. It serves health checks, metrics, the web UI and the
- * endpoints that the web UI uses. It is an ordinary client of the cluster and runs in a separate
- * process, so its load or a crash cannot affect a node.
+ * endpoints that the web UI uses. The server is an ordinary client of the cluster and runs in a
+ * separate process, so a node is unaffected if the server is overloaded or crashes.
  *
  * ```
  *    GET  /                the web UI
@@ -15,9 +15,9 @@
  *    POST /control         kill, partition and other actions, as JSON (ControlAction)
  * ```
  *
- * The web UI and the health checks need no key. On loopback, neither do /metrics and /status, which
- * contain no stored data other than queue names. The key of a WebSocket client is checked by the
- * nodes. All other requests need a key (access.ts).
+ * The web UI and the health checks need no key. On loopback, /metrics and /status need no key
+ * either. These two endpoints expose no stored data other than queue names. The key of a WebSocket
+ * client is checked by the nodes. All other requests need a key (access.ts).
  *
  * A server that listens on a network without a certificate only answers health checks. HEAD is
  * handled like GET, but without the body.
@@ -75,8 +75,8 @@ export type GatewayOptions = {
   /** The cluster's nodes, with their hosts resolved to IP addresses. */
   readonly nodes: readonly NodeAddress[];
   /**
-   * The node that this server belongs to, which its health checks and metrics describe. If null,
-   * they cover all nodes.
+   * The node that this server belongs to. The server's health checks and metrics describe that
+   * node, or all nodes if this field is null.
    */
   readonly ownNode: NodeAddress | null;
   readonly clusterId: number;
@@ -109,7 +109,7 @@ const limits = {
   feedsMax: 32,
   /**
    * Maximum number of bytes buffered for an activity feed. Above this limit, the feed stops polling
-   * the nodes until its client catches up. In the meantime, new events stay on the nodes.
+   * the nodes until the HTTP client catches up. In the meantime, new events stay on the nodes.
    */
   feedWaitingBytesMax: 1 << 20,
   bodyBytesMax: 2 * storeLimits.valueBytesMax,
@@ -119,8 +119,8 @@ export class Gateway {
   readonly #options: GatewayOptions;
   readonly #isLocal: boolean;
   /**
-   * Whether it is safe to accept keys from clients. This is true on loopback. On other addresses,
-   * it requires both TLS and a cluster secret.
+   * Whether clients can safely send their keys to this server. Always true if the server listens on
+   * loopback. On other addresses, true only with both TLS and a cluster secret.
    */
   readonly #isPrivate: boolean;
   readonly #observer: ClusterObserver;
@@ -129,8 +129,8 @@ export class Gateway {
   readonly #page = readPage();
   readonly #hostNames: readonly string[];
   /**
-   * The Bun servers. The first server accepts new connections. The others were replaced when the
-   * certificate changed, and are only finishing their open requests.
+   * The Bun servers. The first server accepts new connections. The remaining servers were replaced
+   * when the certificate changed and are only finishing their open requests.
    */
   #servers: readonly Server<RelayedClient>[];
   #tls: Certificates | null;
@@ -294,9 +294,10 @@ export class Gateway {
     const pathname = `${whole}/`.startsWith(`${path}/`) ? whole.slice(path.length) || "/" : whole;
     const isHead = request.method === "HEAD";
     const route = `${isHead ? "GET" : request.method} ${pathname}`;
-    // Accept a request from an origin listed in `origins` if it has an Authorization header, even
-    // when a proxy has rewritten the Host header. This is safe because browsers send an
-    // Authorization header only for requests from this server's own web UI.
+    // A proxy may have rewritten the Host header. Even so, accept a request that comes from an
+    // origin listed in `origins` and has an Authorization header. Accepting such a request is safe,
+    // because browsers send an Authorization header only for requests from this server's own web
+    // UI.
     const isPermittedSite =
       route === "GET /client"
         ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })
@@ -461,8 +462,8 @@ export const neededRoles: ReadonlyMap<string, "none" | "none-on-loopback" | "rea
   ]);
 
 /**
- * Response headers for the web UI. They prevent it from loading anything from other hosts and from
- * being embedded in another page.
+ * Response headers for the web UI. The headers prevent the UI from loading anything from other
+ * hosts and from being embedded in another page.
  */
 const pageHeaders = {
   "content-type": "text/html; charset=utf-8",
@@ -481,9 +482,9 @@ const feedHeaders = {
 /**
  * Returns the error message for a request without a valid key.
  *
- * Named keys are not accepted in ordinary HTTP requests, because the server would execute the
- * request with its own key. Clients with a named key must use the WebSocket, where the nodes check
- * the key.
+ * Ordinary HTTP requests cannot use a named key (a credential with limited rights). The server
+ * executes such requests with the server's own key, so the named key's limits would not apply. A
+ * client with a named key must use the WebSocket, where the nodes check the client's key.
  */
 function explainMissingKey(route: string, role: HttpRole, headers: Headers): string {
   const isNamed = /^Bearer +(named|child):/i.test(headers.get("authorization") ?? "");
@@ -510,7 +511,7 @@ function statusJson(messages: readonly FeedMessage[]): object {
 
 /**
  * Path of the web UI's HTML file, which scripts/build/pages.ts builds from the page/ folder. The
- * standalone executable embeds it, and a gateway that runs from source reads it from dist/.
+ * standalone executable embeds the file. A gateway that runs from source reads the file from dist/.
  */
 const pageFile = join(
   import.meta.dir,

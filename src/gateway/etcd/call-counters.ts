@@ -57,8 +57,8 @@ export class CallCounters {
   }
 
   /**
-   * Formats the metrics for Prometheus. Counters are included even when they are 0, because
-   * Prometheus would otherwise miss their first increase.
+   * Formats the metrics for Prometheus, including counters that are still 0. If those counters were
+   * left out, Prometheus would miss their first increase.
    */
   format(): string {
     const all = [...this.#byMethod.values()];

@@ -1,6 +1,6 @@
 /**
- * Tracks the gRPC and JSON calls in progress, enforces their deadlines, and ends them when the
- * server shuts down.
+ * Tracks the gRPC and JSON calls in progress and enforces their deadlines. This module also ends
+ * the calls when the server shuts down.
  */
 import { CallCounters } from "./call-counters.ts";
 import { EtcdError, etcdError, type GrpcCode, toEtcdError } from "./errors.ts";
@@ -149,7 +149,7 @@ export class OpenCalls {
 
   /**
    * Cancels a call's handler, for example because the client disconnected. A Lock or Campaign call
-   * stays open until it has deleted its key from the lock's queue.
+   * stays open until the handler has deleted the call's key from the lock's queue.
    */
   cancel(open: OpenCall, reason?: EtcdError): void {
     if (!isQueued(open)) this.remove(open, reason?.code ?? "cancelled");
@@ -169,9 +169,9 @@ export class OpenCalls {
   stopWaiting(): void {
     for (const open of [...this.#calls]) {
       const { method, call, requests } = open;
-      // A Lock or Campaign call must delete its key before it responds. If it responded first, the
-      // client could retry and create the same key again, and the late delete would remove that new
-      // key.
+      // A Lock or Campaign call must delete its key before responding. If the call responded first,
+      // the client could retry and create the same key again. The late delete would then remove the
+      // new key.
       if (isQueued(open)) call.cancel(etcdError("stopped"));
       else if (endless.has(method) || (hasManyRequests(method) && requests !== "all"))
         this.abort(open, etcdError("stopped"));

@@ -101,9 +101,9 @@ export async function checkLeaseRight(store: EtcdStore, lease: LeaseId): Promise
 const always: Compare = { kind: "and", operands: [] };
 
 /**
- * Returns an operation that always fails with `reason`. The gateway sends no other operation that
- * can fail with either of these reasons, so the caller can tell from the reply that this operation
- * ran.
+ * Returns an operation that always fails with `reason`. No other operation that the gateway sends
+ * can fail with "not-an-integer" or "out-of-range". A reply with `reason` therefore tells the
+ * caller that the returned operation ran.
  */
 function failWith(
   reason: "not-an-integer" | "out-of-range",
@@ -151,8 +151,9 @@ function withoutUpdates(
 
 /**
  * Runs a transaction at feature level 1, where a put cannot keep a key's existing value or lease.
- * To emulate that, this reads the existing values and leases first and writes them back explicitly.
- * It retries if they changed in between.
+ * To emulate such a put, this function first reads the existing values and leases and then writes
+ * them back explicitly. If a value or lease changes between the read and the write, the function
+ * retries.
  *
  * Returns null if the transaction is too large for level 1.
  */

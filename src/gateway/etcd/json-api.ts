@@ -67,9 +67,9 @@ export async function serveJson(
 }
 
 /**
- * Reads JSON requests from the body and passes them to the method. Watch and LeaseKeepAlive handle
- * any number of requests, each as soon as it arrives. Other methods use only the first request, as
- * in etcd.
+ * Reads JSON requests from the HTTP body and passes them to the etcd method being called. Watch and
+ * LeaseKeepAlive accept any number of requests and handle each request on arrival. Other methods
+ * use only the first request, as in etcd.
  */
 async function readRequests(
   body: AsyncIterable<Uint8Array>,

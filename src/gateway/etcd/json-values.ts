@@ -76,8 +76,8 @@ export class JsonValueReader {
 }
 
 /**
- * A `JSON.parse` reviver that keeps large integers as strings, which 64-bit fields also accept. A
- * lease ID can have more digits than a JavaScript number can represent.
+ * A `JSON.parse` reviver that keeps large integers as strings. A lease ID can have more digits than
+ * a JavaScript number can represent, and 64-bit fields accept strings as well as numbers.
  */
 const keepDigits = (
   _name: string,

@@ -43,8 +43,9 @@ function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
 }
 
 /**
- * Returns the active alarms. If the status `own` shows that there is enough space, no other node is
- * contacted. Otherwise all nodes are queried to find out which members limit the store's quota.
+ * Returns the active alarms. If the node status in `own` shows enough free space, this function
+ * contacts no other node. Otherwise it queries all nodes to find out which members limit the
+ * store's quota.
  */
 export async function readAlarms(
   own: NodeStatus,
@@ -91,9 +92,10 @@ export function describeStatus(
 const blobBytesMax = 32 << 10;
 
 /**
- * The sizes in an etcd snapshot file, which consists of whole sectors followed by a SHA-256 hash.
- * The gateway sends an export instead of such a file. etcdctl only checks the file size, so it is
- * enough to pad the export with empty lines until its size matches that layout.
+ * The sizes of the parts of an etcd snapshot file, which consists of whole sectors followed by a
+ * SHA-256 hash. The gateway sends an export of the store in place of a real snapshot file. Since
+ * etcdctl checks only the file size, the gateway pads the export with empty lines to a size that a
+ * snapshot file could have.
  */
 const sectorBytes = 512;
 const checksumBytes = 32;

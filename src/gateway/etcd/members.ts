@@ -3,8 +3,8 @@
  * that belongs to a node presents itself as that node. A gateway for a whole cluster presents
  * itself as the leader.
  *
- * Clients replace their endpoints with the voters' client URLs, so the list must include the
- * gateway that the client is talking to.
+ * Clients replace their endpoints with the client URLs of the voters in the member list. The list
+ * must therefore include the gateway that the client is talking to.
  */
 
 import {
@@ -31,8 +31,8 @@ export type ServerIdentity = {
 };
 
 /**
- * Timeouts for status requests. The timeout for the gateway's own node is longer, so that a busy
- * node is not mistaken for a dead one. The timeout for other nodes is shorter, so that a dead node
+ * Timeouts for status requests. The gateway's own node gets a long timeout, so that it is not
+ * reported as dead when it is merely busy. Other nodes get a short timeout, so that a dead node
  * does not hold up the response.
  */
 const responseMs = { own: 3000, other: 1000 } as const;
@@ -162,9 +162,10 @@ type ListingServer = {
  * Builds the member list. Each member is listed with the client URLs that it has announced. A
  * member without a gateway has no client URLs.
  *
- * `requestUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". Behind
- * a proxy or a forwarded port, the client may be unable to reach any other address. `requestUrl` is
- * therefore added to the list, unless the operator has configured the gateway's URLs explicitly.
+ * `requestUrl` is the address that the client connected to, such as "http://127.0.0.1:2379". If the
+ * gateway is behind a proxy or a forwarded port, the client may be unable to reach any other
+ * address. This function therefore adds `requestUrl` to the list, unless the operator has
+ * configured the gateway's URLs explicitly.
  */
 export function listMembers(
   status: NodeStatus,
@@ -186,8 +187,8 @@ export function listMembers(
   });
   const own = members.find(({ ID }) => ID === server.id);
   const voters = members.filter(({ isLearner }) => !isLearner);
-  // Clients ignore the URLs of learners. If a client would end up without any usable URL, list this
-  // gateway's URL under a voter instead.
+  // Clients ignore the URLs of learners, so listing this gateway's URL under a learner could leave
+  // a client without any usable URL. In that case, list the URL under a voter instead.
   const isOwnUsable =
     own?.isLearner === false || (server.isNode && voters.some((one) => one.clientURLs.length > 0));
   const holder = (isOwnUsable ? own : undefined) ?? voters[0];

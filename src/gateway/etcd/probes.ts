@@ -16,14 +16,15 @@ type ProbedServices = Pick<EtcdServices, "store" | "view" | "observe" | "findKey
 type Answer = { readonly status: number; readonly body: string; readonly type?: string };
 
 /**
- * A health check. It returns null if the check passes, and a description of the problem otherwise.
- * A check also counts as failed if it throws or the node does not respond.
+ * A health check. The function returns null if the check passes, or else a description of the
+ * problem. The check also fails if the function throws or the node does not respond.
  */
 type Check = (own: NodeStatus, services: ProbedServices) => Promise<string | null>;
 
 /**
- * Checks that the node can serve serializable reads. No actual read is needed: the node has just
- * answered a status request, and it serves reads from the same loop.
+ * Checks that the node can serve serializable reads. The node has just answered a status request,
+ * and the same loop serves both status requests and reads. The check therefore passes without
+ * sending a read.
  */
 const serializableRead: Check = async () => null;
 
@@ -49,7 +50,7 @@ const checksByPath = new Map<string, ReadonlyMap<string, Check>>([
     "/readyz",
     new Map<string, Check>([
       // Only the journal is checked for corruption. The store needs no check, because a node stops
-      // if its store diverges from the leader's.
+      // as soon as it finds that its store differs from the leader's store.
       ["data_corruption", async (own) => readinessProblem(own, ["journal"])],
       ["serializable_read", serializableRead],
       ["linearizable_read", linearizableRead],

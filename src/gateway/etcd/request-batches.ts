@@ -1,16 +1,16 @@
 /**
- * Batches requests under load. Requests from many etcd clients arrive one at a time, but the nodes
- * handle them far more cheaply when they share a datagram and a journal entry.
+ * Batches requests under load. Requests from many etcd clients arrive one at a time. However,
+ * requests that share a datagram and a journal entry are far cheaper for the nodes to handle.
  *
- * While many requests are in flight, new requests are held until the next response arrives. After a
- * large batch, new requests are held for a fixed time instead. That results in fewer batches, and
- * therefore fewer writes to the client connections.
+ * While many requests are in flight, the gateway holds new requests until the next response
+ * arrives. After a large batch, the gateway holds new requests for a fixed time instead. The fixed
+ * wait results in fewer batches, and therefore in fewer writes to the client connections.
  */
 
 const limits = {
   /**
-   * New requests are held for batching once this many requests are in flight. Below this number,
-   * they are normally sent immediately.
+   * The number of requests in flight at which the gateway starts to hold new requests for batching.
+   * With fewer requests in flight, a new request is normally sent immediately.
    */
   inFlightMax: 8,
   /** Maximum time that a request is held. */
@@ -60,9 +60,9 @@ export class RequestBatches {
 }
 
 /**
- * Coalesces identical reads. A caller that arrives while a read is in flight waits for the next
- * read, which it shares with other waiting callers. Reusing the read in flight could return a state
- * from before the call.
+ * Coalesces identical reads. Callers that arrive while a read is in flight wait for the next read
+ * and share its result. If such a caller reused the read in flight, the result could predate the
+ * call.
  */
 export class SharedReads {
   /** For each ID, the read in flight and the read that is queued after it. */

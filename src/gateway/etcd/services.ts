@@ -168,8 +168,9 @@ const command = <Request>(
 /**
  * Restricts a method to authenticated users, or to root, while authentication is enabled.
  *
- * Normally the nodes check permissions when they receive a request on the caller's behalf. This
- * wrapper is for methods that send no such request, or that do other work before sending it.
+ * Normally, a method sends a request to the nodes on the caller's behalf, and the nodes check the
+ * caller's permissions. This wrapper is for methods that send no such request or that do other work
+ * first.
  */
 const onlyFor = (needed: "user" | "root", method: Method): Method => ({
   ...method,

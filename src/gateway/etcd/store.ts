@@ -44,9 +44,9 @@ const recentMs = 100;
 const renewalsInFlightMax = 8;
 
 /**
- * A read operation that returns the current revision and the compacted revision, and that works on
- * nodes of every release. It asks for a key's history before the first revision, so the reply never
- * contains any data.
+ * A read operation that returns the current revision and the compacted revision. Nodes of every
+ * release support this operation. It asks for a key's history before the first revision, so the
+ * reply never contains any data.
  */
 export const readRevisions: Operation = {
   kind: "history",
@@ -87,8 +87,8 @@ type PageReader = <Paged extends ListOperation | CountOperation>(
 
 /**
  * Caches the number of keys that remain in a range after each recently read page. Every Range
- * response includes this count, so a client that pages through a range needs it repeatedly.
- * Computing the count is slow if many keys have changed since the requested revision, and on nodes
+ * response includes this count, so the gateway needs a count for each page that a client reads.
+ * Counting is slow if many keys have changed since the requested revision. It is also slow on nodes
  * that run the first release.
  */
 class RemainingKeys {
@@ -116,8 +116,9 @@ export type StoreCaller = {
 };
 
 /**
- * State shared by the `EtcdStore` instances of all callers. Sharing it leaks nothing between
- * callers: it exposes no values, and a caller only sees the names of keys that it has already read.
+ * State shared by the `EtcdStore` instances of all callers. No data leaks between callers through
+ * this state. The state exposes no values, and a caller sees a key's name only after having read
+ * that key.
  */
 class Shared {
   readonly reads = new RequestBatches();
@@ -142,8 +143,8 @@ class Shared {
 }
 
 /**
- * Sends requests to the cluster for the etcd API. The gateway has one instance with its own
- * permissions, and one for each caller (see `onBehalfOf`).
+ * Sends requests to the cluster for the etcd API. One instance uses the gateway's own permissions.
+ * In addition, each caller has an instance that uses that caller's permissions (see `onBehalfOf`).
  */
 export class EtcdStore {
   readonly #client: Client;
@@ -226,8 +227,9 @@ export class EtcdStore {
       this.#shared.compacted = maxRevision(this.#shared.compacted, reply.revision);
     if ("revision" in reply && reply.kind !== "revision-unavailable" && reply.kind !== "found")
       this.#shared.revision = maxRevision(this.#shared.revision, reply.revision);
-    // Every response header needs a revision, so fetch one if none is known yet. For a stale read,
-    // this must not require a quorum.
+    // Every response header needs a revision, so fetch the revision if the gateway does not know
+    // any yet. A stale read must work without a quorum, so in that case the fetch is a stale read
+    // too.
     else if (this.#shared.revision === noRevision)
       await (consistency === "stale" ? this.own.request(readRevisions, true) : this.revisions());
     return reply;
@@ -296,9 +298,9 @@ export class EtcdStore {
   }
 
   /**
-   * Waits for the writes that are currently registered with `delayCompaction`. Call this before
-   * compacting. Writes that start later are not awaited, because they get higher revisions and the
-   * compaction cannot affect them.
+   * Waits for the writes that are currently registered with `delayCompaction`. Call this method
+   * before compacting. Writes that start later get higher revisions and are unaffected by the
+   * compaction, so the method does not wait for them.
    */
   async waitForWrites(): Promise<void> {
     await Promise.allSettled(this.#shared.writesBeforeCompaction);
@@ -336,8 +338,8 @@ export class EtcdStore {
   }
 
   /**
-   * Returns a function that reads the pages of one list or count. `revision` is the revision that
-   * the client asked for, or 0 for the current one.
+   * Returns a function that reads the pages of one list or count request. `revision` is the
+   * revision that the client asked for, or 0 for the current revision.
    */
   pageReader({
     revision,
@@ -352,9 +354,10 @@ export class EtcdStore {
     return async (operation) => {
       const reply = await this.request(operation, isStale, pin);
       if (reply.kind === "revision-unavailable") {
-        // If the client did not ask for a specific revision, the first page's revision must have
-        // been compacted in the meantime, so the list has to restart. A stale read always restarts,
-        // and the new attempt goes to the leader.
+        // If the client did not ask for a specific revision, the list uses the revision of its
+        // first page. That revision has since been compacted, so the list must restart. A stale
+        // read restarts even if the client did ask for a revision, and the new attempt goes to the
+        // leader.
         throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);
       }
       if (reply.kind !== "listed" && reply.kind !== "counted") throw unexpected(reply);

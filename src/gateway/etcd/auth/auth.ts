@@ -33,9 +33,10 @@ type Authenticator = {
 };
 
 /**
- * Checks a user's password and issues a token, without writing to the store. It is safe for the
- * password to change concurrently. The token would then contain a digest of the old password, so
- * the nodes would reject it.
+ * Checks a user's password and issues a token, without writing to the store.
+ *
+ * The password may change while this call is running. In that case, the new token contains a digest
+ * of the old password, and the nodes reject the token.
  */
 export async function authenticate(
   { store, tokens, passwords }: Authenticator,

@@ -3,8 +3,8 @@
  * the caller's identity. The nodes decide whether authentication is required and what the caller
  * may do.
  *
- * Each caller has its own `EtcdStore`, so requests from different callers are never combined. This
- * applies to lease renewals and lock queue reads, for example.
+ * An `EtcdStore` combines some requests, such as lease renewals and reads of a lock's queue. Each
+ * caller has a separate `EtcdStore`, so requests from different callers are never combined.
  */
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
@@ -15,8 +15,8 @@ import type { EtcdErrorName } from "../errors.ts";
 import type { EtcdServices } from "../services.ts";
 
 /**
- * Maximum number of cached callers. It allows two entries per user: one for a token and one for a
- * client certificate.
+ * Maximum number of cached callers. The limit allows two entries per user: one for a token and one
+ * for a client certificate.
  */
 const knownMax = 2 * accessLimits.principalsMax;
 
@@ -66,8 +66,9 @@ export class Callers {
 const commonNames = new WeakMap<Socket, string>();
 
 /**
- * Returns the common name of the client's verified certificate, or "" if there is none. If the
- * certificate has several common names, the last one is used, as in Go.
+ * Returns the common name of the client's verified certificate, or "" if the client has no such
+ * certificate or name. If the certificate has several common names, this function follows Go and
+ * returns the last name.
  */
 export function commonNameOf(connection: Socket): string {
   const socket = connection as TLSSocket;

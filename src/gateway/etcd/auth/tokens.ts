@@ -4,9 +4,11 @@
  * A token has the form `CALLER.ISSUED.MAC`. CALLER identifies the etcd user
  * (store/access/user-table.ts) in base64url, and ISSUED is a Unix time in seconds.
  *
- * The MAC uses the operator key, so every gateway of the cluster can verify a token, but access to
- * the log or a backup is not enough to forge one. CALLER includes a password digest that the node
- * checks, so changing the password invalidates the token.
+ * The MAC is computed with the operator key, so every gateway of the cluster can verify a token.
+ * Access to the log or to a backup is not enough to forge a token.
+ *
+ * CALLER includes a digest of the user's password, and the nodes check that digest. Changing the
+ * password therefore invalidates the token.
  */
 import { encodeUtf8, toHex } from "../../../base/bytes.ts";
 import {
@@ -18,8 +20,8 @@ import {
 
 export const tokenLimits = {
   /**
-   * How long a token stays valid after it is issued. Each use extends this period on the gateway
-   * where the token was used.
+   * How long a newly issued token stays valid. Each use of the token restarts this period, but only
+   * on the gateway that received the token.
    */
   validMs: 60 * 60 * 1000,
   /**

@@ -99,12 +99,11 @@ export async function readStatus(
 }
 
 /**
- * Checks that the caller has the `needed` rights, and throws otherwise. "user" accepts any valid
- * user, and "root" requires the root role. The check always passes while authentication is
- * disabled.
+ * Throws unless the caller has the `needed` rights. "user" accepts any valid user, and "root"
+ * requires the root role. The check always passes while authentication is disabled.
  *
- * If there is no leader, the check uses any node's local state, so that operators can still inspect
- * the members.
+ * If the cluster has no leader, the check falls back to any node's local state. Operators can then
+ * still inspect the cluster's members.
  */
 export async function checkCaller(store: EtcdStore, needed: "user" | "root"): Promise<void> {
   if (store.caller === null) return;

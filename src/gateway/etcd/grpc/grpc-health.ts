@@ -1,7 +1,8 @@
 /**
  * The gRPC health service: https://github.com/grpc/grpc/blob/master/doc/health-checking.md.
  *
- * As in etcd, the only known service name is "", and it reports SERVING even without a quorum.
+ * As in etcd, the only known service name is "". Its status is SERVING even if the cluster has no
+ * quorum.
  */
 import { EtcdError } from "../errors.ts";
 import type { MemberView } from "../members.ts";

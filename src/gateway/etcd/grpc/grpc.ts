@@ -287,8 +287,8 @@ class GrpcWriter extends OpenCall implements ResponseWriter<unknown> {
 
   /**
    * Sends the final status. If no response has been sent, the headers and the status go into a
-   * single header block ("Trailers-Only"). Clients apply their retry policy only to errors in that
-   * form.
+   * single header block ("Trailers-Only"). gRPC clients apply their retry policy only to
+   * Trailers-Only errors.
    */
   protected sendStatus(error: EtcdError | null): void {
     if (this.hasEnded) return;

@@ -1,7 +1,7 @@
 /**
  * The server side of HTTP/2 (RFC 9113), limited to what gRPC needs. `node:http2` could do the job,
- * but in measurements it took more than half of the gateway's time. All frames produced in one
- * event loop iteration are written together.
+ * but that module accounted for more than half of the gateway's time in measurements. This
+ * implementation writes all frames from one event loop iteration together.
  *
  * Frame layout: u24 payload length, u8 type, u8 flags, u32 stream ID, payload.
  */
@@ -64,8 +64,8 @@ const limits = {
   streamsMax: 10_000,
   /**
    * Delay before acknowledging a ping. To estimate bandwidth, a grpc-go client sends a ping after
-   * each response, unless its previous ping is still unacknowledged. Acknowledging immediately
-   * would therefore double the client's socket writes.
+   * each response, unless its previous ping is still unacknowledged. If the server acknowledged
+   * pings immediately, the client would write to its socket twice as often.
    */
   pingDelayMs: 50,
   /**
@@ -133,7 +133,7 @@ export class Http2Connection {
   #isFlushScheduled = false;
   #hasDelayedPing = false;
   /**
-   * The phase of a graceful shutdown. It is "announced" after the first GOAWAY frame, and
+   * The phase of a graceful shutdown. The phase is "announced" after the first GOAWAY frame, and
    * "draining" after the second. The second frame names the last stream that will be served.
    */
   #phase: "open" | "announced" | "draining" = "open";
@@ -214,9 +214,10 @@ export class Http2Connection {
   /**
    * Shuts the connection down gracefully, letting its streams finish (RFC 9113, section 6.8).
    *
-   * The first GOAWAY tells the client to stop opening streams, and is followed by a ping. Streams
-   * that were already in flight arrive before the ping's acknowledgment and are served. The second
-   * GOAWAY names the last served stream, and the client may safely retry any later ones.
+   * The server first sends a GOAWAY frame that tells the client to stop opening streams, followed
+   * by a ping. Any streams already in flight arrive before the ping's acknowledgment and are still
+   * served. The server then sends a second GOAWAY that names the last stream served. The client may
+   * safely retry any later stream.
    */
   drain(): void {
     if (this.#phase !== "open") return;
@@ -264,9 +265,9 @@ export class Http2Connection {
   }
 
   /**
-   * Writes the last frames and closes the socket after a short delay, during which incoming data is
-   * still read. Closing a socket with unread data would make the kernel reset the connection, and
-   * the client could lose the last responses.
+   * Writes the last frames and closes the socket after a short delay. During the delay, the
+   * connection keeps reading incoming data. If the socket were closed with unread data, the kernel
+   * would reset the connection and the client could lose the last responses.
    */
   #end(output: readonly Frame[]): void {
     const socket = this.#socket;
@@ -286,8 +287,8 @@ export class Http2Connection {
   }
 
   /**
-   * Processes incoming bytes. The connection subscribes to the socket itself, so callers only need
-   * this for data that was read before the connection was created.
+   * Processes incoming bytes. The connection reads from the socket on its own. Callers only need
+   * this method to pass in data that was read before the connection was created.
    */
   receive(bytes: Uint8Array): void {
     if (this.#isClosed) return;
@@ -392,8 +393,8 @@ export class Http2Connection {
       this.#unacknowledgedBytes = 0;
     }
     const stream = this.#streams.get(id);
-    // Ignore streams with a higher ID than the last one announced in GOAWAY. Do not reset them,
-    // because the client would treat a reset as a failure and would not retry the request.
+    // Ignore a stream whose ID is higher than the last stream ID announced in GOAWAY. If the server
+    // reset the stream instead, the client would treat the request as failed and would not retry.
     if (id > this.#lastServedStream) return;
     if (stream === undefined) return this.reset(id, errors.streamClosed);
     if (stream.hasClientEnded) return stream.reset(errors.streamClosed);

@@ -103,8 +103,9 @@ protobuf.Reader.recursionLimit = protobuf.util.recursionLimit = depthMax;
 /** The registry of all messages, in which `protobufjs` looks up field types by name. */
 const schema = new protobuf.Root();
 /**
- * The functions that build the `protobufjs` types, one per message. Building is deferred because
- * messages can be recursive, so the types are only added to `schema` on first use.
+ * The functions that build the `protobufjs` types, one function per message. Messages can be
+ * recursive, so a type is not built when its message is declared. The types are added to `schema`
+ * on first use instead.
  */
 const declarations: (() => protobuf.Type)[] = [];
 
@@ -240,9 +241,8 @@ export const enumeration = <Name extends string>(
 });
 
 /**
- * Declares a message type. A field of this type is null when it is absent. `names` specifies
- * whether the .proto file spells the field names in snake case or exactly as they are declared
- * here.
+ * Declares a message type. An absent field of this type is represented as null. `names` specifies
+ * whether the .proto file spells the field names in snake case or exactly as in `fields`.
  */
 export function message<F extends Fields>(
   fields: F,

@@ -1,6 +1,6 @@
 /**
  * Validates KV service requests. The checks run in the same order as in etcd, so that an invalid
- * request gets the same error.
+ * request gets the same error that etcd would return.
  */
 
 import type { KeyRange } from "../../../store/operations/command.ts";
@@ -38,9 +38,9 @@ export function checkPut({ key, value, lease, ignoreValue, ignoreLease }: PutReq
 const writeBytesMax = (3 << 19) - 17;
 
 /**
- * Throws if a write request is too large. `contentBytes` is the approximate size of the request's
- * keys and values. The request is encoded to find its exact size only if that estimate is near the
- * limit.
+ * Throws if a write request is too large. `contentBytes` is an estimate of the size of the
+ * request's keys and values. If the estimate is near the size limit, this function encodes the
+ * request to find the exact size.
  */
 export function checkSize<Request>(
   type: Message<Request>,

@@ -23,7 +23,7 @@ export function toCondition(compare: Compare): Condition {
   const withNumber = (field: NumberCondition["field"], operand: number): NumberCondition => {
     if (isUint48(operand)) return { kind: "number", field, keys, relation, operand };
     // The operand does not fit into the store's unsigned 48-bit numbers, so the comparison has the
-    // same result for every key. Replace it with an equivalent comparison whose operand fits. For
+    // same result for every key. Substitute an equivalent comparison whose operand does fit. For
     // example, `x > -1` becomes `x < uint48Max`.
     const outside = operand < 0 ? mirrored[relation] : relation;
     return { kind: "number", field, keys, relation: outside, operand: idLimits.uint48Max };

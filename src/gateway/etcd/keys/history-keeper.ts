@@ -23,8 +23,8 @@ export class HistoryKeeper {
   }
 
   /**
-   * Asks the new store to retain history too, because it does not inherit that setting from the
-   * store it replaced.
+   * Asks the new store to retain history after the cluster's store has been replaced. The new store
+   * does not inherit the history setting from the old store.
    */
   onStoreReplaced(): void {
     this.#ask(retryMs.min);

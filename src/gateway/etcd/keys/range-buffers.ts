@@ -1,9 +1,10 @@
 /**
  * Bounds the memory used by large Range requests.
  *
- * A gRPC response starts with its length, and it must reflect a single revision no matter how
- * slowly the client reads. So the whole response is buffered before it is sent. All ranges share
- * one memory budget, and spill to temporary files when it is used up.
+ * A gRPC response starts with its length. The response must also reflect a single revision, no
+ * matter how slowly the client reads. For both reasons, the gateway buffers the whole response
+ * before sending it. All Range requests share one memory budget. Once that budget is used up, their
+ * responses spill to temporary files.
  */
 import { Spool, TemporaryFileError } from "../../../backup/spool.ts";
 import { EtcdError } from "../errors.ts";
@@ -45,8 +46,8 @@ export class Semaphore {
   }
 
   /**
-   * Acquires a slot without waiting. Returns false if none is free. Otherwise the caller must call
-   * `end` when it is done.
+   * Acquires a slot without waiting, or returns false if no slot is free. A caller that acquires a
+   * slot must call `end` to release it.
    */
   tryBegin(): boolean {
     if (this.#free === 0) return false;

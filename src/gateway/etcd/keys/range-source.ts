@@ -35,8 +35,8 @@ export type SourceOptions = {
 };
 
 /**
- * A source for the keys of a range. Both methods throw `OutdatedList` if the revision is compacted
- * during the read, unless the client asked for that specific revision.
+ * A source for the keys of a range. Both methods throw `OutdatedList` if the revision being read is
+ * compacted partway through, unless the client asked for that specific revision.
  */
 export type RangeSource = {
   /** Whether `pages` yields the keys in descending order. */
@@ -71,8 +71,9 @@ export function listedSource(
   };
   let isListing = false;
   const countAt = (at: Revision): Promise<Count> => {
-    // Use the cached count only if this source also lists pages. A count-only request must always
-    // go to a node, because the cache cannot tell whether the revision has been compacted.
+    // Use the cached count only if this source also reads pages of keys, since a page read detects
+    // a compacted revision. The cache cannot detect a compaction, so a count-only request must
+    // always go to a node.
     const keys = isListing ? store.remainingKeys.get(range, at) : undefined;
     if (keys !== undefined) return Promise.resolve({ keys, revision: at });
     return countPages({ count: read, list: read }, range, at);
@@ -83,8 +84,8 @@ export function listedSource(
     isReversed,
     async *pages() {
       isListing = true;
-      // Send the count request in the same message as the first page request, so that the node
-      // almost always answers both at the same revision.
+      // Send the count request in the same message as the first page request. The node then almost
+      // always answers both requests at the same revision.
       if (Number.isFinite(keysMax)) early = countAt(revision).catch(() => null);
       const first = { ...listAllKeys, ...range, includeValues, revision };
       for await (const page of readAhead(readPagesInOrder(read, first, { keysMax, isReversed }))) {
@@ -109,8 +110,8 @@ export function listedSource(
 }
 
 /**
- * Prefetches the next page while the caller processes the current one. Prefetching only starts with
- * the second page, because most callers need just the first.
+ * Prefetches the next page while the caller processes the current page. Most callers need only the
+ * first page, so nothing is prefetched until the caller has asked for the second.
  */
 async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Page, void> {
   const first = await pages.next();
@@ -127,9 +128,9 @@ async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Pag
 }
 
 /**
- * Returns a source that copies the range in the same way as a backup does, without relying on the
- * store's history. This is the fallback for when listing repeatedly fails because the revision
- * being listed is compacted.
+ * Returns a source that copies the range the way a backup does, without relying on the store's
+ * history. The gateway falls back to this source when compactions keep removing the revision that
+ * an ordinary list is reading.
  */
 export async function copiedSource(
   store: EtcdStore,

@@ -290,8 +290,9 @@ function selectedPages(
 }
 
 /**
- * Returns how many keys to read before sorting. If the result is simply the first `limit` keys in
- * key order, etcd reads only `limit + 1` keys. Otherwise it reads the whole range.
+ * Returns how many keys to read before sorting, following etcd's rule. If the request simply asks
+ * for the first `limit` keys in key order, etcd reads only `limit + 1` keys. For any other request,
+ * etcd reads the whole range.
  */
 function readLimit(request: RangeRequest): number {
   const { limit } = request;
@@ -337,8 +338,8 @@ const toKeyValues = (request: RangeRequest, items: readonly KeyVersion[]): reado
 
 /**
  * Strips the value for a `keys_only` response. The lease is stripped too, unless the results are
- * sorted by value. This matches etcd, which stores the lease together with the value and only loads
- * them when it has to sort by value.
+ * sorted by value. The reason is that etcd stores the lease together with the value and loads the
+ * pair only to sort by value.
  */
 const withoutValue = (kv: KeyValue, { sortTarget }: RangeRequest): KeyValue => ({
   ...kv,

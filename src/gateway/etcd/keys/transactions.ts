@@ -53,8 +53,9 @@ async function execute(
   allowance: RangeAllowance,
 ): Promise<TxnResponse | null> {
   const later = store.caller === null ? [] : rangesReadLater(request);
-  // The ranges in `later` are read separately, after the transaction. Check their permissions now,
-  // because a denial at that point would come after the writes had been applied.
+  // The gateway reads the ranges in `later` separately, after the transaction. Check now that the
+  // caller may read those ranges. If the check were left to the reads, the request could be denied
+  // after its writes had been applied.
   if (later.length > 0 && (await readStatus(store, later)).mayRead.includes(false))
     throw new DeniedError("permissionDenied");
   const past = await readPast(store, request, allowance);
@@ -107,8 +108,8 @@ async function readPast(
   for (const { requestRange } of allOperations(request)) {
     if (requestRange === null || requestRange.revision <= 0) continue;
     const response = await range(store, requestRange, allowance).catch((error) => {
-      // Return the error instead of throwing it. It only matters if the transaction executes the
-      // branch that contains this range.
+      // Return the error instead of throwing it. The error only matters if the transaction executes
+      // the branch that contains this range.
       if (error instanceof EtcdError && error.code === "outOfRange") return error;
       throw error;
     });

@@ -28,7 +28,7 @@ export type Transaction = Extract<TxnOperation, { kind: "txn" }>;
 
 /**
  * The response or error for each range that reads a specific revision. Such ranges do not depend on
- * the transaction, so they are read before it runs.
+ * the transaction, so the gateway reads them before running the transaction.
  */
 export type PastRanges = ReadonlyMap<RangeRequest, RangeResponse | EtcdError>;
 
@@ -62,11 +62,11 @@ const toNested = (
  * Returns whether the keys must be read after the transaction instead of inside it. There are two
  * such cases:
  *
- * - The keys are long. A list operation inside the transaction would repeat them, which could make
- *   the request too large.
- * - A write asks for `prev_kv` at feature level 1. The previous values would make the replies
- *   large, so a session could cache the replies of only a few writes. A retried write without a
- *   cached reply would have an unknown outcome.
+ * - The keys are long. A list operation inside the transaction would contain the keys a second
+ *   time, and the request could become too large.
+ * - A write asks for `prev_kv` at feature level 1. If the replies included the previous values,
+ *   they would be so large that a session could cache only a few of them. A retried write whose
+ *   reply was not cached would then have an unknown outcome.
  */
 export const isReadLater = (keys: Keys | RangeRequest, { isUnbounded }: Translation): boolean =>
   isUnbounded ? isLong(keys) : !("limit" in keys);

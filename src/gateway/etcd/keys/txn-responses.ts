@@ -128,11 +128,12 @@ export class TxnResponder {
   }
 
   /**
-   * Returns the keys in a range as they were at this point in the transaction, after its earlier
-   * writes and before its later writes.
+   * Returns the keys in a range as seen by one Range operation of a transaction: after the writes
+   * that precede the operation, and before the writes that follow.
    *
-   * If `reply` is incomplete, that state is rebuilt from the revisions before and after the
-   * transaction. This works because a transaction changes each key at most once.
+   * If `reply` is incomplete, this method rebuilds the result from the revisions before and after
+   * the transaction. Those two revisions are enough, because a transaction changes each key at most
+   * once.
    */
   async #rangeOf(request: RangeRequest, reply: Listed, isLater: boolean): Promise<RangeResponse> {
     const { revision, items, continueAfter } = reply;
@@ -145,8 +146,8 @@ export class TxnResponder {
     const keys = toKeyRange(request);
     const isTouched = (other: KeyRange): boolean => overlap(keys, other);
     // Reading at `revision` is correct in two cases. If the transaction has written nothing yet,
-    // `revision` is the revision before the transaction. If none of its later writes touch the
-    // range, the range is already in its final state.
+    // `revision` is the revision before the transaction. If none of the transaction's later writes
+    // touch the range, the range is already in its final state.
     if (this.#written.length === 0 || !this.#laterWrites.values().some(isTouched))
       return read(request, revision);
     const before = previousRevision(revision);

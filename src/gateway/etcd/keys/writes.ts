@@ -69,8 +69,9 @@ export async function deleteRange(
         : { ...request, key: operation.from, rangeEnd: operation.to || "\0" };
       const response = await executeAlone(store, { requestDeleteRange: part }, caller);
       if (response !== null) return response.responseDeleteRange;
-      // This part of the range was too large to delete. Keys may have been added to it since it was
-      // listed, so try once more. Give up if the same part is rejected a second time.
+      // This part of the range was too large to delete. Other clients may have added keys to the
+      // part after it was listed, so try once more. Give up if the same part is rejected a second
+      // time.
       if (refused === operation.to) throw etcdError("requestTooLarge");
       refused = operation.to;
       return null;

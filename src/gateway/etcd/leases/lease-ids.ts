@@ -1,6 +1,6 @@
 /**
- * Converts between the store's lease IDs and etcd's, which are signed 64-bit integers that clients
- * may choose themselves (store/operations/lease-tags.ts).
+ * Converts between the store's lease IDs and etcd lease IDs. An etcd lease ID is a signed 64-bit
+ * integer that the client may choose (store/operations/lease-tags.ts).
  */
 import protobuf from "protobufjs/light.js";
 import { isUint48 } from "../../../base/ids.ts";

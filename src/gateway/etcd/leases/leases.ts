@@ -48,16 +48,17 @@ type KeepAliveResponse = MessageOf<typeof leaseKeepAliveResponse>;
 
 /** Renews a lease. The response has a TTL of 0 if the lease does not exist. */
 export async function keepAlive(store: EtcdStore, ID: EtcdLeaseId): Promise<KeepAliveResponse> {
-  // As in etcd, report a revision from before the renewal. A later revision could be misleading,
-  // because the lease might already have been revoked at that revision.
+  // As in etcd, report a revision from before the renewal. If the response carried a later
+  // revision, it could claim that the lease was alive at a revision where the lease had already
+  // been revoked.
   const { revision } = store;
   const ttlMs = await store.renewLease(toStoreLease(ID).lease);
   return { header: store.header(revision || undefined), ID, TTL: Math.ceil(ttlMs / 1000) };
 }
 
 /**
- * Maximum number of unanswered keep-alive requests per stream. It allows two per lease, because the
- * Go client resends an unanswered request after half a second.
+ * Maximum number of unanswered keep-alive requests per stream. The limit allows two requests per
+ * lease, because the Go client resends an unanswered request after half a second.
  */
 const unansweredMax = 2 * storeLimits.leasesMax;
 

@@ -1,7 +1,9 @@
 /**
  * Implements etcd's Lock and Election services. Each waiting client creates a key `NAME/LEASE`, and
- * the client with the oldest key holds the lock or is the leader. etcd's client libraries use the
- * same keys, so they can compete for the same lock as users of these services.
+ * the client with the oldest key holds the lock or is the leader.
+ *
+ * The locks in etcd's client libraries use the same keys. An application that uses such a library
+ * can therefore compete for a lock with an application that calls the Lock service.
  */
 import { nextRevision, type Revision, revision as toRevision } from "../../../base/ids.ts";
 import type { KeyVersion } from "../../../store/operations/command.ts";
@@ -68,8 +70,9 @@ export async function acquire(
       await waitForDeletion(feed, [queue[place - 1]!.key, key], revision, signal);
     }
   } catch (error) {
-    // Delete the key only if this call created it. An existing key belongs to an earlier call with
-    // the same lease, which may hold the lock. If the delete fails, the key expires with its lease.
+    // Delete the key only if this call created it. A key that already existed belongs to an earlier
+    // call with the same lease, and that earlier call may hold the lock. If the delete fails, the
+    // key expires with its lease.
     if (existing === undefined) await resign(store, leader).catch(() => undefined);
     throw error;
   }

@@ -1,9 +1,10 @@
 /**
  * Delivers the store's changes to the watches, locks and elections of all etcd clients.
  *
- * Each consumer has a reader with its own position, backed by one of the client's shared watches
- * (client/watches/watches.ts). Nodes therefore send only the changes that some consumer needs, and
- * a slow consumer does not delay the others.
+ * Each of these consumers has its own reader with its own position. A reader is backed by one of
+ * the shared watches in the gateway's cluster client (client/watches/watches.ts). Nodes therefore
+ * send only the changes that some consumer needs, and a slow consumer does not delay other
+ * consumers.
  */
 import { addMs, maxRevision, nextRevision, noRevision, type Revision } from "../../../base/ids.ts";
 import type { Client } from "../../../connection/client.ts";
@@ -50,9 +51,9 @@ export class ChangeFeed {
   readonly client: Client;
   readonly readers = new Set<FeedReader>();
   /**
-   * The changes made at the revision that this gateway most recently compacted to. They are kept
-   * here because etcd allows a watch to start at the compacted revision, whereas our store discards
-   * that revision's changes.
+   * The changes made at the revision that this gateway most recently compacted to. In etcd, a watch
+   * may start at the compacted revision. Our store discards that revision's changes, however, so
+   * the gateway keeps a copy.
    */
   kept: KeptRevision = { revision: noRevision, changes: [] };
   readonly #leaderListeners = new Set<() => void>();
@@ -94,9 +95,9 @@ export class ChangeFeed {
   }
 
   /**
-   * Prepares for a compaction at `revision`. Saves that revision's changes and waits for the
-   * readers to move past it. Otherwise even a reader that is keeping up could lose changes or
-   * previous values to the compaction.
+   * Prepares for a compaction at `revision` by saving that revision's changes and waiting for the
+   * readers to move past the revision. Without this step, the compaction could discard changes or
+   * previous values that even an up-to-date reader still needs.
    */
   async prepareCompaction(revision: Revision): Promise<void> {
     if (revision === noRevision) return;
@@ -149,9 +150,9 @@ export class ChangeFeed {
   /**
    * Polls the cluster to detect a lost leader, for as long as there are listeners.
    *
-   * Only a failed read counts as a sign that the leader is lost. A `FeedReader` that receives no
-   * updates proves nothing, because it may be queued behind other readers, or this process may have
-   * been paused.
+   * Only a failed poll counts as a sign that the leader is lost. A lack of updates on a
+   * `FeedReader` proves nothing. The reader may be queued behind other readers, or this process may
+   * have been paused.
    */
   async #checkLeader(): Promise<void> {
     this.#isCheckingLeader = true;
@@ -239,11 +240,12 @@ export class FeedReader implements Disposable {
       const update = await this.#stream.next(Number.POSITIVE_INFINITY);
       if (this.isClosed || update.kind === "closed") return { kind: "closed" };
       if (update.kind === "refused") throw etcdError("tooManyRequests");
-      // The store was replaced. Report this as a compaction, which makes etcd clients list the keys
-      // again. After any other error, they would resume at their old revision.
+      // The store was replaced. Report the replacement as a compaction, because a compaction error
+      // makes etcd clients list the keys again. After any other error, the clients would resume at
+      // their old revision.
       //
-      // Some clients do not list the keys again, but resume at the revision given in the compaction
-      // error. Report the lowest possible revision, so that these clients do not skip any changes
+      // However, some clients skip the listing and resume at the revision given in the compaction
+      // error. Report the lowest possible revision, so that those clients do not miss any changes
       // in the new store.
       if (update.kind === "replaced" && update.by.kind === "other-store") {
         this.close();

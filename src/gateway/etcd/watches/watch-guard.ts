@@ -3,8 +3,9 @@
  *
  * All callers share the change feed, so the feed runs with the gateway's own permissions. Each
  * watch therefore needs a permit, which records that the leader has confirmed the caller's read
- * permission. The permit is obtained when the watch starts, and is checked again whenever users or
- * roles change. A watch sends changes only if its permit was confirmed within the last second.
+ * permission. The gateway obtains the permit when the watch starts and rechecks the permit whenever
+ * users or roles change. A watch sends changes only if its permit was confirmed within the last
+ * second.
  */
 import { addMs } from "../../../base/ids.ts";
 import type { KeyInterval } from "../../../store/operations/rights.ts";
@@ -17,9 +18,9 @@ export const permitTiming = {
   checkMs: 300,
   validMs: 900,
   /**
-   * How long to cache the leader's answer that authentication is disabled. During this time,
-   * resumed watches are created without asking the leader again. Their changes are still held back
-   * until the next permission check.
+   * How long to cache the leader's answer that authentication is disabled. During this time, the
+   * gateway creates resumed watches without asking the leader again. However, such a watch sends no
+   * changes until the next permission check.
    */
   recentMs: 100,
 } as const;
@@ -74,10 +75,11 @@ export class WatchGuard {
   }
 
   /**
-   * Returns a permit if the caller that `store` acts for may read `range`, and an error otherwise.
+   * Returns a permit if the etcd caller behind `store` may read `range`, and an error otherwise.
    *
-   * If `isResumed` is true, a recent answer that authentication is disabled is reused. The Go
-   * client resumes its watches one at a time, so asking the leader for each watch would be slow.
+   * If `isResumed` is true and the leader has recently reported that authentication is disabled,
+   * this method does not ask the leader again. The Go client resumes its watches one at a time, so
+   * asking the leader for each watch would be slow.
    */
   async admit(
     store: EtcdStore,
@@ -110,9 +112,9 @@ export class WatchGuard {
         return checked.checkedAt >= oldestValid();
       },
       confirm: async (isWanted) => {
-        // Compute the oldest acceptable check time once, outside the loop. If this cutoff advanced
-        // with the clock, slow checks might never catch up with it, and the watch's changes would
-        // be held back forever.
+        // `needed` is the earliest time at which a permission check still counts as recent. Compute
+        // this cutoff once, outside the loop. If the cutoff advanced with the clock, slow checks
+        // might never be recent enough, and the watch's changes would be held back forever.
         const needed = oldestValid();
         while (checked.checkedAt < needed && this.#held.has(checked) && isWanted())
           if (checked.checkedAt > never || !(await this.#checkNow())) await this.#nextCheck;

@@ -171,10 +171,10 @@ export class WatchSession {
 
   /**
    * Returns the revision at which a watch is created. A watch without a start revision needs the
-   * exact current revision, so that it neither misses nor repeats a change.
+   * exact current revision in order not to miss or repeat a change.
    *
-   * Other watches use a cached revision. This speeds up reconnecting, because the Go client resumes
-   * its watches one at a time.
+   * Other watches use a cached revision. The Go client resumes its watches one at a time, so the
+   * cache makes reconnecting faster.
    */
   #revisionFor({ startRevision }: WatchCreateRequest): Promise<Revision> {
     const { store } = this.#source;
@@ -270,12 +270,12 @@ export class WatchSession {
   }
 
   /**
-   * Sends a progress response for the whole stream. After reconnecting, clients resume all their
-   * watches from the reported revision. Every watch must therefore have sent all changes up to that
-   * revision, and no later changes.
+   * Sends a progress response that reports one revision for the whole stream. A client that
+   * reconnects will resume all its watches from that revision. Every watch must therefore have sent
+   * all changes up to the revision, and no later changes.
    *
-   * As in etcd, nothing is sent if there are no watches, or if any watch is lagging or starts after
-   * that revision.
+   * As in etcd, no response is sent if the stream has no watches. The same is true if any watch is
+   * lagging or starts after the revision.
    */
   async #sendCommonRevision(): Promise<void> {
     const { store, feed } = this.#source;
@@ -283,8 +283,8 @@ export class WatchSession {
     const readers = (): readonly FeedReader[] => this.#openWatches.map(({ reader }) => reader);
     const current = await this.#read(() => store.currentRevision());
     await feed.waitFor(readers(), current);
-    // Pause the watches that are ahead until the others catch up. Under a constant write load, the
-    // watches would otherwise never all be at the same revision.
+    // Pause the watches that are ahead until the slower watches catch up. Without the pause, a
+    // constant write load would keep the watches from ever being at the same revision.
     const revision = maxRevision(responses.revision, current);
     const hold = Promise.withResolvers<void>();
     responses.revision = revision;
@@ -388,8 +388,8 @@ class Watch {
 
   /** Sends changes until the watch ends. Rejects if the whole stream has to fail. */
   async run(): Promise<void> {
-    // Check here whether the start revision is known to be compacted. Relying on the node is not
-    // enough, because a lagging node would still serve that revision.
+    // Check whether the gateway already knows that the start revision is compacted. If this check
+    // were left to the node, a lagging node could still serve the compacted revision.
     if (this.#first < this.#store.compacted) return this.#endAsCompacted(this.#store.compacted);
     const { permit } = this.#options;
     using _ = permit?.hold((error) => this.#endAsDenied(error));
