@@ -3,7 +3,8 @@ import { setMaxListeners } from "node:events";
 
 /**
  * Adds an abort listener and lifts the signal's listener limit. Any number of calls may share one
- * signal, and Node.js would otherwise warn of a memory leak above ten listeners.
+ * signal. If the limit stayed in place, Node.js would warn of a memory leak once the signal had
+ * more than ten listeners.
  */
 export function addAbortListener(signal: AbortSignal | undefined, listener: () => void): void {
   if (signal === undefined) return;

@@ -2,8 +2,8 @@
  * Validates arguments before anything is sent. The checks catch mistakes that the types cannot
  * prevent, and mistakes by JavaScript callers.
  *
- * Throughout this file, `call` is the name of the function that the user called. It starts the
- * error message: "put: `ttlMs` must be a number".
+ * Throughout this file, `call` is the name of the function that the user called. Each error message
+ * begins with that name, as in "put: `ttlMs` must be a number".
  */
 
 import { describeValue } from "../base/describe-value.ts";
@@ -66,8 +66,9 @@ export function checkFields(
 
 /**
  * Returns whether an object that was passed in place of the options is safe to ignore. For example,
- * `get(key, signal)` still returns the right result if the signal is ignored. A Date, Map or
- * Promise is not safe to ignore, because the caller probably meant it to carry options.
+ * `get(key, signal)` still returns the right result if the signal is ignored. However, a Date, Map
+ * or Promise is not safe to ignore, because the caller probably meant such an object to carry
+ * options.
  */
 function isIgnorable(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return false;
@@ -183,8 +184,9 @@ export function checkTtl(ttlMs: number | undefined, argument: Argument): number 
 }
 
 /**
- * @internal Validates a delay and rounds it up to whole milliseconds, since callers often compute
- * it or add jitter. A negative delay, as `date - Date.now()` can produce, becomes 0.
+ * @internal Validates a delay and rounds it up to whole milliseconds. Fractions are common, since
+ * callers often compute a delay or add jitter. A negative delay, which `date - Date.now()` can
+ * produce, becomes 0.
  */
 export function checkDelay(ms: number, argument: Argument): number {
   const msMax = 100 * 365 * 24 * 60 * 60 * 1000;
@@ -196,8 +198,8 @@ export function checkDelay(ms: number, argument: Argument): number {
 }
 
 /**
- * @internal Validates a timestamp and returns it in Unix milliseconds. The lower bound rejects
- * timestamps given in seconds by mistake, which would fall in January 1970.
+ * @internal Validates a timestamp and returns it in Unix milliseconds. A timestamp given in seconds
+ * by mistake would fall in January 1970, so this function rejects implausibly early times.
  */
 export function checkTimestamp(moment: Date | number, argument: Argument): number {
   const ms = moment instanceof Date ? moment.getTime() : moment;

@@ -76,8 +76,8 @@ const defaultTimeoutMs = 5000;
 
 /**
  * Describes how a client is derived from the root client. A derived client is either a namespace or
- * a pinned client. A pinned client remembers which store it is talking to, and its calls fail if
- * that store is replaced, for example by a restore.
+ * a pinned client. A pinned client is tied to one store. If that store is replaced, for example by
+ * a restore, the pinned client's calls fail.
  */
 type Origin = { readonly root: Boat; readonly prefix: string; readonly pin?: StorePin };
 
@@ -155,8 +155,8 @@ export class Boat {
     const client = await Client.open(target);
     client.onStoreReplaced(() => warn("store-replaced", explainNewStore(client.store)));
     const deadline = addMs(client.now, timeoutMs);
-    // Request each node's status now, because the reply lists all cluster members. The client can
-    // then keep working even if its configured nodes fail later.
+    // Request each node's status now, because the reply lists all cluster members. If the
+    // configured nodes fail later, the client can switch to the other members.
     for (const { address } of target.nodes)
       void client.submitToNode({ address, deadline, query: { kind: "status" } });
     return new Boat(new Calls(client, target, timeoutMs, hint));
@@ -305,10 +305,11 @@ export class Boat {
   }
 
   /**
-   * Runs `work` as a serializable transaction and returns its result. `work` runs again after a
-   * conflict. If it throws, nothing is written.
+   * Runs `work` as a serializable transaction and returns the result of `work`. After a conflict,
+   * `work` runs again. If `work` throws, nothing is written.
    *
-   * `timeoutMs` limits the whole call. Without it, each request uses the client's default timeout.
+   * `timeoutMs` limits the whole call. If you omit `timeoutMs`, each request uses the client's
+   * default timeout.
    */
   transact<T>(work: (tx: Tx) => T | Promise<T>, options: CallOptions = {}): Promise<T> {
     return runTransaction(this.#host, work, options);
@@ -344,8 +345,8 @@ export class Boat {
 
   /**
    * Checks a sliding-window rate limit. If fewer than `limit` calls with this name were counted in
-   * the last `windowMs`, the call is allowed and counted. Pass `cost: 0` to check whether a call
-   * would be allowed without counting it. Requires feature level 2.
+   * the last `windowMs`, the call is allowed and counted. Pass `cost: 0` to check the limit without
+   * counting a call. Requires feature level 2.
    */
   rateLimit(name: string, options: RateLimitOptions): Promise<RateLimitResult> {
     return rateLimit(this.#host, name, options);
@@ -371,8 +372,8 @@ export class Boat {
    * Returns a client that prepends `prefix` to every key and to the name of every lock, election,
    * queue and rate limit.
    *
-   * The namespace shares this client's connection and closes with it. Calling `close` or `dispose`
-   * on the namespace does nothing.
+   * The returned client shares its parent's connection and is closed when the parent is closed.
+   * Calling `close` or `dispose` on the returned client does nothing.
    */
   namespace(prefix: string): Boat {
     const argument = { call: "namespace", name: "prefix" };
@@ -408,8 +409,8 @@ export class Boat {
   }
 
   /**
-   * Like `lock`, but allows up to `limit` holders at a time. Callers acquire the semaphore in the
-   * order in which they asked for it. All processes must use the same limit.
+   * Like `lock`, but allows up to `limit` holders at a time. Callers acquire the semaphore in
+   * first-come, first-served order. All processes must use the same limit.
    */
   semaphore(name: string, limit: number, options?: LockOptions): Promise<Lock>;
   semaphore<T>(name: string, limit: number, work: (held: Held) => T | Promise<T>): Promise<T>;
@@ -430,9 +431,10 @@ export class Boat {
   }
 
   /**
-   * Joins a leader election and runs the `work` callback once this process is elected. It behaves
-   * like `lock`, but is meant for long-running tasks that continue until the process exits. While
-   * this process is the leader, the `leader` method returns the `candidate` string passed here.
+   * Joins a leader election and runs the `work` callback once this process is elected. This method
+   * behaves like `lock`, but is meant for long-running tasks that continue until the process exits.
+   * While this process is the leader, the `leader` method returns the `candidate` string passed
+   * here.
    */
   elect<T>(
     name: string,
@@ -465,7 +467,7 @@ export class Boat {
 
   /**
    * Creates a lease that this process renews automatically. Keys attached to the lease are deleted
-   * when it is revoked, or `ttlMs` after this process dies.
+   * when the lease is revoked, or `ttlMs` after this process dies.
    *
    *     const lease = await boat.lease({ ttlMs: 10_000 });
    *     await boat.put("workers/7", "10.0.0.7", { lease });
@@ -567,15 +569,16 @@ export class Boat {
    * Shuts the client down gracefully. `await using` does the same.
    *
    * The client first lets running jobs finish. Next, it aborts any callbacks that are running under
-   * its locks and waits for them to return. Finally, it releases all locks and leases and closes.
-   * Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
+   * its locks and waits for those callbacks to return. Finally, the client releases all locks and
+   * leases and closes its connection. Keys written with `ttlMs` are kept. An embedded node
+   * transfers its leadership and stops.
    *
    * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run
    * again.
    */
   dispose<Outcome extends { cutJobs: CutJob[] }>(options: DisposeOptions): Promise<Outcome>;
   // A test may mock `dispose` with `async () => {}`, and that mock must type-check against both
-  // overloads. This is the only reason why the overload above is generic.
+  // overloads. The overload above is generic only to allow such mocks.
   dispose(): Promise<void>;
   async dispose(options?: DisposeOptions): Promise<unknown> {
     const resultOf = (cutJobs: CutJob[]) => (options === undefined ? undefined : { cutJobs });

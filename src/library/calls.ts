@@ -100,9 +100,9 @@ export class Calls {
   readonly #target: ClientTarget;
   readonly #closed = new AbortController();
   /**
-   * A promise that is pending while the most recently created watch fetches its start revision.
-   * Writes are held back until the promise settles, which guarantees that the watch reports those
-   * writes.
+   * A promise that is pending while the most recently created watch fetches its start revision. The
+   * client holds back writes until the promise settles, so that the watch is guaranteed to report
+   * those writes.
    */
   #startingWatch: Promise<unknown> | null = null;
 
@@ -161,8 +161,9 @@ export class Calls {
   }
 
   /**
-   * Throws if the client was closed because its embedded node failed. Iterators call this when they
-   * finish, so that a node failure surfaces as an error while a deliberate close does not.
+   * Throws if the client was closed because its embedded node failed. Iterators call this method
+   * when they finish. As a result, an iterator throws after a node failure but ends normally after
+   * a deliberate close.
    */
   throwIfFailed(): void {
     if (this.closed.reason instanceof BoatError) throw closedError(this.closed);
@@ -297,8 +298,8 @@ export class Calls {
 
   /**
    * Determines the outcome of a write by sending a no-op with the same request ID. If the write was
-   * executed, the store returns its cached reply. Otherwise the no-op uses up the ID, so the write
-   * can never be applied.
+   * executed, the store returns the write's cached reply. Otherwise the no-op uses up the ID, so
+   * the write can never be applied.
    */
   async #settle(retryOf: RequestId, isApplied: IsApplied): Promise<SettledOutcome> {
     try {
@@ -337,8 +338,8 @@ export function withStackOfCall(error: unknown): unknown {
 }
 
 /**
- * Creates the error for an aborted call. If a write was already sent, pass `settle`, which
- * determines whether it took effect.
+ * Creates the error for an aborted call. If the call has already sent a write, pass a `settle`
+ * function that determines whether the write took effect.
  */
 export const abortError = (
   signal: AbortSignal,

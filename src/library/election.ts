@@ -50,8 +50,9 @@ export function observe(
     [calls.closed, options.signal],
     () => calls.throwIfFailed(),
   );
-  // A generator does not process `return` or `throw` until a pending `next` has finished, and
-  // `next` waits until the leader changes. Abort first, so that `next` finishes immediately.
+  // A generator does not process `return` or `throw` until a pending `next` has finished. Here,
+  // `next` would not finish until the leader changed. The wrappers below therefore abort `end`
+  // first, which makes a pending `next` finish immediately.
   const finish = generator.return.bind(generator);
   const fail = generator.throw.bind(generator);
   generator.return = (value) => {

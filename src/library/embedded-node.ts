@@ -32,7 +32,7 @@ export type EmbeddedNode = {
   readonly failed: Promise<BoatError>;
   /**
    * Returns whether this client is responsible for the backup. If several clients share a data
-   * folder and a backup location, only one of them runs the backup.
+   * folder and a backup location, only one of those clients runs the backup.
    */
   readonly makesBackup: () => boolean;
   /** Fetches the status of the backup. Present only if the `backup` option is set. */

@@ -34,8 +34,8 @@ export type Entry = {
    * When the key was last written, in Unix milliseconds. Absent in `txn` results and for writes
    * made below feature level 3.
    *
-   * The store rounds older timestamps down, so this value can change between reads. The field is
-   * non-enumerable, so that two reads of the same entry still compare equal.
+   * The store rounds older timestamps down, so this value can change between reads. To keep two
+   * reads of the same entry equal in a deep comparison, the field is non-enumerable.
    */
   readonly changedAt?: number;
   /** The value as raw bytes. */

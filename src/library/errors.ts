@@ -18,8 +18,8 @@ import {
 } from "../store/operations/validation.ts";
 
 /**
- * Whether a failed request took effect. "no" means that it did not and never will. "unknown" means
- * that it may have, or still might.
+ * Whether a failed request took effect. "no" means that the request did not take effect and never
+ * will. "unknown" means that the request may have taken effect or may still do so.
  */
 export type Applied = "no" | "unknown";
 
@@ -167,9 +167,9 @@ export class BoatError extends Error {
   }
 
   /**
-   * Determines whether the request took effect. If `applied` is "unknown", this asks the cluster
-   * and cancels the request if it has not been applied yet, so the answer is final. If `applied` is
-   * "no", it returns `{ applied: false }` immediately.
+   * Determines whether the request took effect. If `applied` is "no", this method returns
+   * `{ applied: false }` immediately. If `applied` is "unknown", the method asks the cluster. A
+   * request that has not been applied yet is canceled in the process, so the answer is final.
    */
   async settle(): Promise<SettledOutcome> {
     if (this.applied === "no") return { applied: false };
@@ -220,8 +220,8 @@ export class LockLostError extends BoatError {
 type AddedSoFar = Pick<AddManyError, "ids" | "doneCount"> & { readonly sentCount: number };
 
 /**
- * Thrown when one of the commits of `addMany` fails. It has the same code as its `cause`. If the
- * cause is a TimeoutError or an AbortError, this error also passes `instanceof` for that class.
+ * Thrown when one of the commits of `addMany` fails. The error has the same code as its `cause`. If
+ * the cause is a TimeoutError or an AbortError, this error also passes `instanceof` for that class.
  *
  * To resume, await `settle()` and then add `jobs.slice(error.doneCount)`.
  */
@@ -265,8 +265,8 @@ export class AddManyError extends BoatError {
 const markOf = (className: string): symbol => Symbol.for(`rusty-boat.${className}`);
 
 // A bundle can contain several copies of the library, and code that imports one copy may use a
-// client created by another. To make `instanceof` work across copies, the error classes check for a
-// global symbol that all copies share.
+// client created by another copy. To make `instanceof` work across copies, the error classes check
+// for a global symbol that all copies share.
 const classes = {
   BoatError,
   ConditionFailedError,
@@ -288,9 +288,9 @@ for (const [name, errorClass] of Object.entries(classes)) {
 }
 
 /**
- * @internal Creates the error that `Entry.json` throws. It is a real SyntaxError, because
- * applications expect the same error as from `JSON.parse`. It also has the members of a BoatError
- * and passes `instanceof BoatError`.
+ * @internal Creates the error that `Entry.json` throws. The error is a real SyntaxError, because
+ * applications expect the same type that `JSON.parse` throws. The error also has the members of a
+ * BoatError and passes `instanceof BoatError`.
  */
 export const notJsonError = (message: string): SyntaxError =>
   Object.defineProperties(

@@ -96,9 +96,9 @@ export class Holdings {
   }
 
   /**
-   * Aborts the callbacks that are running under this client's locks, waits for them, and then
-   * releases all locks and leases. Never throws, because anything that cannot be released expires
-   * after its TTL.
+   * Aborts the callbacks that are running under this client's locks and waits for them to return.
+   * Then releases all locks and leases. This method never throws, because a lock or lease that
+   * cannot be released expires after its TTL.
    */
   async releaseAll(limits?: ReleaseLimits): Promise<void> {
     const { closed, timeoutMs } = this.#calls;
@@ -188,9 +188,9 @@ export class Holdings {
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
     let requestedAt = startedAt;
-    // The client measures the TTL from the time it sent the request. If the reply was slow, the
-    // lease may therefore be about to expire. Keep renewing the lease until a reply arrives in less
-    // than half the TTL.
+    // The client counts a lease's TTL from the time the request was sent. After a slow reply, the
+    // new lease may therefore be about to expire. Keep renewing the lease until a round trip takes
+    // less than half the TTL.
     while (client.now - requestedAt > ttlMs / 2) {
       const waitedMs = client.now - requestedAt;
       const timeoutMs = startedAt + (options.timeoutMs ?? this.#calls.timeoutMs) - client.now;
@@ -213,8 +213,8 @@ export class Holdings {
   }
 
   /**
-   * Releases all locks and revokes all leases. A lock whose callback is still running is left to
-   * expire after its TTL, as it would after a crash.
+   * Releases all locks and revokes all leases. However, a lock whose callback is still running is
+   * not released. Such a lock expires after its TTL, just as if the process had crashed.
    */
   #release(): Promise<unknown> {
     const locks = [...this.#locks].filter((lock) => !this.#works.has(lock));

@@ -1,7 +1,7 @@
 /**
- * Serializes values as JSON. It differs from `JSON.stringify` in two ways: a value that JSON cannot
- * represent is an error instead of becoming `{}` or `null`, and serialization stops as soon as the
- * output exceeds a length limit.
+ * Serializes values as JSON, with two differences from `JSON.stringify`. First, a value that JSON
+ * cannot represent causes an error instead of becoming `{}` or `null`. Second, serialization stops
+ * as soon as the output exceeds a length limit.
  */
 import { type Argument, argumentError, fieldError, tagOf } from "./arguments.ts";
 import { BoatError, shorten } from "./errors.ts";

@@ -1,6 +1,6 @@
 /**
- * A lease owned by this process. The scheduler in client/locks/lease-scheduler.ts renews it until
- * it is revoked or lost.
+ * A lease owned by this process. The scheduler in client/locks/lease-scheduler.ts keeps renewing
+ * the lease until the lease is revoked or lost.
  */
 import { type Millis, noDeadline } from "../base/ids.ts";
 import { LeaseRenewer } from "../client/locks/lease-renewer.ts";
@@ -10,8 +10,8 @@ import { addAbortListener } from "./abort.ts";
 import { BoatError } from "./errors.ts";
 
 /**
- * A lease ties keys to the lifetime of this process. The library renews it automatically, and its
- * keys are deleted when it is revoked or expires.
+ * A lease ties keys to the lifetime of this process. The library renews the lease automatically.
+ * When the lease is revoked or expires, its keys are deleted.
  */
 export class Lease {
   /** The lease ID, as shown by `client lease ls`. */
@@ -51,8 +51,8 @@ export class Lease {
   }
 
   /**
-   * A signal that aborts if the lease may have been lost, in which case its keys may have been
-   * deleted. Calling `revoke` does not abort it.
+   * A signal that aborts if the lease may have been lost. In that case, the keys attached to the
+   * lease may have been deleted. Calling `revoke` does not abort the signal.
    */
   get signal(): AbortSignal {
     return this.#lost.signal;

@@ -39,9 +39,9 @@ export type Held = {
    */
   readonly signal: AbortSignal;
   /**
-   * The fencing token, which increases with each new holder. If the protected resource rejects
-   * tokens lower than the highest it has seen, a holder that was paused for too long cannot do any
-   * harm.
+   * The fencing token, which increases with each new holder. A holder that was paused for too long
+   * may keep working after it has lost the lock. To guard against such a holder, have the protected
+   * resource reject any token lower than the highest token seen so far.
    */
   readonly token: number;
   /**
@@ -160,8 +160,8 @@ export class Lock implements Held {
   }
 
   /**
-   * Releases the lock, and resolves once the next client can acquire it. If no node responds, this
-   * resolves after the client's timeout, and the lock is freed when its TTL expires.
+   * Releases the lock and resolves once the next client can acquire the lock. If no node responds,
+   * the call resolves after this client's timeout. The lock is then freed when its TTL expires.
    */
   async release(): Promise<void> {
     await this.end();

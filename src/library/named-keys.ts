@@ -31,8 +31,9 @@ export type KeyOptions = CallOptions & {
 /** Options for `createKey`. */
 export type NewKeyOptions = KeyOptions & {
   /**
-   * The maximum bytes stored under the `write` prefixes. A write by this named key or one of its
-   * child keys fails with `store-full` if it would exceed the quota. Default: no limit.
+   * The maximum number of bytes stored under the `write` prefixes. If a write by this named key or
+   * one of its child keys would exceed the quota, the write fails with `store-full`. Default: no
+   * limit.
    */
   readonly quotaBytes?: number;
 };

@@ -1,9 +1,9 @@
 /**
- * Implements namespaces by adding a prefix to the keys in each operation and stripping it from the
- * keys in the reply.
+ * Implements namespaces by adding a prefix to the keys in each operation and stripping the prefix
+ * from the keys in the reply.
  *
- * Ranges exclude the key that equals the prefix, because its name inside the namespace would be
- * empty.
+ * A key that equals the prefix would have an empty name inside the namespace, so ranges exclude
+ * that key.
  */
 import { unreachable } from "../base/assert.ts";
 import type { Committed } from "../connection/connection.ts";
@@ -134,9 +134,9 @@ function compareBelow(prefix: string, compare: Compare): Compare {
 }
 
 /**
- * Strips the namespace prefix from the keys in a reply. This function does not know which steps
- * used absolute keys (see `markAbsolute`), so it truncates the keys in their replies too. Callers
- * must not use those truncated keys.
+ * Strips the namespace prefix from the keys in a reply. This function cannot tell which steps used
+ * absolute keys (see `markAbsolute`), so the keys in the replies to those steps are truncated too.
+ * Callers must not use the truncated keys.
  */
 function removePrefix<Kind extends Reply>(prefix: string, reply: Kind): Kind {
   const strip = (key: string): string => key.slice(prefix.length);

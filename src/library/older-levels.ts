@@ -1,7 +1,7 @@
 /**
  * Fallbacks for `txn` on older clusters. Below feature level 4, jobs are stored without their trace
- * context. Below level 3, delays are measured in cluster time, which pauses while there is no
- * leader, instead of on the store's real-time clock.
+ * context. Below level 3, delays are measured in cluster time instead of on the store's real-time
+ * clock. Unlike that clock, cluster time pauses while there is no leader.
  */
 import type { Committed } from "../connection/connection.ts";
 import { ifSupported } from "../connection/features.ts";
@@ -10,8 +10,8 @@ import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError } from "./errors.ts";
 
 /**
- * @internal Sends a transaction whose jobs include a trace context. Returns null to tell the caller
- * to retry without the trace contexts. This happens in two cases:
+ * @internal Sends a transaction whose jobs include a trace context. Returns null if the caller
+ * should retry without the trace contexts. A retry is needed in two cases:
  *
  * - The cluster is known not to support tracing.
  * - The transaction was rejected, and tracing may be the cause. Tracing makes the transaction
@@ -35,8 +35,8 @@ export async function sendTraced(
 
 /**
  * Returns whether the step is a `schedule` step with a fallback for older clusters. Such a step
- * normally uses the store's real-time clock. Below feature level 3, it can use the key named in
- * `clock` instead.
+ * normally uses the store's real-time clock. Below feature level 3, the step can use the key named
+ * in `clock` instead.
  */
 const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: "schedule" }> =>
   step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;

@@ -186,9 +186,9 @@ export async function remainingTtl(
         advice: "try again",
       });
     // Every put with a TTL attaches the key to a new lease with a higher ID. If the key is written
-    // frequently, its lease may be replaced before we can read that lease. On a retry, we therefore
-    // read the key and a whole page of newer leases in parallel. That page should contain the key's
-    // current lease.
+    // frequently, its lease may be replaced between our read of the key and our read of the lease.
+    // On a retry, we therefore read the key and a whole page of newer leases in parallel. That page
+    // should contain the key's current lease.
     const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
     const [current, { now, items }] = await Promise.all([
       attempt === 1 ? item : readKey(),
@@ -222,8 +222,9 @@ export async function readClock(
   const { reply } = await calls.read(operation, options);
   if (reply.kind !== "found" && reply.kind !== "absent") throw replyError(reply);
   // List leases to get the cluster time, because no other read reports that time. The clock key
-  // must be read first. Otherwise the key could hold a later time than the cluster time that we
-  // read, and `clockReading` would wrongly conclude that the store had been restored.
+  // must be read first. If the order were reversed, the key could hold a later time than the
+  // cluster time that we read. `clockReading` would then wrongly conclude that the store had been
+  // restored.
   const leases = { kind: "leases", after: idLimits.uint48Max, limit: 1 } as const;
   const { now } = await reader(calls, options, "leases-listed")(leases);
   return clockReading(reply.kind === "found" ? reply : undefined, now).now;
@@ -255,8 +256,8 @@ function checkRead(options: ReadOptions, fields: readonly string[], call: string
 }
 
 /**
- * @internal Runs a paged read, and restarts it if its revision is compacted partway through. A read
- * with an explicit `at` revision is not retried.
+ * @internal Runs a paged read. If the revision being read is compacted partway through, the read
+ * starts over. However, a read with an explicit `at` revision is not retried.
  */
 export async function atOneRevision<T>(
   { at = 0 }: ReadOptions,

@@ -72,8 +72,8 @@ export class Monitor {
 
   /**
    * Fetches the status of the embedded node, or of all nodes if there is no embedded node. An
-   * application instance with an embedded node deliberately ignores the other nodes. Otherwise, one
-   * failed node would make every instance fail its readiness check.
+   * application instance with an embedded node deliberately ignores the other nodes. If each
+   * instance checked all nodes, one failed node would make every instance fail its readiness check.
    */
   async #observe({
     timeoutMs = this.#calls.timeoutMs,

@@ -1,6 +1,7 @@
 /**
  * Prometheus metrics for job queues. The queue statistics are read from the store and cached, so
- * that scrapes share one reading. The cost of a reading does not depend on the number of jobs.
+ * that several scrapes can share the same statistics. The cost of reading the statistics does not
+ * depend on the number of jobs.
  */
 import type { Clock } from "../../base/clock.ts";
 import { addMs } from "../../base/ids.ts";
@@ -24,8 +25,8 @@ export const queueMetricLimits = {
   /** How long the queue statistics are cached before a scrape reads them again. */
   freshMs: 2000,
   /**
-   * The default time that a scrape waits for fresh queue statistics. If they do not arrive in time,
-   * the scrape uses the cached statistics, provided that those are no older than `staleMs`.
+   * The default time that a scrape waits for fresh queue statistics. When this time runs out, the
+   * scrape falls back to the cached statistics, unless the cache is older than `staleMs`.
    */
   waitMs: 1000,
   staleMs: 60_000,
@@ -176,9 +177,9 @@ export class QueueMetrics {
   }
 
   /**
-   * Returns the queue metrics in Prometheus text format. Never throws, because an error would fail
-   * the whole scrape. The scrape also carries the node metrics, which matter most when the store
-   * cannot be read.
+   * Returns the queue metrics in Prometheus text format. This method never throws, even if the
+   * store cannot be read. An error would fail the whole scrape, including the node metrics that
+   * operators need most during such an outage.
    */
   async format(waitMs: number = queueMetricLimits.waitMs): Promise<string> {
     const { freshMs, staleMs } = queueMetricLimits;

@@ -24,8 +24,8 @@ export class Alarm {
   }
 
   /**
-   * Wakes the loop if it is waiting. Otherwise it does nothing, which is safe because the loop
-   * checks its state before each wait.
+   * Wakes the loop that is waiting on this alarm. If the loop is not waiting, the call does
+   * nothing. No work is missed in that case, because the loop checks its state before each wait.
    */
   ring(): void {
     this.#ring();

@@ -49,7 +49,7 @@ export type Workers = {
 
 /**
  * @internal The time limit for each shutdown step that remains once the `timeoutMs` of `dispose`
- * has elapsed. Examples of such steps are waiting for aborted job handlers, requeuing their jobs,
+ * has elapsed. These steps include waiting for aborted job handlers, requeuing the aborted jobs,
  * and releasing locks.
  */
 export const lastStepMs = 1000;

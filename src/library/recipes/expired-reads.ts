@@ -2,8 +2,8 @@
  * Prevents a transaction from seeing keys whose TTL expired before `transact` was called.
  *
  * The store delays a transaction's first read until the expired keys in the requested range have
- * been deleted (store/leases/overdue.ts). Later reads use the same revision as the first read, so
- * they could still see expired keys in other ranges.
+ * been deleted (store/leases/overdue.ts). However, later reads use the same revision as the first
+ * read. Without the checks in this file, those reads could still see expired keys in other ranges.
  */
 import type { CallOptions } from "../calls.ts";
 import type { Entry } from "../entry.ts";
@@ -29,10 +29,10 @@ type Run = { readonly hasEnded: boolean };
  */
 export class ExpiredReads {
   /**
-   * Maps each range that has been checked for expired keys to the transaction attempt that checked
-   * it. Later attempts skip the check for these ranges, because they read at a newer revision where
-   * the expired keys are already deleted. If every attempt repeated the check, constantly expiring
-   * keys could keep the transaction retrying forever.
+   * Maps each range that has been checked for expired keys to the transaction attempt that ran the
+   * check. A later attempt reads at a newer revision, where the expired keys are already deleted.
+   * Such an attempt therefore does not check the range again. If every attempt repeated the check,
+   * constantly expiring keys could keep the transaction retrying forever.
    */
   readonly #checkedIn = new Map<string, Run>();
 
@@ -47,9 +47,9 @@ export class ExpiredReads {
     const name = JSON.stringify(range);
     if ((this.#checkedIn.get(name) ?? run) !== run) return null;
     const listed = await calls.list(range, { ...options(), limit, keysOnly: true });
-    // Mark the range as checked only if this attempt is still running. If the attempt has ended,
-    // the next attempt may already be reading at a revision that predates our check, so it must
-    // check the range again.
+    // Mark the range as checked only if this attempt is still running. If this attempt has ended,
+    // the next attempt may already be reading at a revision that predates our check. The next
+    // attempt must then check the range again.
     if (!run.hasEnded) this.#checkedIn.set(name, run);
     const present = new Map(listed.map((item) => [item.key, item]));
     const expired = expiring.find(({ key, revision, expiresAt }) => {

@@ -1,7 +1,7 @@
 /**
  * The interface between a client and its recipes (features such as queues, mirrors and
- * transactions). It consists of the public calls, plus a clock and a random source that tests can
- * simulate. This file also contains timer helpers for recipes.
+ * transactions). The interface consists of the public calls, plus a clock and a random source that
+ * tests can simulate. This file also contains timer helpers for recipes.
  */
 
 import type { Clock } from "../../base/clock.ts";
@@ -117,8 +117,9 @@ export async function sleep(
 }
 
 /**
- * @internal Calls a user's listener without letting it break the recipe. If the listener throws,
- * the error is rethrown as an uncaught exception, as `EventTarget` does.
+ * @internal Calls a user's listener without letting an exception interrupt the calling code. If the
+ * listener throws, this function rethrows the error as an uncaught exception, as `EventTarget`
+ * does.
  */
 export function notify(listener: () => void): void {
   try {

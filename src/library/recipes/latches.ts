@@ -1,6 +1,6 @@
 /**
- * Latches are in-process locks that make one client's transactions take turns on keys where they
- * would otherwise conflict. They are only an optimization: the store still decides whether a
+ * Latches are in-process locks that make one client's transactions take turns on contended keys
+ * instead of conflicting. Latches are only an optimization. The store still decides whether a
  * transaction commits.
  */
 
@@ -10,9 +10,9 @@ export type Latch = {
   /** Resolves when all earlier latches on any of these names have been released. */
   readonly ready: Promise<void>;
   /**
-   * Releases the latch. It is safe to call this before `ready` resolves, and more than once. If
-   * `releasesAll` is true, all latches queued behind this latch proceed without waiting for each
-   * other.
+   * Releases the latch. This method may be called before `ready` resolves, and may be called more
+   * than once. If `releasesAll` is true, all latches queued behind this latch proceed without
+   * waiting for each other.
    */
   end(releasesAll?: boolean): void;
 };
@@ -27,8 +27,9 @@ export class Latches {
   }
 
   /**
-   * Creates a latch and adds it to the queue of every given name in one atomic step, so that
-   * latches cannot deadlock.
+   * Creates a latch and adds it to the queue for each of the given names in one atomic step. Any
+   * two latches are thus in the same order in every queue that they share, so latches cannot
+   * deadlock.
    */
   join(names: ReadonlySet<string>): Latch {
     const earlier = new Set([...names].flatMap((name) => this.#lasts.get(name) ?? []));

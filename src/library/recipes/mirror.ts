@@ -1,6 +1,6 @@
 /**
- * Maintains a local copy of the keys under a prefix. It lists the keys once and then applies
- * changes from a watch, one whole revision at a time.
+ * Maintains a local copy of the keys under a prefix. The mirror lists the keys once and then
+ * applies changes from a watch, one whole revision at a time.
  */
 
 import { bytesEqual } from "../../base/bytes.ts";
@@ -15,7 +15,8 @@ import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts"
 
 /**
  * Options for `mirror`. `timeoutMs` limits the initial read of the keys and the wait for the watch
- * to start. Aborting `signal` cancels the call, or closes the mirror if it is already open.
+ * to start. Aborting `signal` cancels the call. If the mirror is already open, aborting closes the
+ * mirror.
  */
 export type MirrorOptions<T = unknown> = CallOptions & {
   /** The prefix of the keys to mirror. Default: all keys. */
@@ -95,9 +96,9 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * True while the mirror is receiving changes from an up-to-date node. While this is false, the
-   * copy still matches the store as of `revision`. The mirror catches up automatically once it
-   * reconnects.
+   * True while the mirror is receiving changes from an up-to-date node. While this property is
+   * false, the mirror still matches the store as of `revision`. The mirror catches up automatically
+   * once it reconnects.
    */
   get isCurrent(): boolean {
     return !this.#closed.signal.aborted && this.#watch?.connected === true;
@@ -166,10 +167,9 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * Waits until a node has started serving the watch. If `deadline` is null, this waits for up to
-   * the client's timeout, as `watch.ready` does. Otherwise it waits until the deadline. Reaching
-   * the deadline is not an error, because the mirror is already usable, although it may be out of
-   * date.
+   * Waits until a node has started serving the watch. If `deadline` is null, the wait is limited by
+   * the client's timeout, as with `watch.ready`. Otherwise the wait ends at `deadline`. Reaching
+   * `deadline` is not an error, because the mirror is already usable, even if possibly out of date.
    */
   async #waitUntilServed(watch: Watch, deadline: number | null): Promise<void> {
     const host = this.#host;
@@ -251,8 +251,8 @@ const needsNewList = (error: unknown): boolean =>
   error instanceof BoatError && (error.code === "compacted" || error.code === "replaced");
 
 /**
- * Returns whether an entry is unchanged. It also compares the bytes, because after the store is
- * replaced the same revision can hold a different value.
+ * Returns whether an entry is unchanged. Comparing revisions is not enough. After the store is
+ * replaced, the same revision can hold a different value, so this function compares the bytes too.
  */
 const isSame = ({ revision, bytes }: Entry, known: Entry | undefined): boolean =>
   known?.revision === revision && bytesEqual(known.bytes, bytes);

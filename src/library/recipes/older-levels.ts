@@ -34,13 +34,13 @@ const rememberedNamesMax = 10_000;
 const seen = new WeakMap<object, { readonly longest: Map<string, number>; hasWarned: boolean }>();
 
 /**
- * Returns the key that stores one window of a rate limit. This is needed below feature level 3,
- * where each key can hold only one window. The longest window is stored in `key` itself, as in
- * earlier releases. Each shorter window is stored in a separate key.
+ * Returns the key that stores one window of a rate limit below feature level 3, where each key can
+ * hold only one window. The longest window is stored in `key` itself, as in earlier releases. Each
+ * shorter window is stored in a separate key.
  *
- * A client only knows about the windows that it has used itself, so its first call always uses
- * `key`. If another process uses `key` for a longer window, that first call can erase calls that
- * the other process has counted.
+ * A client only knows about the windows that it has used, so the client's first call for a rate
+ * limit always uses `key`. If another process uses `key` for a longer window, that first call can
+ * erase part of the other process's count.
  */
 function keyBelowLevel3(host: Host, key: string, windowMs: number): string {
   const known = seen.get(host.closed) ?? { longest: new Map<string, number>(), hasWarned: false };

@@ -1,22 +1,22 @@
 /**
  * Limits the number of reads that one transaction attempt has in flight. An attempt may read any
- * number of keys in total. But each pending read uses about 10 KB, so a loop that started millions
- * of them would run out of memory before the first reply arrived.
+ * number of keys in total. However, each pending read uses about 10 KB. Without a limit, a loop
+ * that started millions of reads would run out of memory before the first reply arrived.
  */
 import { storeLimits } from "../../store/operations/command.ts";
 import { argumentError } from "../arguments.ts";
 import type { BoatError } from "../errors.ts";
 
 /**
- * Limits on the pending reads of one transaction attempt. Reaching any of them would take more than
- * 4 GiB of memory. The limit on job cancellations is lower, because each cancellation needs several
- * reads.
+ * Limits on the pending reads of one transaction attempt. An attempt would need more than 4 GiB of
+ * memory to reach any of these limits. The limit on job cancellations is lower, because each
+ * cancellation needs several reads.
  */
 const pendingLimits = { reads: 500_000, cancels: 100_000, keyLength: 2 ** 32 } as const;
 /**
  * The number of pending reads above which new reads are deferred by a microtask instead of being
- * sent immediately. A synchronous loop that starts too many reads then exceeds `pendingLimits`
- * before any of the deferred reads is sent.
+ * sent immediately. If a synchronous loop starts too many reads, the loop then exceeds
+ * `pendingLimits` and fails before any deferred read is sent.
  */
 const eagerReadsMax = 1000;
 
@@ -41,7 +41,7 @@ export class PendingReads {
 
   /**
    * A rejected promise if a limit has been exceeded, otherwise null. All rejected reads share this
-   * promise, so even a million of them allocate nothing.
+   * promise, so rejecting even a million reads allocates no memory.
    */
   get refusal(): Promise<never> | null {
     return this.#refusal;
@@ -52,8 +52,8 @@ export class PendingReads {
   }
 
   /**
-   * Registers a read. Returns null if it may proceed, in which case the caller must call `remove`
-   * when it finishes. Otherwise returns a rejected promise.
+   * Registers a read. Returns null if the read may proceed, or a rejected promise if a limit is
+   * exceeded. After a null result, the caller must call `remove` when the read finishes.
    */
   add(read: PendingRead): Promise<never> | null {
     if (this.#refusal !== null) return this.#refusal;

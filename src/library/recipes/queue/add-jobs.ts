@@ -39,8 +39,8 @@ export type AddedJob = { id: string; added: boolean };
 /** Limits for one `addMany` call, which encodes all its jobs in memory before it sends any. */
 const callLimits = { jobs: 100_000, bytes: 64 << 20 } as const;
 /**
- * Limits for one commit of `addMany`. They are well below the transaction limits, because a node
- * cannot serve other requests while it applies a transaction.
+ * Limits for one commit of `addMany`. A node cannot serve other requests while it applies a
+ * transaction, so these limits are well below the store's transaction limits.
  */
 const commitLimits = { jobs: 2000, bytes: 1 << 20 } as const;
 const newJobFields = ["data", ...jobOptions];
@@ -80,8 +80,8 @@ export async function addJob(
 }
 
 /**
- * @internal Implements `addMany`. The commits are sent one after another, so after a failure, the
- * added jobs are always the first ones in the list.
+ * @internal Implements `addMany`. The commits are sent one after another. If a commit fails, the
+ * jobs added so far are therefore always a prefix of `jobs`.
  */
 export async function addJobs(
   producer: Producer,

@@ -69,7 +69,7 @@ export async function resolveJobs(
 
 /**
  * @internal Returns whether the argument is a selector rather than a job ID. An accidental
- * undefined or null is treated as an ID, so that it causes an invalid ID error.
+ * undefined or null is treated as an ID, so the caller gets an error about an invalid ID.
  */
 export const isSelector = (target: string | JobSelector): target is JobSelector =>
   typeof target === "object" && target !== null;
@@ -124,10 +124,10 @@ async function* sweepPages(
     olderThanMs,
   } as const;
   const { states } = selection;
-  // Make two passes over the job states, because a job can move into a state that the first pass
-  // has already visited. For example, a running job becomes delayed when it is retried. Few jobs
-  // escape the first pass, so the second pass is fast enough to catch them before they change state
-  // again.
+  // While the first pass runs, a job can move into a state that the pass has already visited. For
+  // example, a running job becomes delayed when it is retried. A second pass over the states
+  // catches such jobs. Few jobs are left by then, so the second pass is fast enough to reach each
+  // job before its state changes again.
   const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
   let untilRevision: number | undefined;
   for (const state of passes)

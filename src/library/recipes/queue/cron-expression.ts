@@ -2,8 +2,9 @@
  * Interprets cron expressions the same way as cron(8) and BullMQ 6. `croner` does the parsing and
  * handles time zones, but its timers are not used.
  *
- * `croner` rejects some valid syntax or interprets it differently. Such expressions are rewritten
- * before they are stored, so that workers from earlier releases also understand them.
+ * Some valid expressions are rejected or interpreted differently by `croner`. The library rewrites
+ * such an expression before storing it, so that workers from earlier releases also understand the
+ * expression.
  */
 import { Cron, CronPattern } from "croner";
 import { quote } from "../../errors.ts";
@@ -22,8 +23,8 @@ const cronFields = [
 ] as const;
 
 /**
- * The `croner` bit mask for a weekday that matches in every week. It has one bit for each of the
- * five weeks of a month, and one bit for "the last week of the month".
+ * The `croner` bit mask for a weekday that matches in every week. The mask has one bit for each of
+ * the five weeks of a month, and one bit for "the last week of the month".
  */
 const everyWeek = 0b11_1111;
 
@@ -91,7 +92,8 @@ function withStandardSteps(
  * Returns whether the expression restricts both day fields but still matches every day. If neither
  * the day of the month nor the day of the week is "*", cron runs on days that match either field. A
  * full range in one field, such as "1-31" or "1-7", therefore makes the other field irrelevant.
- * Users rarely intend this, and BullMQ 5 interprets such expressions differently.
+ * Users who write such an expression rarely want a daily run, and BullMQ 5 interprets the
+ * expression differently.
  */
 function matchesEveryDayByEitherField(cron: string): boolean {
   const { day, dayOfWeek, starDOM, starDOW, useAndLogic } = new CronPattern(cron);
@@ -100,12 +102,12 @@ function matchesEveryDayByEitherField(cron: string): boolean {
 }
 
 /**
- * @internal Returns the next time after `after` that matches the expression, or null if there is
- * none.
+ * @internal Returns the first time later than `after` that matches the expression, or null if no
+ * later time matches.
  *
  * When daylight saving time ends, one hour occurs twice. An expression that covers all 24 hours is
- * treated as an interval and runs in both occurrences. Any other expression runs only once a day at
- * each of its times.
+ * treated as an interval and matches in both occurrences of that hour. Any other expression matches
+ * each of its times only once that day.
  */
 export function nextCronTime(cron: string, timezone: string, after: number): number | null {
   const { second, minute, hour, pattern } = new CronPattern(cron);

@@ -103,8 +103,8 @@ export async function* resolveFailedOneByOne(
     const since = record.end?.finishedAt ?? record.addedAt ?? 0;
     return (group === undefined || record.group === group) && since <= until;
   };
-  // The loop terminates even if retried jobs fail again. Their keys sort before `from`, so those
-  // jobs are not listed a second time.
+  // The loop terminates even if a retried job fails again. The job's new key sorts before `from`,
+  // so the loop does not list the job a second time.
   for (let from = ""; ; ) {
     const part = await boat.list({ prefix: keys.failed, from }, { ...options, limit: partJobsMax });
     const outcomes = await Promise.allSettled(

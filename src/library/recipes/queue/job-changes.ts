@@ -64,8 +64,8 @@ export async function cancelJob(
   return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
     const steps = cancelSteps(keys, job);
     // Write the `signal` key even if the job is not running, so that the queue still has at least
-    // one key. An import treats a queue without keys as empty and fills it, which would bring the
-    // canceled job back.
+    // one key. If the queue had no keys left, an import would treat the queue as empty and fill it
+    // again. The canceled job would then come back.
     return (
       steps && [...steps, signalStep(keys, { cancelled: job.place === "running" ? [id] : [] })]
     );
@@ -73,9 +73,9 @@ export async function cancelJob(
 }
 
 /**
- * The number of times that `reschedule` sleeps and rechecks a job that appears to be running. The
- * job may only be prefetched, in which case its worker will start or requeue it within one sleep.
- * The additional sleeps allow for request latency.
+ * The number of times that `reschedule` sleeps and rechecks a job that appears to be running. A
+ * worker may only have prefetched the job. In that case, the worker will start or requeue the job
+ * within one sleep. The additional sleeps allow for request latency.
  */
 const pausesForPrefetched = 3;
 
@@ -114,8 +114,8 @@ export async function rescheduleJob(
 }
 
 /**
- * Returns a record that makes the requeued job get an `id/ID` key. A job may not have that key yet,
- * because producers at feature level 2 omit it for generated IDs.
+ * Returns a version of `record` that gives the job an `id/ID` key when the job is requeued. The job
+ * may not have that key yet, because producers at feature level 2 omit the key for generated IDs.
  */
 const withIdKey = (record: JobRecord): JobRecord =>
   record.keepIdMs === undefined ? { ...record, keepIdMs: 0, isRecent: true } : record;
@@ -148,8 +148,8 @@ async function changeJob(
     const change = { if: [isThere], do: steps, else: [needsLevel3(keys)] };
     if ((await root.txn(change, options)).succeeded) return true;
     // A lease renewal may have moved the running job to a new key. Find that key with a single
-    // read. `findJob` would need several round trips, during which a short lease would be renewed
-    // again.
+    // read. If we called `findJob` instead, the search would take several round trips, and another
+    // renewal of a short lease could move the job again in the meantime.
     const entry: ListedKey | null =
       job.place === "running" ? await findRenewed(root, keys, key, options) : null;
     renewed = entry && { ...job, entry };

@@ -126,8 +126,8 @@ export function describeThrown(thrown: unknown, attempt: number, at: number): Jo
 }
 
 /**
- * @internal Appends an error to a job's list of errors. If the list gets too large, it keeps the
- * first error and the most recent ones.
+ * @internal Appends an error to a job's list of errors. If the list gets too large, only the first
+ * error and the most recent errors are kept.
  */
 export function withError(errors: readonly JobError[] | undefined, error: JobError): JobError[] {
   const all = [...(errors ?? []), error];

@@ -1,6 +1,7 @@
 /**
- * Implements `Queue.list`, which returns a page of the jobs in one state. It merges the key ranges
- * for that state, reading at most one page from each.
+ * Implements `Queue.list`, which returns a page of the jobs in one state. The jobs in a state can
+ * be spread over several key ranges. This module reads at most one page of keys from each range and
+ * merges the results.
  */
 import { ifSupported } from "../../../connection/features.ts";
 import {
@@ -116,7 +117,7 @@ export async function listJobs(
   if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed"))) {
     const listing = listFromIndex(calls, keys, { state, group, limit, after }, limits);
     // If the cluster is too old to have the job index, fall through and read the job keys directly.
-    // The fallback still finds all waiting jobs, but it does not sort grouped jobs by priority.
+    // The fallback still finds all waiting jobs but does not sort grouped jobs by priority.
     const jobs = await (group === undefined ? ifSupported(listing) : listing);
     if (jobs !== null) return jobs;
   }
@@ -160,7 +161,7 @@ type IndexedPage = {
 
 /**
  * Lists jobs from the node's in-memory index (store/queues/select-jobs.ts). The node may return
- * fewer jobs than requested, so this can take several requests.
+ * fewer jobs than requested, so filling the page can take several requests.
  */
 async function listFromIndex(
   calls: QueueCalls,
@@ -222,8 +223,8 @@ async function sourcesOf(
     return [
       ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),
       jobsIn(ready, "queued"),
-      // Groups are listed by name. The order in which their jobs will start cannot be predicted,
-      // because it depends on which running jobs finish first.
+      // Groups are listed by name. The order in which grouped jobs will start depends on which
+      // running jobs finish first, so that order cannot be predicted.
       jobsIn(groupedReady, "queued", "y"),
       jobsIn(unsorted, "queued", "z"),
       jobsIn(groupedUnsorted, "queued", "z"),

@@ -1,10 +1,9 @@
 /**
  * Finds a job by its ID in a few reads.
  *
- * The key `id/ID` holds the job's "stamp", which consists of its due time and its arrival number.
- * While the job is waiting, its key can be derived from the stamp. While the job is running, its
- * key still contains the arrival number. A scan is only needed if a client at feature level 2 added
- * or moved the job.
+ * The key `id/ID` holds the job's "stamp", which consists of the job's due time and arrival number.
+ * The key of a waiting job can be derived from the stamp. The key of a running job still contains
+ * the arrival number. A scan is only needed if a client at feature level 2 added or moved the job.
  */
 import {
   arrivalOfStamp,
@@ -71,8 +70,9 @@ export function findJob(
     const { revision } = listed;
     const job = await new Search(boat, keys, id, { ...options, at: revision }).find(listed[0]);
     // Before serving a read, the store deletes expired keys, but only in the range being read. Our
-    // first read covered just `id/ID`. If the job has no such key, the search may have found a job
-    // whose TTL has already expired, so check that the job still exists.
+    // first read covered just `id/ID`. If the job has no `id/ID` key, that read cannot have deleted
+    // the job, and the search may have found a job whose TTL has already expired. Read the job's
+    // own key to check that the job still exists.
     const mayBeExpired = listed.length === 0 && job?.entry.expiresAt !== undefined;
     if (mayBeExpired && (await boat.get(job.entry.key, { ...options, at: 0 })) === null)
       return { job: null, revision };
@@ -81,8 +81,9 @@ export function findJob(
 }
 
 /**
- * @internal Finds the current key of a running job after a lease renewal, which changes only the
- * time in the key. Uses one read, and returns null if that run has ended.
+ * @internal Finds the current key of a running job after a lease renewal. A renewal changes only
+ * the time in the key, so one read is enough. Returns null if the run that `runningKey` belongs to
+ * has ended.
  */
 export async function findRenewed(
   boat: KeyCalls,
@@ -160,8 +161,9 @@ class Search {
 
   /**
    * Returns the keys under which the job could be waiting, including variants with a due time of 0.
-   * A job is requeued with due time 0 if it was claimed without a label. (The label is the part of
-   * a running job's key that records the start time and the worker's name.)
+   *
+   * A running job's key normally includes a label with the start time and the worker's name. If a
+   * job was claimed without a label, it is requeued with a due time of 0.
    */
   #queuedKeys(position: JobPosition): string[] {
     const atFront = { ...position, stamp: withTime(position.stamp, 0) };
@@ -182,9 +184,9 @@ class Search {
    * Searches for the job among the running jobs. The search is cheap, because workers can only hold
    * a limited number of jobs.
    *
-   * Keys that contain the arrival number `arrival` are checked first. If the job was scheduled with
-   * the queue's clock key instead of the store's real-time clock, its key may not contain that
-   * number. Such jobs are checked next.
+   * This method first checks the keys that contain the arrival number `arrival`. However, that
+   * number may be missing from the key of a job that was scheduled with the queue's clock key
+   * instead of the store's real-time clock. The method therefore checks such jobs next.
    */
   async #running(arrival: string | undefined): Promise<StoredJob | null> {
     const listed = await this.#boat.list(
@@ -205,8 +207,8 @@ class Search {
   }
 
   /**
-   * Scans the waiting jobs that were added by clients at feature level 2. Their due times use the
-   * queue's clock key instead of the store's real-time clock.
+   * Scans the waiting jobs that were added by clients at feature level 2. The due times of these
+   * jobs are based on the queue's clock key instead of the store's real-time clock.
    */
   async #searchEarlierScale(): Promise<StoredJob | null> {
     const { waiting: prefix } = this.#keys;

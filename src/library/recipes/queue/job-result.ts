@@ -1,15 +1,15 @@
 /**
- * Implements `Queue.result`, which waits for a job to finish. In nearly all cases, a watch on one
- * of these keys delivers the outcome immediately, so it does not matter if the job is deleted right
- * afterwards:
+ * Implements `Queue.result`, which waits for a job to finish by watching the keys below. In nearly
+ * all cases, one of the watches delivers the outcome immediately, even if the job is deleted right
+ * afterwards.
  *
  *     id/ID        receives the completed job, or is deleted along with the job
  *     result/ID    receives a completed job that does not keep its `id/ID` key
  *     failed/ID    receives the failed job
  *
- * A job can finish without a change to these keys if its worker runs an earlier release or the
- * store is full. To cover these cases, `result` also looks the job up again shortly after the job's
- * own key is deleted.
+ * However, a job can finish without changing any of these keys if its worker runs an earlier
+ * release or the store is full. To cover both cases, `result` also looks the job up again shortly
+ * after the job's own key is deleted.
  */
 import { storeLimits } from "../../../store/operations/command.ts";
 import { checkOptions } from "../../arguments.ts";
@@ -26,14 +26,15 @@ import { checkJobId, type QueueKeys } from "./jobs.ts";
 const call = "result";
 /**
  * The delay between the deletion of a job's key and the next lookup of that job. The delay doubles
- * after each lookup. Otherwise a long-running job would be looked up very often, because every
- * lease renewal deletes the job's key and creates a new one.
+ * after each lookup. Every lease renewal deletes the job's key and creates a new key, so with a
+ * fixed delay a long-running job would be looked up very often.
  */
 const lookupPause = { firstMs: 500, maxMs: 16_000 };
 
 /**
- * @internal Returns the step that briefly publishes a result under `result/ID`. It is used for jobs
- * that do not keep an `id/ID` key after they complete. `value` is the completed job's record.
+ * @internal Returns the step that briefly publishes a result under `result/ID`. The step is used
+ * for jobs that do not keep an `id/ID` key after they complete. `value` is the completed job's
+ * record.
  */
 export const resultStep = (keys: QueueKeys, id: string, value: Uint8Array): AnyTxnStep =>
   markAbsolute({ put: keys.result + id, value, ttlMs: storeLimits.leaseMsMin });
@@ -162,8 +163,8 @@ class JobWait {
   }
 
   /**
-   * Determines how the job ended, given that its `id/ID` key was deleted at `revision`. It reads
-   * the other keys directly, because their watches may lag behind.
+   * Determines how the job ended, given that its `id/ID` key was deleted at `revision`. The watches
+   * on `result/ID` and `failed/ID` may lag behind, so this method reads both keys directly.
    */
   async #endAt(revision: number, signal: AbortSignal): Promise<End> {
     const keys = this.#keys;

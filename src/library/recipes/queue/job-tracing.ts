@@ -22,8 +22,8 @@ const isHeader = (text: unknown): text is string =>
   typeof text === "string" && text.length <= headerLengthMax;
 
 /**
- * Returns a sanitized copy of a trace context, or undefined if it is invalid. The input cannot be
- * trusted, because it comes from a subscriber or another application.
+ * Returns a sanitized copy of a trace context, or undefined if the context is invalid. The context
+ * comes from a tracing subscriber or another application and cannot be trusted.
  */
 function readTrace(trace: JobTrace | undefined, isLinked: boolean): JobTrace | undefined {
   if (!isHeader(trace?.traceparent)) return undefined;
@@ -53,8 +53,9 @@ export type Addition = {
 };
 
 /**
- * @internal Publishes an addition on the tracing channel, and passes the subscriber's trace context
- * to `add`, which it calls synchronously.
+ * @internal Runs `add`, a callback that adds jobs or a schedule, and reports the operation on the
+ * tracing channel. This function calls `add` synchronously with the trace context that the
+ * channel's subscriber provides.
  */
 export function traceAdd<T>(
   { keys, operation, id, count }: Addition,
@@ -92,7 +93,7 @@ export function withTrace(
 /**
  * @internal Builds the tracing message for a job run. Only the first run continues the producer's
  * trace, and later runs link to that trace. A run counts as a later run if the job has failed or
- * lost its lease before. This test also works if the earlier runs were on workers of release 0.3.0.
+ * lost its lease before. This rule also recognizes earlier runs on workers of release 0.3.0.
  */
 export const runMessage = (keys: QueueKeys, record: JobRecord): JobMessage => ({
   attributes: {

@@ -15,9 +15,9 @@ export type Job<Data = unknown> = {
   /** The attempt number. It starts at 1 and increases with each failed attempt. */
   readonly attempt: number;
   /**
-   * In a handler, true if this is the job's last attempt, so that throwing fails the job
-   * permanently. In `onError`, true if the job has failed permanently. Workers always set this
-   * property, and it is non-enumerable.
+   * In a handler, true if the job is on its last attempt, so that throwing fails the job
+   * permanently. In `onError`, true if the job has failed permanently. This property is
+   * non-enumerable and is always set by workers.
    */
   readonly isLastAttempt?: boolean;
   /** The job's group, if it has one. */
@@ -110,8 +110,9 @@ export function describeJob(
 ): JobInfo {
   const { id, data, priority = 0, failures, addedAt, progress, result, schedule, error } = record;
   const due = place === "queued" ? dueOfQueued(keys, entry.key) : 0;
-  // A due time of 0 means that the real due time is unknown. A job is requeued with due time 0 if
-  // it was claimed without a label (the start time and worker name in a running job's key).
+  // A due time of 0 means that the real due time is unknown. A running job's key normally includes
+  // a label with the start time and the worker's name. If a job was claimed without a label, it is
+  // requeued with a due time of 0.
   const waitMs = now === null || due === 0 ? null : msUntil(due, now);
   const run =
     place === "running"

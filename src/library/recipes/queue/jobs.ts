@@ -123,8 +123,8 @@ export type JobRecord = {
   /** How long to keep the job after it completes. Present only if the job has an `id/ID` key. */
   readonly keepIdMs?: number | undefined;
   /**
-   * True if the job should be listed under `recent/` after it completes. Such jobs also have
-   * `keepIdMs` set to 0, for the sake of workers at feature level 2, which ignore this field.
+   * True if the job should be listed under `recent/` after it completes. Workers at feature level 2
+   * ignore this field, so the job also has `keepIdMs` set to 0 for those workers.
    */
   readonly isRecent?: true | undefined;
   readonly addedAt?: number | undefined;
@@ -137,7 +137,7 @@ export type JobRecord = {
   readonly schedule?: string | undefined;
   /**
    * The `overlap` option of the schedule that added the job. Absent if that option is "allow". If
-   * this field is set, all jobs of the schedule belong to one group, which runs only one job at a
+   * this field is set, all of the schedule's jobs belong to one group that runs only one job at a
    * time.
    */
   readonly overlap?: "skip" | "wait" | undefined;
@@ -189,7 +189,7 @@ const jobLimit: JsonLimit = {
  */
 const recordBytes = 56;
 /**
- * The maximum length of a queue's keys. It is low because each job has several keys, and one
+ * The maximum length of a queue's keys. The limit is low because each job has several keys, and one
  * request can claim hundreds of jobs.
  */
 const keyBytesMax = 1024;
@@ -413,9 +413,9 @@ export function scheduleStep(
 }
 
 /**
- * @internal Returns the current revision, so that several reads can share it. The revision is
- * obtained by listing the failed jobs. As a side effect of that request, the store first deletes
- * any failed jobs whose TTL has expired.
+ * @internal Returns the current revision, so that several reads can use the same revision. This
+ * function obtains the revision by listing the failed jobs. As a side effect of that request, the
+ * store first deletes any failed jobs whose TTL has expired.
  */
 export const presentRevision = async (
   root: KeyCalls,
@@ -438,7 +438,7 @@ export const linkedTrace = ({ trace }: JobRecord): JobTrace | undefined =>
 export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime): AnyTxnStep[] {
   // If the job's schedule forbids overlapping runs, delay the job by at least 1 ms. A delayed job
   // continues to block the schedule's next run. If the job were due immediately, the next run could
-  // start ahead of it.
+  // overtake the job.
   const keepsPlace = record.overlap !== undefined && "delayMs" in time && time.delayMs === 0;
   const fields = {
     value: { ...record, runAt: runAtOf(time), trace: linkedTrace(record) },

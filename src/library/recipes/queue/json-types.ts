@@ -44,10 +44,11 @@ export type OtherResult<Returned, Result> = Returned &
   Allowed<Result>[IsImpossible<Awaited<Returned>, Result> extends true ? Any : "possible"];
 
 /**
- * A lookup table that replaces a conditional type in `OtherResult`. In generic code, TypeScript
- * would leave a conditional type unresolved and reject every handler. `OtherResult` therefore uses
- * the condition as an index into this table. One branch of that index has the type `any`, which
- * TypeScript ignores, so in generic code the index resolves to "possible".
+ * A lookup table that replaces a conditional type in `OtherResult`. If `OtherResult` were a
+ * conditional type, TypeScript would leave it unresolved in generic code and reject every handler.
+ * Instead, `OtherResult` uses the condition to compute an index into this table. The index is
+ * either `any` or "possible". In generic code, TypeScript ignores the `any` branch, so the index
+ * resolves to "possible".
  */
 type Allowed<Result> = { possible: Any; [impossible: string]: Result };
 type Any = ReturnType<typeof JSON.parse>;

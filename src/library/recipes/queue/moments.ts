@@ -56,8 +56,8 @@ export async function realignDelayedJobs(
 
 /**
  * Reschedules one job if the due time in its key no longer matches its `runAt`. If another client
- * changes the job concurrently, the job is skipped, because that client has already computed the
- * due time from the adjusted clock.
+ * changes the job concurrently, this function skips the job. The other client has already computed
+ * the due time from the adjusted clock.
  */
 async function moveJob(
   root: KeyCalls,

@@ -10,8 +10,9 @@ import type { QueueCalls, QueueKeys } from "./jobs.ts";
 import type { QueueTime } from "./queue-time.ts";
 
 /**
- * @internal Reads the current time on each of the queue's clocks. Call this after reading the job
- * keys. Otherwise, a job that was added in between could look delayed even though it has no delay.
+ * @internal Reads the current time on each of the queue's clocks. Call this function after reading
+ * the job keys. If the time were read first, a job added between the two reads could look delayed
+ * despite having no delay.
  */
 export async function readQueueTime(
   { root, unixMs }: QueueCalls,

@@ -50,9 +50,10 @@ export type QueueSummary = QueueCounts & {
   readonly completed: number;
   readonly isPaused: boolean;
   /**
-   * Milliseconds since the oldest waiting job became due, or 0 if no job is waiting. This can be an
-   * underestimate, because not every job is checked. Among jobs with a priority, only the highest
-   * and lowest priorities are checked. In each group, only the next job is checked.
+   * Milliseconds since the oldest waiting job became due, or 0 if no job is waiting. The value can
+   * be an underestimate, because it is based on only some of the jobs. Among jobs with a priority,
+   * only the highest and lowest priorities are considered. In each group, only the next job is
+   * considered.
    */
   readonly oldestWaitingMs: number;
   /** The queue's limits, if it has any. */
@@ -66,7 +67,7 @@ export type QueueSummary = QueueCounts & {
 
 /**
  * @internal Returns the sorted names of the queues that start with `prefix`. Reads at most one page
- * of keys per queue, regardless of its job count.
+ * of keys per queue, no matter how many jobs the queue holds.
  */
 export async function queueNames(
   boat: KeyCalls,

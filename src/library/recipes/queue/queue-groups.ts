@@ -92,8 +92,8 @@ const explanations = new WeakMap<
 >();
 
 /**
- * @internal If the error is "store-full", extends its message with the name of the largest queue
- * and advice on freeing its space.
+ * @internal Extends the message of a "store-full" error with the name of the largest queue and
+ * advice on freeing that queue's space. Other errors are left unchanged.
  */
 export async function explainFullStore(
   { root, unixMs }: QueueCalls,
@@ -116,8 +116,8 @@ export async function explainFullStore(
 export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<string> {
   return (
     readLargestQueue(root, queuesPrefix)
-      // The client's credential may only allow it to read its own queue. If reading all queues
-      // fails, fall back to that queue.
+      // The client's credential may only grant read access to this queue. If reading all queues
+      // fails, read just this queue.
       .catch(() => readLargestQueue(root, keys.all))
       .then(describeSpace, () => "")
   );

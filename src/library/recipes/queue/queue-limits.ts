@@ -71,7 +71,7 @@ export async function setLimits(
   const change =
     Object.keys(value).length === 0 ? { delete: keys.limits } : { put: keys.limits, value };
   // When a rate limit is set, make workers requeue their prefetched jobs. Those jobs were not
-  // counted against the limit, so starting them could exceed it.
+  // counted against the limit, so the queue could exceed the limit if the workers started them.
   const signal = value.rate === undefined ? [] : [signalStep(keys, { isPaused: true })];
   const guard = value.waitingPerGroup === undefined ? needsLevel4(keys) : needsLevel5(keys);
   await root.txn(
@@ -107,7 +107,7 @@ type WaitingQueue = {
 
 /**
  * @internal Returns the reason why the waiting jobs are blocked, or undefined if a job can start.
- * This only reads from the store, so it works without write access.
+ * This function only reads from the store and needs no write access.
  */
 export async function findBlocker(
   root: KeyCalls,
@@ -134,9 +134,9 @@ export async function findBlocker(
   if (isRateReached) return "rate";
   // Every job start writes the clock key, so that key holds the time of the last start.
   const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
-  // Report "no-worker" only if a worker would have something to do. A queue can have waiting jobs
-  // even though no job is running and none may start. This happens when a job from a schedule is
-  // waiting to be retried and blocks the schedule's later jobs.
+  // Report "no-worker" only if a worker would have something to do. Waiting jobs can be unable to
+  // start even though no job is running. For example, a job from a schedule blocks the schedule's
+  // later jobs while it waits to be retried.
   if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
   const isFull = running >= (limits.running ?? Number.POSITIVE_INFINITY);
   return isFull || !hasFreeJob ? "running" : undefined;

@@ -1,7 +1,7 @@
 /**
  * Determines which of a queue's keys are due. From feature level 3, the due times in one queue can
- * use two different clocks: cluster time, which pauses while there is no leader, and real time,
- * which includes downtime (store/schedule.ts).
+ * use two different clocks (store/schedule.ts). Cluster time pauses while there is no leader,
+ * whereas the store's real-time clock also counts downtime.
  */
 import { realTimeMin } from "../../../store/operations/time.ts";
 import { formatDue, rankedLater, rankedReady } from "../../../store/operations/timed-command.ts";
@@ -23,8 +23,8 @@ export const msUntil = (due: number, now: QueueTime): number =>
 /**
  * @internal Returns the key ranges that hold a queue's waiting and delayed jobs. `delayed` covers
  * the jobs that are not due yet, and the other ranges cover due jobs. When a job with a priority
- * becomes due, it first falls into one of the "unsorted" ranges. It stays there until a worker's
- * next request sorts it by priority.
+ * becomes due, the job first falls into one of the "unsorted" ranges. The store sorts the job by
+ * priority the next time a worker requests jobs.
  */
 export function queuedRanges(keys: QueueKeys, now: QueueTime) {
   const { waiting: prefix, paused } = keys;

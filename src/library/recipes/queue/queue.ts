@@ -105,8 +105,8 @@ export class Queue<Data = unknown, Result = unknown> {
    * Adds up to 100,000 jobs in order, in commits of up to 2,000 jobs each. `timeoutMs` applies to
    * each commit.
    *
-   * If any job is invalid, nothing is added. If a commit fails, this throws an AddManyError that
-   * reports which jobs were added.
+   * If any job is invalid, nothing is added. If a commit fails, the call throws an AddManyError
+   * that reports which jobs were added.
    */
   addMany(jobs: readonly NewJob<JobInput<Data>>[], options: CallOptions = {}): Promise<AddedJob[]> {
     return addJobs(this.#producer, jobs, options);
@@ -115,8 +115,8 @@ export class Queue<Data = unknown, Result = unknown> {
   /**
    * Starts a worker that calls `handler` for each job until the worker is stopped.
    *
-   * The handler may run more than once for the same job. Its writes through `tx` are committed
-   * together with the job's completion, exactly once.
+   * The handler may run more than once for the same job. However, the handler's writes through `tx`
+   * are committed exactly once, together with the job's completion.
    */
   work<const Returned = never>(
     handler: (
@@ -143,18 +143,18 @@ export class Queue<Data = unknown, Result = unknown> {
   /**
    * Returns a page of the jobs in one state.
    *
-   * Waiting jobs are sorted by priority and then by group. That is not necessarily the order in
-   * which they will start, because groups are served round-robin. Delayed jobs are listed soonest
-   * first, and failed and completed jobs most recent first.
+   * Waiting jobs are sorted by priority and then by group. The jobs may start in a different order,
+   * because groups are served round-robin. Delayed jobs are listed soonest first. Failed and
+   * completed jobs are listed most recent first.
    */
   list(options: JobListOptions): Promise<JobList<Data, Result>> {
     return listJobs(this.#host, this.#keys, options) as Promise<JobList<Data, Result>>;
   }
 
   /**
-   * Waits for a job to finish and returns its handler's result. If the job fails, this throws a
+   * Waits for a job to finish and returns the handler's result. If the job fails, the call throws a
    * BoatError with the code "job-failed" and the handler's last error as its `cause`. Without
-   * `timeoutMs`, it waits indefinitely.
+   * `timeoutMs`, the call waits indefinitely.
    */
   result(id: string, options: CallOptions = {}): Promise<Result> {
     return awaitResult(this.#host, this.#keys, id, options) as Promise<Result>;
@@ -167,8 +167,9 @@ export class Queue<Data = unknown, Result = unknown> {
    */
   cancel(id: string, options?: CallOptions): Promise<boolean>;
   /**
-   * Cancels all jobs that match the selector and returns how many there were. The call works in
-   * batches and is not atomic. Jobs added while it runs are not affected. Requires feature level 5.
+   * Cancels all jobs that match the selector and returns the number of jobs canceled. The call
+   * works in batches and is not atomic. Jobs added during the call are not affected. Requires
+   * feature level 5.
    */
   cancel(
     selector: JobSelector<"waiting" | "delayed" | "running">,
@@ -226,10 +227,11 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Replaces the queue's limits, which apply to all its workers together. Pass `{}` to remove them.
+   * Replaces the queue's limits, which apply across all of the queue's workers. Pass `{}` to remove
+   * the limits.
    *
-   * Jobs that are held back by a limit stay waiting. Lowering a limit does not interrupt running
-   * jobs. Requires feature level 4.
+   * Jobs that are held back by a limit stay in the "waiting" state. Lowering a limit does not
+   * interrupt running jobs. Requires feature level 4.
    */
   setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
     return setLimits(this.#host, this.#keys, limits, options);
@@ -241,11 +243,11 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Creates or updates a named schedule for a recurring job. The call is idempotent, so every
-   * process can make it at startup.
+   * Creates or updates a named schedule for a recurring job. This method is idempotent, so every
+   * process can call it at startup.
    *
    * Workers add one job for each scheduled run. If several runs were missed while no worker was
-   * running, they add a single job for all of them. Requires feature level 3.
+   * running, a single job is added for all the missed runs. Requires feature level 3.
    */
   repeat(
     name: string,
@@ -266,9 +268,9 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Returns an overview of the queue: its job counts (including completed jobs), whether it is
-   * paused, its limits, and how long the oldest job has been waiting. If jobs are blocked, it also
-   * gives the reason.
+   * Returns an overview of the queue: the job counts (including completed jobs), whether the queue
+   * is paused, the limits, and how long the oldest job has been waiting. If jobs are blocked, the
+   * overview also gives the reason.
    */
   summary(options: CallOptions = {}): Promise<QueueSummary> {
     return summarizeQueue(this.#host, this.#keys, options);
@@ -320,8 +322,8 @@ export class Queue<Data = unknown, Result = unknown> {
  * an object.
  *
  * If the object contains one of this library's options, the call is assumed to be a correct
- * `add(data, options)`. Job data often has an `id` field too, so `id` is only taken for an option
- * if its value equals the first argument.
+ * `add(data, options)`. However, job data often has an `id` field too. `id` therefore counts as an
+ * option only if its value equals the first argument.
  */
 function mayBeNameAndData(
   data: unknown,

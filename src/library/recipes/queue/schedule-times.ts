@@ -133,9 +133,9 @@ export function nextRun(
 }
 
 /**
- * @internal The largest backward clock adjustment that schedules ignore. If the clocks are set back
- * by less than this, a schedule keeps its next run time. Moving that time earlier could add the
- * same run twice.
+ * @internal The largest backward clock adjustment that schedules ignore. If the system clocks are
+ * set back by less than this amount, a schedule keeps its next run time. If the next run were moved
+ * earlier instead, workers could add a job for the same run twice.
  */
 export const setBackMsMax = 60_000;
 
