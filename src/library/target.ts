@@ -95,8 +95,8 @@ export async function findTarget(options: ConnectOptions): Promise<FoundTarget> 
 }
 
 /**
- * Returns the ID of the cluster in the data folder, or null if it cannot be read. The files can be
- * missing or incomplete while a new cluster is being created.
+ * Returns the ID of the cluster in the data folder, or null if the ID cannot be read. The folder's
+ * files can be missing or incomplete while a new cluster is being created.
  */
 function localClusterId(dataFolder: string): number | null {
   try {

@@ -103,22 +103,23 @@ export type TxnListStep = { readonly list: Range; readonly limit?: number };
 export type Rate = { readonly limit: number; readonly windowMs: number; readonly cost?: number };
 
 /**
- * The low-level transaction steps on which queues and rate limits are built. They require feature
- * level 2.
+ * The low-level transaction steps on which queues and rate limits are built. These steps require
+ * feature level 2.
  *
- * If a step names a `clock` key, its delays are measured in cluster time, which pauses while the
- * cluster has no leader. The cluster time is saved in that key so that it survives a restore.
+ * If a step names a `clock` key, the step's delays are measured in cluster time. Cluster time
+ * pauses while the cluster has no leader. The store saves the cluster time in the `clock` key so
+ * that the time survives a restore.
  *
- * If a step has no `clock` key, its delays continue to elapse even while the cluster is down.
- * Omitting `clock` requires feature level 3.
+ * If a step has no `clock` key, the step's delays continue to elapse even while the cluster is
+ * down. Omitting `clock` requires feature level 3.
  */
 export type TxnTimedStep =
   /**
    * Creates a key under the prefix given in `schedule`. The key becomes due after `delayMs` or at
    * `runAt`.
    *
-   * Set `unique` to the name of another key to prevent duplicates. If that key already exists, the
-   * step does nothing. Otherwise the step creates both keys.
+   * To prevent duplicates, set `unique` to the name of a second key. If the second key already
+   * exists, the step does nothing. Otherwise the step creates both keys.
    */
   | {
       readonly schedule: string;
@@ -138,8 +139,8 @@ export type TxnTimedStep =
     }
   /**
    * Moves keys that are due from the prefix given in `take` to the prefix given in `into`. The
-   * moved keys keep their values and are scheduled again. At most `limit` keys are moved (default:
-   * 1), starting with the first.
+   * moved keys keep their values and are scheduled again. The step moves at most `limit` keys
+   * (default: 1), starting with the first key that is due.
    */
   | {
       readonly take: string;

@@ -87,8 +87,8 @@ export type ChangeBatch = { readonly revision: number; readonly changes: readonl
 /** The result of `watch`. Iterate over it with `for await` to receive the changes. */
 export type Watch = AsyncGenerator<WatchedChange, void> & {
   /**
-   * Resolves once a node is serving the watch. From then on, every write by any client is reported.
-   * Like other calls, it rejects if no node responds in time.
+   * Resolves once a node is serving the watch. From then on, the watch reports every write by any
+   * client. Like other calls, the promise rejects if no node responds in time.
    */
   readonly ready: Promise<void>;
   /**
@@ -97,8 +97,8 @@ export type Watch = AsyncGenerator<WatchedChange, void> & {
    */
   readonly connected: boolean;
   /**
-   * Yields the changes grouped by revision, so that a transaction is never split. Use either this
-   * or the watch's own iterator, but not both.
+   * Yields the changes grouped by revision, so that a transaction is never split. Use either
+   * `batches()` or the watch's own iterator, but not both.
    */
   batches(): AsyncGenerator<ChangeBatch, void>;
 };
@@ -198,8 +198,8 @@ function startAfter(after: number | string): WatchStart {
 }
 
 /**
- * Makes a generator's `return` and `throw` stop the reader first. Otherwise they would queue behind
- * a pending `next`, which waits for the next change.
+ * Makes a generator's `return` and `throw` methods stop the watch's reader first. If the reader
+ * kept running, those calls would queue behind a pending `next` call until another change arrived.
  */
 function stoppable<T>(
   generator: AsyncGenerator<T, void>,

@@ -64,8 +64,8 @@ export type DeleteOptions = CallOptions & {
 /** Options for `increment`. */
 export type IncrementOptions = CallOptions & {
   /**
-   * The key's TTL in milliseconds. It applies only if this increment creates the key, so later
-   * increments do not extend it. Requires feature level 2.
+   * The key's TTL in milliseconds. The TTL is only set if this increment creates the key, so later
+   * increments do not extend the key's lifetime. Requires feature level 2.
    */
   readonly ttlMs?: number;
   /**

@@ -1,6 +1,6 @@
 /**
- * Tracks the reads of one transaction attempt. It builds the conditions that validate them at
- * commit time, and finds the key that caused a conflict.
+ * Tracks the reads of one transaction attempt. The read set builds the conditions that validate
+ * those reads at commit time. After a conflict, it also finds the key that changed.
  */
 import { firstLevelLimits, storeLimits } from "../../store/operations/command.ts";
 import type { CallOptions } from "../calls.ts";
@@ -17,8 +17,9 @@ type ReadRange = {
 };
 
 /**
- * @internal The maximum number of conditions that a transaction can have at any feature level. It
- * is one below the store's limit, because the "and" that combines the conditions also counts.
+ * @internal The maximum number of conditions that a transaction can have at any feature level. The
+ * store counts the "and" that combines the conditions as one more condition, so this value is one
+ * below the store's limit.
  */
 export const conditionsMax = firstLevelLimits.compareNodesMax - 1;
 
@@ -84,8 +85,9 @@ export class ReadSet {
    * Returns conditions that hold only if none of the keys and ranges that were read have changed.
    *
    * A range is unchanged if none of its keys was written or deleted after the read. Deletions are
-   * detected with one condition per key. If there are too many keys for that, a single condition
-   * checks the number of keys instead, which requires feature level 2.
+   * normally detected with one condition per key. If that would take too many conditions, a single
+   * condition checks the number of keys instead. Checking the number of keys requires feature
+   * level 2.
    */
   conditions(): TxnCondition[] {
     const conditions: TxnCondition[] = [

@@ -1,11 +1,11 @@
 /**
  * Reservations keep slow transactions from being starved by other processes. A transaction that
- * keeps conflicting with faster ones reserves the keys that it reads. Other transactions then
- * cannot commit writes to those keys. Reservations only affect which transaction goes first, so
- * losing a reservation can cause a conflict but never a wrong result.
+ * keeps conflicting with faster transactions reserves the keys that it reads. Other transactions
+ * then cannot commit writes to those keys. Reservations only affect which transaction goes first,
+ * so losing a reservation can cause a conflict but never a wrong result.
  *
- * A reservation is stored as the only entry of a lock, so access rights, backups and lock listings
- * treat it as a lock. A "folder" here is a key prefix that ends in "/".
+ * A reservation is stored as the only entry of a lock. Access rights, backups and lock listings
+ * therefore treat a reservation as a lock. A "folder" here is a key prefix that ends in "/".
  *
  *     lock/KEY/:transact/000000000000       reserves one key
  *     lock/FOLDER:transacts/000000000000    reserves all keys directly in FOLDER
@@ -18,8 +18,9 @@ import type { TxnCondition } from "../transaction.ts";
 import { type Host, sleep } from "./host.ts";
 
 /**
- * The maximum number of keys that are reserved or checked individually. A transaction with more
- * keys reserves or checks their folders (key prefixes that end in "/") instead.
+ * The maximum number of keys that a transaction reserves, or checks for reservations, individually.
+ * With more keys, the transaction reserves or checks the enclosing folders (key prefixes that end
+ * in "/") instead.
  */
 const keysMax = 32;
 const foldersMax = 64;
@@ -30,7 +31,7 @@ const foldersMax = 64;
 const nameLengthMax = 300;
 /**
  * The maximum TTL of a reservation, and thus the longest time that a dead process can block other
- * processes. If a transaction's attempts take longer than this, it does not reserve anything.
+ * processes. A transaction whose attempts take longer than this TTL does not reserve anything.
  */
 const ttlMsMax = 60_000;
 
@@ -90,8 +91,9 @@ export const reservablesOfWrites = (
 ): Promise<Reservable[]> => reservablesOf(host, { keys, inFolders: keys }, limits);
 
 /**
- * @internal Returns the keys and folders to reserve, given a transaction's reads. `keys` are the
- * keys that it read individually, and `listed` are keys from the ranges that it read.
+ * @internal Returns the keys and folders to reserve, given a transaction's reads. `keys` contains
+ * the keys that the transaction read individually. `listed` contains keys from the ranges that the
+ * transaction read.
  */
 export const reservablesOfReads = (
   host: Host,
@@ -119,8 +121,8 @@ export type Patience = {
 };
 
 /**
- * @internal Waits until any existing reservations on these names are released or expire. Returns
- * whether there were any.
+ * @internal Waits until all existing reservations on the given keys and folders are released or
+ * expire. Returns true if at least one reservation existed.
  */
 export async function awaitReservations(
   host: Host,
@@ -153,9 +155,9 @@ export async function awaitReservations(
 }
 
 /**
- * @internal Reserves the keys and folders, waiting for other processes' reservations if necessary.
- * Returns a function that releases them, or null if they could not be reserved, for example because
- * the store is full.
+ * @internal Reserves the given keys and folders, waiting for other processes' reservations if
+ * necessary. Returns a function that releases the new reservations. Returns null if reserving
+ * failed, for example because the store is full.
  */
 export async function reserve(
   host: Host,
@@ -171,8 +173,9 @@ export async function reserve(
   for (;;) {
     const options = patience.options();
     const result = await host.root.txn(all, options).catch((error: unknown) => {
-      // Continue without a reservation, for example if the store is full or at feature level 1. If
-      // the cluster is unreachable, the next read fails and reports the problem.
+      // Reserving can fail, for example if the store is full or at feature level 1. The caller then
+      // continues without a reservation. If the failure was due to an unreachable cluster, the
+      // caller's next read reports the problem.
       if (error instanceof BoatError) return null;
       throw error;
     });

@@ -27,8 +27,9 @@ export type StandardSchema<T> = {
 /** An entry in a mirror, with its parsed `value`. */
 export type TypedEntry<T> = Entry & {
   /**
-   * The value parsed as JSON, or as text if it is not JSON. If the mirror has a schema, this is the
-   * schema's output, and accessing it throws a BoatError (`invalid-value`) if there are `issues`.
+   * The value parsed as JSON, or as text if it is not JSON. If the mirror has a schema, this
+   * property holds the schema's output instead. Accessing the property throws a BoatError
+   * (`invalid-value`) if the schema reported `issues`.
    */
   readonly value: T;
   /** The schema's validation errors, or null if the value is valid or there is no schema. */
@@ -60,7 +61,8 @@ export async function toTypedEntry<T>(
 
 /**
  * Returns the possible interpretations of a value, with JSON first. `put` stores strings without
- * quotes, so a stored `42` could be a number or a string, and the schema decides which.
+ * quotes, so a stored `42` could be a number or a string. The schema decides which interpretation
+ * is used.
  */
 function readingsOf(entry: Entry): readonly unknown[] {
   try {

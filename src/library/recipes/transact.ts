@@ -1,10 +1,10 @@
 /**
- * Serializable transactions with optimistic concurrency control. `transact` runs a callback and
- * commits its writes if the data that it read is unchanged (tx.ts). Otherwise it runs the callback
- * again.
+ * Serializable transactions with optimistic concurrency control. `transact` runs a callback that
+ * reads and writes keys (tx.ts). If the data that the callback read is still unchanged, `transact`
+ * commits the writes. Otherwise `transact` runs the callback again.
  *
  * Within one client, conflicting transactions take turns using latches (latches.ts). Across
- * processes, a slow transaction holds off faster ones with a reservation (reservations.ts).
+ * processes, a slow transaction holds off faster transactions with a reservation (reservations.ts).
  */
 import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
@@ -92,8 +92,9 @@ const conflictWarnings = new WeakMap<AbortSignal, number>();
  */
 const latchMsMax = 10_000;
 /**
- * The grace period after the deadline before a callback is abandoned. It lets a pending read time
- * out first, because the read's error explains why the cluster is not responding.
+ * How long `transact` waits past its deadline before abandoning the callback. This grace period
+ * lets a pending read time out first. The read's error is more useful because it explains why the
+ * cluster is not responding.
  */
 const graceMs = 20;
 
@@ -119,9 +120,9 @@ export async function transact<T>(
 }
 
 /**
- * Adapts an error so that `settle` reports whether the transaction committed. A `txn` counts as
- * applied even if its conditions failed. For `transact`, however, failed conditions mean that
- * nothing was written.
+ * Adapts an error so that the error's `settle` method reports whether the transaction committed. A
+ * `txn` request counts as applied even if its conditions failed. For `transact`, however, failed
+ * conditions mean that nothing was written.
  */
 function commitError(error: BoatError): BoatError {
   const settle = async () => {
@@ -165,8 +166,8 @@ class Runs<T> {
   #latchNames: ReadonlySet<string> = new Set();
   #latch: Latch | null = null;
   /**
-   * Statistics on the attempts that failed because of conflicts with other processes: their number,
-   * and their total and longest duration. An attempt's duration is measured from its first read.
+   * The number, total duration and longest duration of the attempts that failed because of
+   * conflicts with other processes. An attempt's duration is measured from its first read.
    */
   readonly #lost = { count: 0, ms: 0, longestMs: 0 };
   /**
@@ -286,8 +287,8 @@ class Runs<T> {
 
   /**
    * Commits the transaction. Returns null on success, or the conflict on failure. If another
-   * transaction of this client holds a latch that the commit needs, this reports a conflict without
-   * sending anything.
+   * transaction of this client holds a latch that the commit needs, the method reports a conflict
+   * without sending a request.
    */
   async #commitLatched(tx: Tx): Promise<Pick<Conflict, "key"> | null> {
     const { latches } = this.#host;
@@ -329,13 +330,13 @@ class Runs<T> {
       if (key !== null) return { key };
       conditions = [];
     }
-    // The commit normally waits for other transactions' reservations on the keys that it writes.
-    // There are two exceptions:
+    // Before committing, a transaction normally waits for other transactions' reservations on the
+    // keys that it writes. There are two exceptions:
     //
-    // - This transaction holds a reservation itself. Two holders could otherwise wait for each
-    //   other.
-    // - This is a job completion without reads. It must stay unconditional so that it can be
-    //   batched.
+    // - The transaction holds a reservation itself. If reservation holders waited, two holders
+    //   could end up waiting for each other.
+    // - The transaction completes a job and has no reads. Such a commit can only be batched if it
+    //   has no conditions.
     const yields = this.#release === null && (reservedSteps === undefined || !reads.isEmpty);
     const awaited = yields ? await reservablesOfWrites(host, tx.writtenKeys(), this.#limits()) : [];
     awaited.splice(Math.max(0, conditionsMax - conditions.length));
@@ -393,7 +394,7 @@ class Runs<T> {
 
   /**
    * Warns periodically about a transaction that keeps conflicting. A transaction without a deadline
-   * retries until it commits, so without this warning it would hang silently.
+   * retries until it commits. Without the warning, such a transaction would hang silently.
    */
   #warnOfConflicts(cause: string): void {
     if (this.#conflicts < racesMax || Number.isFinite(this.#deadline)) return;
@@ -436,9 +437,9 @@ function takeLatch(host: Host, names: ReadonlySet<string>): Latch {
 }
 
 /**
- * Runs the callback once and returns its result. Returns null if the attempt must be repeated
- * because it was reading at an outdated revision. This applies even if the callback caught the
- * error from the failed read.
+ * Runs the transaction's callback once and returns the result. Returns null if the attempt was
+ * reading at an outdated revision and must be repeated. The result is null even if the callback
+ * caught the error from the failed read.
  */
 async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result: T } | null> {
   try {

@@ -64,8 +64,8 @@ const comparedReadsMax = storeLimits.compareNodesMax - 1;
 
 /**
  * The handle for reading and writing inside a transaction. All reads see the same store revision,
- * plus the transaction's own earlier writes. Writes are buffered, and committed together after the
- * callback returns.
+ * plus the transaction's own earlier writes. Writes are buffered until the transaction's callback
+ * returns and are then committed together.
  */
 export class Tx {
   /**
@@ -158,8 +158,9 @@ export class Tx {
       [...this.#writes].filter(([key]) => isInRange(encoded, encodeKey(key))),
     );
     let stored = await this.#read(range, limit + written.size);
-    // A truncated read is recorded as a range that ends at the last returned key. That is not
-    // possible if the key is not valid UTF-8, so read the whole range in that case.
+    // When a read is truncated, we record a range that ends at the last returned key. However, a
+    // key that is not valid UTF-8 cannot serve as the end of a range. In that case, read the whole
+    // range.
     if (stored.hasMore && isInexact(stored.at(-1)!)) stored = await this.#read(range, Infinity);
     this.reads.addRange(range, stored);
     if (this.#stepCount > 0) this.#checkComparisons("tx.list");
@@ -197,9 +198,9 @@ export class Tx {
   }
 
   /**
-   * Adds `by` to a counter when the transaction commits, like `boat.increment`. It does not read
-   * the key, so concurrent changes to the key cause no conflict unless the transaction also reads
-   * it.
+   * Adds `by` to a counter when the transaction commits, like `boat.increment`. The method does not
+   * read the key. Concurrent changes to the key therefore cause a conflict only if the transaction
+   * reads the key separately.
    */
   increment(key: string, by = 1, options: Pick<IncrementOptions, "ttlMs"> = {}): void {
     const call = "tx.increment";
@@ -231,8 +232,9 @@ export class Tx {
    * and runs again. Requires feature level 3.
    */
   cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
-    // This method is deliberately not async. That way, if the caller does not await the result, an
-    // error fails the transaction instead of crashing the process as an unhandled rejection.
+    // This method is deliberately not async. If it were, an error in a call that is not awaited
+    // would crash the process as an unhandled rejection. As written, such an error only fails the
+    // transaction.
     try {
       this.#checkRuns("cancel");
       return this.#pending.refusal ?? this.jobs.cancel(queue, id);
@@ -242,8 +244,8 @@ export class Tx {
   }
 
   /**
-   * @internal A rejected promise if any read exceeded a limit, even one that the callback did not
-   * await. Otherwise null.
+   * @internal A rejected promise if any read exceeded a limit, or null otherwise. Reads that the
+   * transaction's callback did not await are included.
    */
   get refusal(): Promise<never> | null {
     return this.#pending.refusal;
@@ -284,9 +286,9 @@ export class Tx {
   }
 
   /**
-   * @internal Rethrows the error of a failed commit. If an increment was rejected, the store
-   * reports only the step's position, so this tries to find the increment's key and name it in the
-   * error.
+   * @internal Rethrows the error of a failed commit. When the store rejects an increment, it
+   * reports only the step's position in the transaction. This method tries to find the affected key
+   * so that the error can name the key.
    */
   async explainRefusal(error: unknown, options: () => CallOptions): Promise<never> {
     if (!(error instanceof BoatError && incrementErrors.some((code) => code === error.code)))

@@ -20,8 +20,8 @@ const printed = new Set<string>();
 const printedMax = 1000;
 
 /**
- * @internal Emits a warning only the first time that its text occurs. Use it for programming
- * mistakes, which would otherwise trigger the same warning on every call.
+ * @internal Emits a warning unless the same text has been emitted before. Use this function for
+ * programming mistakes, which would otherwise trigger the same warning on every call.
  */
 export function warnOnce(code: string, text: string): void {
   if (printed.has(text) || printed.size >= printedMax) return;

@@ -2,9 +2,9 @@
  * Schedules for recurring jobs.
  *
  * `repeat/NAME` holds a schedule's definition and the time of its next run. The trigger keys
- * `tick/TIME-NAME` sort schedules by that time. When a run is due, any worker can add its job
- * (worker/scheduler.ts). The same transaction advances the schedule, so each run produces only one
- * job.
+ * `tick/TIME-NAME` sort schedules by that time. When a run is due, any worker can add the job for
+ * that run (worker/scheduler.ts). The transaction that adds the job also advances the schedule, so
+ * each run produces only one job.
  *
  * Workers rewrite `repeat/NAME` every time they advance the schedule. A client with high latency
  * might never manage to read and update the key between two rewrites. After repeated conflicts,
@@ -135,15 +135,15 @@ const lossesBeforeReservation = 2;
 /** Returns the job ID for the run of a schedule at time `at`. */
 const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).toISOString()}`;
 /**
- * Returns the prefix for a schedule's trigger key. Schedules with a group use a separate prefix,
- * which workers from earlier releases do not read. Such a worker would add the job without its
- * group.
+ * Returns the prefix for a schedule's trigger key. Schedules with a group use a separate prefix
+ * that workers from earlier releases do not read. If such a worker saw the trigger key, it would
+ * add the job without the group.
  */
 const triggerPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
   groupOf(rules) === undefined ? keys.trigger : keys.groupedTrigger;
 /**
- * Returns the reservation for a schedule. Its key is under the queue's prefix, so any client with
- * write access to the queue can create it.
+ * Returns the reservation for a schedule. The reservation is stored under the queue's prefix, so
+ * any client with write access to the queue can reserve the schedule.
  */
 const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
   key: keys.reserved + name,
@@ -287,9 +287,8 @@ async function writeSchedule(
     return { changed: false, nextAt: before.nextAt };
   const { unixMs: now } = await root.readTime(limits);
   const { lastAt, skipped } = before ?? {};
-  // Compute a cron schedule's next run from its last run rather than from now. Otherwise, if the
-  // clocks were set back slightly, the schedule would repeat runs whose jobs have already been
-  // added.
+  // Compute a cron schedule's next run from its last run. If the clocks had been set back slightly,
+  // computing from the current time would repeat runs whose jobs have already been added.
   const last = timing.cron === undefined ? now : (lastAt ?? now);
   const chosen = keepsTiming ? before.nextAt : nextRun(timing, { last, now });
   const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
@@ -299,8 +298,8 @@ async function writeSchedule(
     if: [{ key, revision: entry?.revision ?? 0 }],
     do: [
       ...steps.with(-1, withTrace(keys, steps.at(-1)!, trace)),
-      // Release the reservation in the same commit that signals the workers, so that the
-      // reservation is gone by the time they wake up.
+      // Release the reservation in the same commit that signals the workers. The schedule is then
+      // no longer reserved when the workers wake up.
       { delete: reservableOf(keys, name).key },
       signalStep(keys, {}),
     ],
@@ -349,14 +348,16 @@ export async function removeSchedule(
   const entry = await root.get(keys.repeat + name, options);
   if (entry === null) return false;
   const steps = replaceSteps(keys, name, { before: parseSchedule(entry), after: null });
-  // If a worker advanced the schedule since our read, its new trigger key is left behind.
-  // `runTrigger` later deletes that key without adding a job.
+  // A worker may have advanced the schedule and written a new trigger key since our read. This
+  // transaction leaves such a key behind, but `runTrigger` later deletes the key without adding a
+  // job.
   return (await root.txn({ if: [{ key: entry.key, exists: true }], do: steps }, options)).succeeded;
 }
 
 /**
- * @internal Moves the next run of a schedule earlier if it was computed while the clocks were
- * ahead. Checks all of the queue's schedules, and returns true if any needed this correction.
+ * @internal Corrects the queue's schedules after the clocks have been set back. If a schedule's
+ * next run was computed while the clocks were ahead, that run is moved to an earlier time. Returns
+ * true if any schedule needed this correction.
  */
 export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<boolean> {
   const entries = await root.list({ prefix: keys.repeat });
@@ -378,9 +379,9 @@ export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<
 }
 
 /**
- * @internal Adds the job for a due trigger and advances the schedule, unless another worker gets
- * there first. Any further runs missed before `now` are skipped. Returns false if the schedule is
- * reserved.
+ * @internal Adds the job for a due trigger key and advances the schedule, unless another worker has
+ * already done so. Any further runs missed before `now` are skipped. Returns false if the schedule
+ * is reserved.
  */
 export async function runTrigger(
   root: KeyCalls,
@@ -445,9 +446,9 @@ export async function runTrigger(
 }
 
 /**
- * Returns the conditions that enforce `overlap` when a scheduled job is added. All jobs of the
- * schedule belong to one group, which runs only one job at a time. An earlier job blocks that group
- * while the job is running or delayed.
+ * Returns the conditions that enforce `overlap` when a scheduled job is added. All jobs of a
+ * schedule belong to one group, and that group runs only one job at a time. An earlier job occupies
+ * the group's only slot while it is running or delayed.
  */
 function overlapConditions(keys: QueueKeys, job: JobRecord): TxnCondition[] {
   if (job.overlap === undefined) return [];
@@ -479,8 +480,8 @@ async function warnOfPileUp(
   if (warned.has(name)) return;
   const { job } = await findJob(root, keys, previousId, {});
   if (job?.place !== "queued" && job?.place !== "running") return;
-  // Do not warn if the previous job was added very recently. That is normal after downtime, when
-  // the job for a missed run can be added just before the next run is due.
+  // Do not warn if the previous job was added very recently. After downtime, a worker may add the
+  // job for a missed run just before the next run is due, so an overlap is normal.
   const ageMs = now - (job.record.addedAt ?? 0);
   if (ageMs < periodMs / 2 || warned.has(name)) return;
   warned.add(name);

@@ -1,6 +1,6 @@
 /**
- * Collects the jobs that one transaction attempt adds and cancels. Their steps go at the end of the
- * commit, in call order.
+ * Collects the jobs that one transaction attempt adds and cancels. The steps for these jobs are
+ * appended to the commit in the order of the calls.
  */
 import { checkFields, checkValue } from "../../arguments.ts";
 import { markAbsolute } from "../../namespace.ts";
@@ -111,9 +111,9 @@ export class TxJobs {
       earlier?.then((found): Cancellation => (found === "ended" ? found : "absent")) ??
       this.#cancelStored({ kind: "cancel", keys, id, steps: [] });
     this.#cancelled.set(idKey, stored);
-    // `cancel` returns true if it canceled a stored job, or a job that this transaction added
-    // earlier. The second case requires that the ID was unused. If the ID was in use, the earlier
-    // `add` would have been skipped as a duplicate, leaving nothing to cancel.
+    // `cancel` returns true if it canceled either a stored job or a job that this transaction added
+    // earlier. An added job only counts if its ID was unused. If the ID had been in use, the
+    // earlier `add` would have been skipped as a duplicate, leaving nothing to cancel.
     const result = stored.then(
       (found) => found === "cancelled" || (found === "absent" && added.length > 0),
     );

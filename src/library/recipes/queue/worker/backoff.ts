@@ -50,16 +50,16 @@ export async function chooseBackoffMs(
 }
 
 /**
- * Returns whether the backoff function's result of -1 ("do not retry") was accidental. To find out,
- * it calls the function again after a short delay. An expression such as `retryAt - Date.now()`
- * equals -1 for only one millisecond. Such a result should mean "retry immediately", like any other
- * negative delay.
+ * Returns whether a backoff function returned -1 ("do not retry") by accident. An expression such
+ * as `retryAt - Date.now()` equals -1 for one millisecond, and should then mean "retry immediately"
+ * like any other negative delay. To detect this case, we call the backoff function again after a
+ * short wait.
  */
 async function changesWithTime(host: Host, ask: () => number): Promise<boolean> {
   const recheckAt = Date.now() + recheckMs;
   await host.wait(sleep(host, recheckMs, {}));
-  // In `testCluster`, the sleep is simulated and the system clock does not advance. The backoff
-  // function may read the system clock, so busy-wait until it has advanced too.
+  // In `testCluster`, the sleep is simulated and takes no real time. However, the backoff function
+  // may read the system clock, so busy-wait until that clock has advanced too.
   for (let reads = 0; reads < clockReadsMax && Date.now() < recheckAt; reads++);
   try {
     const delayMs = ask();

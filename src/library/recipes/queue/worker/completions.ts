@@ -2,8 +2,8 @@
  * Batches the completions of jobs whose handlers did not read anything.
  *
  * A worker has one batch in flight at a time. Completions that become ready in the meantime are
- * sent in the next transaction, in order. If that transaction fails, its completions are retried
- * one by one.
+ * sent together in the next transaction, in order. If that transaction fails, the worker retries
+ * the completions one by one.
  */
 import { BoatError } from "../../../errors.ts";
 import type { KeyCalls } from "../../../key-calls.ts";
@@ -15,15 +15,15 @@ import { joinCompletions } from "./kept-jobs.ts";
 export type Change = Transaction<AnyTxnStep>;
 
 /**
- * @internal Call options for a request without a timeout. The client retries it until the cluster
- * answers, and the cluster applies it only once.
+ * @internal Call options for a request without a timeout. The client retries the request until the
+ * cluster answers. Despite the retries, the cluster applies the request only once.
  */
 export const untilAnswered = { timeoutMs: Number.POSITIVE_INFINITY };
 
 /**
- * @internal Sends a change to a job, and resends it for as long as the outcome is unknown.
- * Resending is safe because each change requires the job's key to exist and also deletes that key,
- * so it can only be applied once.
+ * @internal Sends a change to a job's state, retrying for as long as the outcome is unknown. Each
+ * change requires the job's key to exist and also deletes that key. A retry therefore cannot apply
+ * the change a second time.
  */
 export async function sendChange(boat: KeyCalls, change: Change): Promise<AnyTxnResult> {
   for (;;) {
@@ -112,9 +112,10 @@ export class Completions {
   /**
    * Removes and returns the next batch of completions.
    *
-   * A batch never writes the same key twice. A revision holds only one version of each key, so the
-   * first write would be invisible to watches and missing from the key's history. A batch may
-   * increment the same key several times, because the increments add up.
+   * A revision holds only one version of each key. If a batch wrote the same key twice, the first
+   * write would be invisible to watches and missing from the key's history. The batch therefore
+   * ends before such a second write. However, a batch may increment the same key several times,
+   * because increments add up.
    */
   #nextBatch(): Waiting[] {
     const keys = new Set<unknown>();

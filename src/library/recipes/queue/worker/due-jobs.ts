@@ -1,7 +1,7 @@
 /**
- * Tracks when a worker should next ask for jobs, based on the reply to its last `take` and on a
- * watch. The watch reports new jobs, pause changes, and the queue's `wake` key, which is written
- * when a slot is freed or the limits change.
+ * Tracks when a worker should next ask for jobs, based on the reply to its last `take` step and on
+ * a watch. The watch reports new jobs, pausing and resuming, and writes to the queue's `wake` key.
+ * A write to that key means that a slot was freed or the queue's limits changed.
  */
 import { clockAgeMsMax } from "../../../../store/operations/timed-command.ts";
 import { hasCode } from "../../../errors.ts";
@@ -18,8 +18,9 @@ import type { JobReply } from "./job-source.ts";
 const watchedChangesMax = 200;
 
 /**
- * @internal The maximum time that a worker sleeps while waiting for a job to become due. It must
- * check again periodically, because local timers do not follow adjustments to the cluster's clock.
+ * @internal The maximum time that a worker sleeps while waiting for a job to become due. Local
+ * timers do not follow adjustments to the cluster's clock, so the worker must check the queue again
+ * periodically.
  */
 export const waitMsMax = 2 * clockAgeMsMax;
 

@@ -11,8 +11,8 @@ export class FullStore {
   readonly #host: Host;
   readonly #stopping: AbortSignal;
   /**
-   * The promise of the last commit that is waiting for space. Commits are retried one at a time, so
-   * only the first one in line sends requests.
+   * The promise for the last commit in the line of commits that are waiting for space. Commits are
+   * retried one at a time, so only the commit at the front of the line sends requests.
    */
   #last: Promise<unknown> = Promise.resolve();
 

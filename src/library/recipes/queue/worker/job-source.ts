@@ -44,8 +44,8 @@ export async function sendLabelledTake(request: JobRequest, fields: TakeFields):
   const holder = host.holder.replace(/[^ -~]/g, "?");
   const label = `${Math.floor(host.unixMs()).toString(36)}~${holder}`.slice(0, labelBytesMax);
   const ranked = { ...fields, ranked: keys.ranked };
-  // If the store is full, retry with a step that needs no extra space. That step does not add the
-  // start time and worker name to the job keys, and does not create the queue's clock key.
+  // If the store is full, retry with a `take` step that needs no extra space. This smaller step
+  // neither adds the start time and worker name to the job keys nor creates the queue's clock key.
   return (
     (await unlessFull(sendTake(request, { ...ranked, label }))) ??
     (await sendTake(request, { ...ranked, label: "", time: "cluster" }))

@@ -18,8 +18,8 @@ const resultLimit: JsonLimit = { lengthMax: 262_144, rule: "at most 262144 chara
 const encoder = new TextEncoder();
 
 /**
- * @internal Encodes the record of a completed job, omitting its data if that is too large.
- * `storedBytes` is the size of the job when it was claimed.
+ * @internal Encodes the record of a completed job. The job's data is omitted if it is too large.
+ * `storedBytes` is the size that the stored job had when the worker claimed it.
  */
 export function encodeCompleted(
   record: JobRecord,
@@ -50,8 +50,9 @@ export function encodeCompleted(
 }
 
 /**
- * Returns the JSON field for the handler's result. A handler may return anything, so if the value
- * is too large or not JSON, this returns a `lostResult` field with the reason instead.
+ * Returns the JSON field for a handler's result. A handler may return a value that is too large or
+ * cannot be encoded as JSON. In that case, the function returns a `lostResult` field that states
+ * the reason.
  */
 function resultField(result: unknown): string {
   if (result === undefined) return "";

@@ -1,7 +1,7 @@
 /**
  * Remembers jobs whose lease expired because the worker's event loop was blocked. If the worker
- * claims such a job again, it uses a lease long enough to outlast the blocking. Otherwise the job
- * would keep losing its lease and moving between workers until it failed.
+ * claims such a job again, it uses a lease long enough to outlast the blocking. With the normal
+ * lease, the job would keep expiring and moving between workers until it failed.
  */
 import type { JobRecord } from "../jobs.ts";
 

@@ -2,9 +2,10 @@
  * Worker fallbacks for clusters below feature level 5. This is the only worker file that checks the
  * level.
  *
- * Below level 5, the store does not limit the number of suspect jobs that it returns. Below level
- * 4, it does not apply a worker's `limit` either, so the worker claims jobs, asks how many of them
- * may start, and requeues the rest.
+ * Below level 5, the store does not limit the number of suspect jobs (jobs that may have crashed
+ * earlier workers) in a reply. Below level 4, the store does not apply a worker's rate limit
+ * (`limit`) either. The worker then claims jobs, asks the store how many of them may start, and
+ * requeues the rest.
  */
 import { type Feature, ifSupported } from "../../../../connection/features.ts";
 import { limitKey } from "../../../../store/operations/queue-keys.ts";
@@ -36,8 +37,8 @@ export async function takeAtAnyLevel(
   { hasBacklog, onError }: Options,
 ): Promise<JobReply & { readonly admittedCount: number }> {
   const { host, count, rate } = request;
-  // If there is no backlog, try the request even if the cluster did not support it before. The
-  // cluster may have been upgraded since then.
+  // If the queue has no backlog of jobs, try a feature even if the cluster did not support that
+  // feature before. The cluster may have been upgraded in the meantime.
   const using = (feature: Feature, take: () => Promise<JobReply>) =>
     host.supports(feature) || !hasBacklog ? ifSupported(take()) : null;
   const reply =
@@ -90,10 +91,10 @@ async function admitJobs(
 export const announcesResults = (host: Host): boolean => host.supports("time-of-day");
 
 /**
- * @internal Calls the `take` callback so that running jobs keep their labels. A label is the part
- * of a job's key that records the start time and the worker's name. Passing an empty label tells
- * the store to keep the existing one. Feature level 2 does not support labels, so at that level the
- * callback receives no argument.
+ * @internal Calls the `take` callback in such a way that running jobs keep their labels. A label is
+ * the part of a job's key that records the start time and the worker's name. The callback receives
+ * an empty label, which tells the store to keep the existing labels. However, feature level 2 does
+ * not support labels, so at that level the callback receives no argument.
  */
 export async function keepingLabels<Result>(
   host: Host,

@@ -42,8 +42,8 @@ export class Prefetch {
 
   /**
    * Adjusts the prefetch count after a request for jobs. `unsent` is the number of job completions
-   * that are still waiting to be sent. If they are piling up, the prefetch count is halved, because
-   * claiming more jobs would not increase throughput.
+   * that are still waiting to be sent. When completions are piling up, claiming more jobs would not
+   * increase throughput, so the prefetch count is halved.
    */
   onTaken({ requestMs, unsent }: { readonly requestMs: number; readonly unsent: number }): void {
     if (this.#jobMs === null) return;

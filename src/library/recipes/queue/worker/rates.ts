@@ -1,8 +1,8 @@
 /**
- * Keeps rate limits consistent with the actual number of handler calls. The store counts each job
- * against the limits once, when a worker claims the job. The worker corrects this count in two
- * cases. It refunds a job whose handler was never called, and it counts a job again whenever a
- * conflict makes the handler rerun.
+ * Keeps rate limits consistent with the actual number of handler calls. When a worker claims a job,
+ * the store counts the job against the limits once. The worker corrects this count in two cases. If
+ * the handler was never called, the worker refunds the job. If a conflict makes the handler run
+ * again, the worker counts the job again.
  */
 import { limitKey, rateKey } from "../../../../store/operations/queue-keys.ts";
 import type { Admission } from "../../../transaction.ts";

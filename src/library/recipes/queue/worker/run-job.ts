@@ -28,22 +28,23 @@ import type { Settings } from "./work-options.ts";
 /** The second argument of a job handler. */
 export type JobContext = {
   /**
-   * Aborted when the job is canceled, when `runTimeoutMs` elapses, or when another worker may get
-   * the job because this one has lost its lease or is shutting down.
+   * A signal that is aborted when the job is canceled or `runTimeoutMs` elapses. The signal is also
+   * aborted when this worker loses the job's lease or shuts down, because another worker may then
+   * claim the job.
    */
   readonly signal: AbortSignal;
   /** A transaction whose writes are committed atomically with the job's completion. */
   readonly tx: Tx;
   /**
-   * Reports progress as a small JSON value, which `queue.get` returns. The promise never rejects,
-   * and you do not need to await it.
+   * Reports the job's progress as a small JSON value that clients can read with `queue.get`. The
+   * returned promise never rejects and does not need to be awaited.
    */
   readonly progress: (value: unknown) => Promise<void>;
 };
 
 /**
- * A function that processes a job. Its return value becomes the job's result. If it throws, its
- * writes through `tx` are discarded.
+ * A function that processes a job. The function's return value becomes the job's result. If the
+ * function throws, everything that it wrote through `tx` is discarded.
  */
 export type JobHandler<Data = unknown, Result = unknown> = (
   job: Job<Data>,
@@ -75,8 +76,8 @@ const conflictBackoff = { firstMs: 4, maxMs: 1000 };
 /** The delay before a job runs again after its handler threw a "store-full" error. */
 const fullStoreDelayMs = 10_000;
 /**
- * The time that a handler is given to return after its job is canceled or its lease is lost. After
- * that, the worker stops waiting for the handler and starts the next job.
+ * How long a handler has to return after the job is canceled or the job's lease is lost. When this
+ * time is up, the worker stops waiting for the handler and starts the next job.
  */
 const abandonAfterMs = 1000;
 /**
@@ -98,8 +99,8 @@ export class JobRun {
   /** The tracing message for this run, or null if the run is not traced. */
   #message: JobMessage | null = null;
   /**
-   * True once the handler has accessed `signal`. While this is false, the handler cannot have
-   * noticed an abort, so we know that it did not return early because of one.
+   * True once the handler has accessed `signal`. A handler that never accessed `signal` cannot have
+   * noticed an abort, and therefore cannot have returned early because of the abort.
    */
   #hasSignal = false;
 
@@ -254,9 +255,9 @@ export class JobRun {
       storedBytes: taken.original.bytes.length,
     };
     const value = encodeCompleted(record, kept);
-    // If the lease expired while the event loop was blocked, send the completion immediately
-    // instead of batching it. Otherwise this worker could claim the same job again before the
-    // completion is committed.
+    // If the job's lease expired while the event loop was blocked, send the completion immediately.
+    // If the completion waited for a batch, this worker could claim the same job again in the
+    // meantime.
     const isShared = conditions.length === 0 && taken.blockError === null;
     let outcome = await complete(value, isShared ? shared : alone).catch(async (error: unknown) => {
       if (!isFullError(error)) throw error;

@@ -1,6 +1,6 @@
 /**
- * Waits until one of a queue's schedules is due, and then adds its job (see schedules.ts). For a
- * queue without schedules, this costs only two reads.
+ * Waits until one of a queue's schedules is due, and then adds a job for that schedule (see
+ * schedules.ts). If the queue has no schedules, the scheduler performs only two reads.
  */
 import { parseTrigger } from "../../../../store/operations/queue-keys.ts";
 import { Alarm } from "../../alarm.ts";
@@ -26,9 +26,9 @@ export class Scheduler {
   /** The local clock time of the next check. */
   #dueAt = 0;
   /**
-   * The offset of the store's real-time clock from its wall clock, recorded the last time that all
-   * schedules were verified to be correct. The real-time clock never goes backward, so a larger
-   * offset means that the wall clock has been set back since then.
+   * The offset of the store's real-time clock from the store's wall clock, as of the last time that
+   * the scheduler found all schedules correct. The real-time clock never goes backward. If the
+   * offset has grown since that check, the wall clock must have been set back.
    */
   #checkedOffsetMs: number | null = null;
 
@@ -80,7 +80,8 @@ export class Scheduler {
       triggers.map(async (trigger) => {
         if (waitMsOf(trigger) > 0) return waitMsOf(trigger);
         // If the schedule is reserved, poll again later. The process that holds the reservation
-        // normally signals the workers when it commits, but it might die before then.
+        // normally signals the workers when it commits. However, that process might die before
+        // committing.
         return (await runTrigger(root, keys, { key: trigger.key, now })) ? 0 : retryMs;
       }),
     );

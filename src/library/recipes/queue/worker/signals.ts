@@ -10,8 +10,8 @@ type SignalsOptions = {
   readonly after: number;
   readonly signal: AbortSignal;
   /**
-   * Called for each notification written to the queue's `signal` key. Whenever the watch restarts
-   * after an interruption, this is also called once with an empty `Signal`.
+   * Called for each notification written to the queue's `signal` key. The callback also receives an
+   * empty `Signal` whenever the watch on that key restarts after an interruption.
    */
   readonly onSignal: (signal: Signal, revision: number) => void;
 };

@@ -3,8 +3,8 @@
  * name contains the time at which the job's lease expires. Renewing the lease moves the job to a
  * new key with a later time.
  *
- * Every change to the job deletes its current key, on condition that the key still exists. This
- * guarantees that the job is completed only once, by only one worker.
+ * Every change to the job requires the job's current key to exist and also deletes that key. As a
+ * result, the job is completed only once, by only one worker.
  */
 import { rankOf } from "../../../../store/operations/job-record.ts";
 import {
@@ -45,9 +45,11 @@ const blockedFractionMin = 1 / 10;
 type Send = (change: Change) => Promise<AnyTxnResult>;
 
 /**
- * The outcome of a change to a job. On success, it is the results of the steps. It is "conflict" if
- * one of the caller's conditions failed, and "left" if the job was canceled or may belong to
- * another worker.
+ * The outcome of a change to a job:
+ *
+ * - The results of the transaction's steps, if the change succeeded.
+ * - "conflict" if one of the caller's conditions failed.
+ * - "left" if the job was canceled or may belong to another worker.
  */
 type Outcome = "left" | "conflict" | AnyTxnResult["results"];
 
@@ -150,8 +152,9 @@ export class TakenJob {
     const ttlMs = longLeases.ttlMsOf(this.record) ?? workerTtlMs;
     const renewsFirst = ttlMs !== workerTtlMs || now >= since + ttlMs / 2;
     this.#lease = { ttlMs, longLeases };
-    // Renew only once before the job starts. If we looped until the lease was fresh, requests that
-    // take more than half the lease duration would keep the job from ever starting.
+    // Renew the lease only once before the job starts. A slow renewal can itself take more than
+    // half of the lease's duration. If we kept renewing until the lease was fresh, the job might
+    // never start.
     if (renewsFirst) return this.#renew(ttlMs).then(() => this.#renewLater(ttlMs, now));
     this.#renewLater(ttlMs, since);
     return null;
@@ -181,9 +184,9 @@ export class TakenJob {
   }
 
   /**
-   * Returns whether the lease has expired according to the local clock. A job with an expired lease
-   * can be requeued at any time. Until it is, this worker can still renew the lease or complete the
-   * job.
+   * Returns whether the job's lease has expired according to the local clock. A job with an expired
+   * lease can be requeued at any time. Until the job is requeued, this worker can still renew the
+   * lease or complete the job.
    */
   isLate(now: number): boolean {
     return now >= this.#leaseEndsAt;
@@ -195,8 +198,8 @@ export class TakenJob {
   }
 
   /**
-   * Aborts the job if its lease has run out. Callers cannot rely on the lease timer for this,
-   * because after a process pause other code may run before the timer fires.
+   * Aborts the job if its lease has expired. The lease timer alone is not enough: when a paused
+   * process resumes, other code may run before the timer fires.
    */
   abortIfLate(): void {
     const now = this.#host.clock.now();
@@ -221,8 +224,8 @@ export class TakenJob {
   }
 
   /**
-   * Handles the job's cancellation. Its key is already deleted, so this only stops renewals and
-   * aborts the signal.
+   * Handles the job's cancellation. The job's key has already been deleted, so this method only
+   * stops renewing the lease and aborts the handler's signal.
    */
   onCancelled(): void {
     this.loss = "cancelled";
@@ -277,7 +280,7 @@ export class TakenJob {
 
   /**
    * Atomically deletes the running job and commits `steps`. `isWhole` means that the handler ran to
-   * completion. It must be false if the handler may have returned early because of an abort.
+   * completion. Pass false if the handler may have returned early because of an abort.
    */
   complete(
     conditions: TxnCondition[],
@@ -333,8 +336,9 @@ export class TakenJob {
     const retry = (next: JobRecord) =>
       this.#replace(() => enqueueAgain(this.#keys, next, { delayMs }));
     const errors = error && withError(record.errors, error);
-    // Recording the error makes the job's record larger. That can fail if the store is full and its
-    // reserved space is unavailable. In that case, requeue the job without the error.
+    // Recording the error makes the job's record larger. The store can reject the larger record if
+    // it is full and its reserved space is unavailable. In that case, requeue the job without the
+    // error.
     if (errors === undefined || (await unlessFull(retry({ ...record, errors }))) === null)
       await retry(record);
   }

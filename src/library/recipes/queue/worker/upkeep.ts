@@ -3,7 +3,8 @@
  * deleting completed jobs after their retention period, and keeping delayed jobs aligned with their
  * `runAt`.
  *
- * It reads the queue only when one of these tasks is due, so an empty queue costs nothing.
+ * The worker reads the queue only when one of these tasks is due, so maintaining an empty queue
+ * costs nothing.
  */
 import { pluralize } from "../../../../base/plural.ts";
 import { itemBytes } from "../../../../store/operations/limits.ts";
@@ -74,9 +75,10 @@ export class Upkeep {
   }
 
   /**
-   * Schedules a check for expired leases. The worker calls this after every request for jobs, even
-   * if it received no jobs. A new job wakes all idle workers, so an empty reply can mean that
-   * another worker has just claimed that job. If the other worker dies, its job must be requeued.
+   * Schedules a check for expired leases. The worker calls this method after every request for
+   * jobs, even if the reply was empty. A new job wakes all idle workers, so an empty reply can mean
+   * that another worker has just claimed the job. If that other worker dies, the check requeues the
+   * job.
    */
   onTake(): void {
     this.#scheduleCheck(this.#options.ttlMs);
@@ -159,8 +161,8 @@ export class Upkeep {
 
   /**
    * Claims the running jobs whose lease has expired and the completed jobs whose retention period
-   * has passed. Claiming gives their keys a new lease, so that other workers do not process them at
-   * the same time.
+   * has passed. Each claimed job gets a new lease, which keeps other workers from processing the
+   * same job concurrently.
    */
   async #takeDue(): Promise<Scheduled[]> {
     const host = this.#host;

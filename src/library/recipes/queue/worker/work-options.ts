@@ -39,13 +39,14 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly attempts?: number;
   /**
-   * The retry delay in milliseconds. A number is the delay before the second attempt, and doubles
-   * for each later attempt, up to one hour. A function receives the number of the failed attempt
-   * (starting at 1) and its error, and returns the delay. Default: 1000.
+   * The retry delay in milliseconds, as a number or a function. A number sets the delay before the
+   * second attempt. The delay then doubles for each later attempt, up to one hour. A function
+   * receives the failed attempt's number (starting at 1) and error, and must return the delay.
+   * Default: 1000.
    *
-   * A delay of -1 fails the job without further attempts. An expression such as
-   * `retryAt - Date.now()` can also equal -1 by chance, so a function that returns -1 is called
-   * again shortly afterwards to confirm the result.
+   * A delay of -1 fails the job without further attempts. However, an expression such as
+   * `retryAt - Date.now()` can equal -1 by chance. If the function returns -1, the worker therefore
+   * calls it again shortly afterward to confirm the result.
    */
   readonly backoffMs?: number | ((attempt: number, error: unknown) => number);
   /**
@@ -83,9 +84,9 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly prefetch?: number;
   /**
-   * Called with the error and the affected job whenever a handler throws or its transaction has a
-   * conflict. Also called without a job for errors in the worker itself. The worker keeps running
-   * in either case.
+   * Called with the error and the affected job whenever a handler throws or the job's transaction
+   * has a conflict. Also called without a job for errors in the worker itself. The worker keeps
+   * running in either case.
    *
    * By default, errors are emitted as process warnings. A handler error does not produce a warning
    * if the job will be retried.

@@ -48,9 +48,9 @@ export type PendingTake = {
    */
   readonly signals: SeenSignal[];
   /**
-   * True if this worker requeued jobs while the request was pending. The requeued jobs are then
-   * ahead of the newly claimed jobs in the queue, so the worker requeues the new jobs too, to
-   * preserve the order.
+   * True if the worker requeued jobs while this request for jobs was pending. The requeued jobs
+   * should run before the jobs in the reply. To preserve that order, the worker requeues the jobs
+   * in the reply too.
    */
   isOutdated: boolean;
   /**
@@ -74,8 +74,9 @@ export type WorkerState<Job extends JobFacts> = {
   /** The prefetched jobs, in queue order. */
   readonly line: Job[];
   /**
-   * The job in this worker that is suspected of crashing its workers, if any. A worker holds only
-   * one such job at a time, so that a crash caused by one suspect is not blamed on another.
+   * The job in this worker that is suspected of crashing workers, or null if there is no such job.
+   * A worker holds only one suspect job at a time. If it held two, a crash caused by one job would
+   * be blamed on both.
    */
   suspect: Job | null;
 };

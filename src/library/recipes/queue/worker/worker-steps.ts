@@ -1,7 +1,7 @@
 /**
- * A worker's decision logic: how many jobs to claim, and which of them to start or requeue. `step`
- * performs no I/O and reads no clock. worker.ts feeds it events and carries out the effects that it
- * returns.
+ * A worker's decision logic: how many jobs to claim, and which jobs to start or requeue. `step`
+ * performs no I/O and reads no clock. worker.ts passes events to `step` and carries out the
+ * returned effects.
  */
 import { assert, must, unreachable } from "../../../../base/assert.ts";
 import { prefetchedMsMax } from "./prefetch.ts";
@@ -18,9 +18,9 @@ import {
 
 const takenJobsMax = 500;
 /**
- * The worker stops claiming jobs once this many of its jobs are waiting for space in a full store.
- * Until then it keeps claiming, because jobs that write nothing can still complete, which frees up
- * space.
+ * A worker stops claiming jobs once this many of its jobs are waiting for space in a full store.
+ * Below this limit, claiming more jobs is still useful. A job that writes nothing can complete even
+ * in a full store, and its completion frees up space.
  */
 const waitingForSpaceMax = 1000;
 
@@ -66,8 +66,8 @@ export type WorkerEffect<Job> =
   /** Requeue the job with a short delay. */
   | { readonly kind: "postpone"; readonly job: Job }
   /**
-   * Ask for jobs again. The store may have withheld jobs that are suspected of crashing workers,
-   * and this worker can now accept one.
+   * Tells the worker to request jobs again. The store may have withheld jobs that are suspected of
+   * crashing workers, and the worker now has capacity for such a job.
    */
   | { readonly kind: "ask-again" }
   | { readonly kind: "cancel"; readonly job: Job }
@@ -83,8 +83,8 @@ type Step<Job extends JobFacts> = {
 
 /**
  * @internal Returns how many jobs to request now. The worker aims to have
- * `concurrency + prefetch.count` jobs running or prefetched. Including the jobs whose completion is
- * still being committed, it holds at most twice that number.
+ * `concurrency + prefetch.count` jobs running or prefetched. It also holds jobs whose completion is
+ * still being committed, but never more than twice that target in total.
  */
 export function jobsToTake(state: WorkerState<JobFacts>): number {
   const { counts, prefetch } = state;
@@ -101,9 +101,9 @@ export function jobsToTake(state: WorkerState<JobFacts>): number {
 }
 
 /**
- * @internal Returns whether the worker became idle because a handler returned while the request for
- * jobs was pending. If so, the store answered that request before it learned that the handler's job
- * had completed.
+ * @internal Returns whether the worker became idle because a handler returned while a request for
+ * jobs was pending. If so, the store's reply to that request does not yet reflect the completion of
+ * the handler's job.
  */
 export const hasOutrunTake = (state: WorkerState<JobFacts>): boolean =>
   state.take?.hasHandledJob === true && busyCount(state) === 0;
@@ -165,8 +165,9 @@ function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Jo
       if (prefetchDeadline(state) <= now) returnPrefetched(current);
       break;
     case "store-replaced":
-      // Abandon all jobs, because they were claimed in the old store. If the new store also
-      // contains them, they are requeued there when their leases expire.
+      // The worker's jobs were claimed in a store that has since been replaced, so abandon all of
+      // them. If the replacement store contains the same jobs, those jobs are requeued when their
+      // leases expire.
       for (const job of state.jobs.keys()) effects.push({ kind: "abandon", job });
       returnPrefetched(current);
       break;
@@ -191,9 +192,9 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   for (const [at, job] of taken.jobs.entries()) {
     setJobState(state, job, { kind: "prefetched", arrivedAt: now });
     if (job.isSuspect && state.suspect !== null) {
-      // This job is suspected of crashing workers, and the worker already holds another such job,
-      // so postpone it. This only happens below feature level 5. From that level on, the store
-      // never hands a worker a second suspect job.
+      // This job is suspected of crashing workers. The worker already holds another suspect job, so
+      // postpone the new job. This case only occurs below feature level 5, because from level 5 on
+      // the store never hands a worker a second suspect job.
       setJobState(state, job, { kind: "returning" });
       current.effects.push({ kind: "postpone", job });
       continue;

@@ -45,9 +45,9 @@ import {
 
 const stopMsDefault = 10_000;
 /**
- * The number of lease expiries after which a job is suspected of crashing its worker. One expiry is
- * not enough, because a process can die for unrelated reasons, and all of its jobs would then
- * become suspects. However, the worker lowers the threshold to 1 if `maxCrashes` is 2 or less.
+ * The number of lease expiries after which a job is suspected of crashing its worker. A process can
+ * also die for unrelated reasons. With a threshold of 1, every job in such a process would become a
+ * suspect. However, the worker does lower the threshold to 1 if `maxCrashes` is 2 or less.
  */
 const suspectCrashes = 2;
 /**
@@ -56,8 +56,8 @@ const suspectCrashes = 2;
  */
 const postponedMs = 1000;
 /**
- * If a worker claims at least this many jobs at once, it sends its next request for jobs before it
- * runs their handlers. Sending the request early costs an extra disk sync. For smaller batches,
+ * If a worker claims at least this many jobs at once, it sends the next request for jobs before
+ * running any handlers. Sending the request early costs an extra disk sync. For smaller batches,
  * that cost outweighs the time saved.
  */
 const overlappedJobsMin = 32;
@@ -191,12 +191,13 @@ export class Worker {
   }
 
   /**
-   * Stops the worker gracefully. It claims no more jobs, and waits for the running ones until
-   * `timeoutMs` (default: 10000) elapses or `signal` is aborted.
+   * Stops the worker gracefully. The worker stops claiming jobs and waits for its running jobs
+   * until `timeoutMs` (default: 10000) elapses or `signal` is aborted.
    *
-   * Any jobs still running are then aborted, given one more second to finish, put back at the front
-   * of the queue, and reported to `onError`. The call succeeds even if a job cannot be put back;
-   * such a job is requeued when its lease expires.
+   * The worker then aborts any jobs that are still running and gives them one more second to
+   * finish. After that second, it puts the unfinished jobs back at the front of the queue and
+   * reports them to `onError`. The call succeeds even if a job cannot be put back. Such a job is
+   * requeued when its lease expires.
    */
   async stop(options: CallOptions = {}): Promise<void> {
     checkOptions(options, callOptions, "stop");
@@ -344,8 +345,8 @@ export class Worker {
   }
 
   /**
-   * Waits for this worker's overdue renewals and completions after the event loop was blocked.
-   * Otherwise the worker could requeue its own jobs, or claim them a second time.
+   * Waits for the lease renewals and job completions that became overdue while the event loop was
+   * blocked. If the worker did not wait, it could requeue its own jobs or claim them a second time.
    */
   async #awaitLateJobs(): Promise<void> {
     const now = this.#host.clock.now();
@@ -389,10 +390,10 @@ export class Worker {
     );
     const { entries, admittedCount } = reply;
     const hasRate = reply.rateRoom !== undefined;
-    // The store may have reported that the limit on running jobs is reached, although this worker
-    // has just finished some of those jobs. In that case, request jobs again immediately. Waiting
-    // for the store to announce the free slots would cost an extra round trip. It would also
-    // require a watch, which would receive an event for every claimed job.
+    // The reply may say that the limit on running jobs is reached, even though this worker has
+    // finished some jobs since sending the request. In that case, request jobs again immediately.
+    // Waiting for the store to announce the free slots would cost an extra round trip. The worker
+    // would also need a watch, and that watch would receive an event for every claimed job.
     const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
     const nextMs = freesSlots ? 0 : reply.nextMs;
     this.#hasBacklog = nextMs === 0;
@@ -419,8 +420,9 @@ export class Worker {
    */
   #startAfterNextTake(): void {
     const { clock, wait } = this.#host;
-    // Defer twice. The next request has not been created yet, so the callback that sends it will be
-    // queued after our first deferred callback.
+    // The next request for jobs has not been created yet. The client will therefore queue the
+    // callback that sends the request behind our first deferred callback. Defer a second time so
+    // that the jobs start after the request is sent.
     const sent = wait(new Promise<void>((resolve) => clock.defer(() => clock.defer(resolve))));
     this.#lastStart = this.#lastStart.then(() => sent);
   }
