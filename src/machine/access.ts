@@ -12,8 +12,8 @@ export type KeyInfo = {
   /** The key's ID, as 32 hex digits. */
   readonly id: string;
   /**
-   * The key's name, as written in the key file. The name is not authenticated. It is only used to
-   * refer to the key when the cluster does not recognize the key's ID.
+   * The key's name, as written in the key file. The name is not authenticated, and only serves to
+   * refer to a key whose ID the cluster does not recognize.
    */
   readonly name: string;
   /**
@@ -84,8 +84,8 @@ export type MachineAccess<Command = unknown, Query = unknown, Reply = unknown> =
   /** Returns whether `key` may be shown to the caller in the summary of a command. */
   mayShow(caller: Caller, unixMs: number, key: string): boolean;
   /**
-   * Returns whether the caller has the full permissions of its role key. This can be true even for
-   * a caller that sets `onBehalfOf`.
+   * Returns whether the caller has the full permissions of its role key. Even a caller that sets
+   * `onBehalfOf` can have full permissions.
    */
   isUnrestricted(caller: Caller): boolean;
   /**

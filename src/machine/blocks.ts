@@ -17,8 +17,9 @@ export function* joinItems(items: Iterable<Uint8Array>, bytesMin: number): Gener
 }
 
 /**
- * Calls `readItem` for each item in a block. Given an item's start offset, `readItem` returns its
- * end offset, or null if the item is malformed. Returns false if any item is malformed.
+ * Calls `readItem` for each item in a block, and returns false if any item is malformed. `readItem`
+ * receives an item's start offset. It must return the item's end offset, or null for a malformed
+ * item.
  */
 export function readItems(block: Uint8Array, readItem: (at: number) => number | null): boolean {
   let at: number | null = 0;

@@ -1,6 +1,6 @@
 /**
  * Monitors a server's usage of the limits that all clients share. When a limit is nearly reached,
- * the monitor finds its largest consumer (the *top user*) and logs a single warning.
+ * the monitor finds that limit's largest consumer (the *top user*) and logs a single warning.
  */
 import { addMs, distantPast, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import { type Sexp, tagged } from "../base/sexpr.ts";

@@ -1,15 +1,15 @@
 /**
  * The amount of state that a server can hold in memory and on disk. The leader combines the
- * members' values into the state machine's quota, which is replicated.
+ * capacities of all members into a single replicated quota for the state machine.
  */
 
 export type StateCapacity = {
   /** The maximum state size that fits in memory. */
   readonly memoryBytes: number;
   /**
-   * The maximum state size that fits on disk. Every change to this value can result in a log entry.
-   * It is therefore capped at `memoryBytes`, which keeps it constant while the disk has plenty of
-   * free space.
+   * The maximum state size that fits on disk, capped at `memoryBytes`. Every change to this value
+   * can result in a log entry. The cap avoids such entries by keeping the value constant while the
+   * disk has plenty of free space.
    */
   readonly diskBytes: number;
 };

@@ -1,12 +1,13 @@
 /**
  * Client sessions (dissertation 6.3) ensure that a request takes effect only once, even if it is
- * sent twice. A session caches the replies to its writes until the client acknowledges them.
+ * sent twice. A session caches the reply to each write until the client acknowledges that reply.
  * Caching and expiry depend only on the log and on cluster time, never on a replica's own clock.
  *
- * A client that exits never acknowledges its last replies, and those may contain values read by a
- * transaction. The size of the cache is therefore limited, both per session and in total. If a
- * reply has been evicted, a retry receives `already-acknowledged`: the request is not applied
- * again, but the client does not learn the result.
+ * A client that exits never acknowledges its last replies. Those replies can be large, since they
+ * may contain values read by a transaction. The size of the cache is therefore limited, both per
+ * session and in total. If a client retries a request whose reply has been evicted, the client
+ * receives `already-acknowledged`. The request is not applied again, but the client does not learn
+ * the result.
  */
 import { assert } from "../base/assert.ts";
 import { idLimits, type LogIndex, type Millis } from "../base/ids.ts";
@@ -30,8 +31,8 @@ export type SessionReply =
   | { readonly kind: "window-exceeded" };
 
 /**
- * The size, in bytes, that a reply without a payload counts for in the reply cache. Such a reply is
- * cached even if its session has reached its size limit.
+ * The number of bytes that the reply cache charges for a reply without a payload. Such a reply is
+ * cached even if the session has reached its size limit.
  */
 export const replyBytesMin = 64;
 
@@ -74,8 +75,9 @@ export type Sessions<Reply extends object> = {
    */
   idOffset: number;
   /**
-   * The ID of the most recently used session, or 0 if there is none. This session is already last
-   * in `byId`, so consecutive requests from it do not need to reorder the map.
+   * The ID of the most recently used session, or 0 if there is none. That session is already last
+   * in `byId`, so the map does not need to be reordered for consecutive requests from the same
+   * session.
    */
   lastUsedId: SessionId;
   /** Approximate total size of the cached replies in all sessions. */
@@ -85,8 +87,9 @@ export type Sessions<Reply extends object> = {
 };
 
 /**
- * Number of registrations between passes that shrink every session's reply map. A map grows with
- * the number of in-flight writes, and would otherwise stay large after its client has exited.
+ * How often the reply maps of all sessions are shrunk, in number of session registrations. A reply
+ * map grows with the number of in-flight writes. Without shrinking, the map would stay large after
+ * the session's client has exited.
  */
 const shrinkInterval = 256;
 
@@ -176,8 +179,9 @@ export function lookupRequest<Reply extends object>(
   touchSession(sessions, session, time);
   acknowledge(sessions, session, request.acknowledged);
   if (request.sequence < session.acknowledged) return alreadyAcknowledged;
-  // The maximum sequence number is rejected, because `deleteOldReplies` could set `acknowledged` to
-  // `sequence + 1`, which would overflow its 48-bit field in a snapshot.
+  // Reject the maximum sequence number. `deleteOldReplies` can set `acknowledged` to
+  // `sequence + 1`. For the maximum sequence number, that value would overflow the 48-bit field in
+  // a snapshot.
   if (request.sequence === idLimits.uint48Max) return windowExceeded;
   if (request.sequence >= session.acknowledged + sessions.limits.sessionWindow)
     return windowExceeded;
@@ -213,13 +217,13 @@ export function addReply<Reply extends object>(
 }
 
 /**
- * Evicts cached replies as if their clients had acknowledged them, starting with the least recently
+ * Evicts cached replies as if the clients had acknowledged them, starting with the least recently
  * used sessions. Eviction continues until the cache is down to half of its limit, so that this scan
  * rarely has to run.
  *
  * Eviction advances a session's `acknowledged` number, possibly past a request that is still in
- * flight. Such a request is not applied when it arrives, and its client reports that the outcome is
- * unknown.
+ * flight. When that request arrives, the server does not apply it. The client then reports that the
+ * outcome is unknown.
  */
 function deleteOldReplies<Reply extends object>(sessions: Sessions<Reply>): void {
   for (const session of sessions.byId.values()) {

@@ -1,7 +1,7 @@
 /**
  * Describes the usage of the limits that all clients of a cluster share, and the largest consumer
- * (the *top user*) of each limit. Nodes report this data in their status, where `status`, `doctor`,
- * the metrics and the web UI read it.
+ * (the *top user*) of each limit. Nodes include this data in their status reports. The `status` and
+ * `doctor` commands, the metrics and the web UI all read the data from those reports.
  */
 import { formatBytes } from "../base/byte-size.ts";
 import {
@@ -123,8 +123,9 @@ export type LimitUse = {
 };
 
 /**
- * A measurement of a limit's usage. `findTop` searches for the largest consumer on demand, which
- * can take a few milliseconds. If it returns "pending", the next call resumes the search.
+ * A measurement of a limit's usage. `findTop` searches for the limit's largest consumer on demand.
+ * The search can take a few milliseconds. If `findTop` returns "pending", calling it again resumes
+ * the search.
  */
 export type MeasuredUse = Omit<LimitUse, "top"> & {
   readonly findTop: () => TopUser | null | "pending";
@@ -161,9 +162,9 @@ export const nameOfClient = (
 ): string => (caller.keyInfo === undefined ? `host ${host}` : nameOfKey(caller.keyInfo.name));
 
 /**
- * Formats an amount as a byte size or as a count with thousands separators. It avoids
- * `toLocaleString`, which would load 5 MiB of locale data on a node that is already close to a
- * limit.
+ * Formats an amount as a byte size or as a count with thousands separators. The node may already be
+ * close to a limit, so this function avoids `toLocaleString`. Calling that method would load 5 MiB
+ * of locale data.
  */
 export const formatAmount = (limit: SharedLimit, amount: number): string =>
   limitKind(limit).unit === undefined
@@ -219,8 +220,8 @@ const userToSexp = (tag: string, { name, used, queue }: TopUser): Sexp =>
 const withoutLists = (name: string): string => name.replaceAll("(", "\\x28");
 
 /**
- * Parses the output of `limitUseToSexp`. Returns null if it is malformed or names an unknown limit,
- * such as one added in a later release.
+ * Parses the output of `limitUseToSexp`. Returns null if `list` is malformed or names an unknown
+ * limit, such as a limit added in a later release.
  */
 export function limitUseOfSexp(list: Sexp): LimitUse | null {
   const limit = headSymbol(list) ?? "";

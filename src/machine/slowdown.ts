@@ -1,14 +1,14 @@
 /**
  * Defines the reasons why a leader throttles writes (replica/snapshots/backlog.ts), and a message
- * for each reason. The leader reports the reason in its status and log output, and clients read it
- * from the status.
+ * for each reason. The leader logs the current reason and also reports it to clients in the node
+ * status.
  */
 
 export const slowedWrites = {
   /**
-   * Write rate limits, in bytes per millisecond, for throttling steps 1 and 2. Large, small and
-   * coordination writes are each limited to this rate separately. At step 3, the leader accepts
-   * only coordination writes such as lock operations, at the rate of step 2.
+   * Write rate limits, in bytes per millisecond, for throttling steps 1 and 2. A step's limit
+   * applies separately to large writes, small writes and coordination writes (such as lock
+   * operations). At step 3, the leader accepts only coordination writes, at the rate of step 2.
    */
   bytesPerMs: [2048, 128],
   smallBytesMax: 16 << 10,

@@ -18,14 +18,14 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
    */
   validate(command: Uint8Array): Proposal<Command> | null;
   /**
-   * Applies a committed command and returns its reply. `decoded` comes from `validate` if this
-   * server proposed the command. An unknown command leaves the state unchanged and returns null,
-   * which makes the server stop.
+   * Applies a committed command and returns the reply. `decoded` comes from `validate` if this
+   * server proposed the command. For an unknown command, the method leaves the state unchanged and
+   * returns null. The server then stops.
    */
   apply(command: Uint8Array, at: EntryPosition, decoded: Command | null): Reply | null;
   /**
-   * Answers a read-only query. `leaderTime` is the current cluster time on the leader. On a
-   * follower it is null, because a follower only knows the timestamps of log entries.
+   * Answers a read-only query. On the leader, `leaderTime` is the current cluster time. A follower
+   * passes null, because it only knows the timestamps of log entries.
    */
   query(query: Query, leaderTime: Millis | null): Reply;
   /**
@@ -91,16 +91,17 @@ export type Proposal<Command> = WriteId & {
   /** The maximum number of changes that the command can make to the state. Default: 1. */
   readonly steps?: number;
   /**
-   * Set if, from this feature level on, the command depends on a timer command that has not been
-   * applied yet. For example, a session cannot be registered until the store has been assigned an
-   * ID. Once the cluster has reached this level, or may be about to, the leader responds with
-   * "busy" instead of proposing the command.
+   * Set if the command has to wait for a timer command that has not been applied yet. The value is
+   * the lowest feature level at which the wait is required. For example, a session cannot be
+   * registered until the store has been assigned an ID. If the cluster has reached this level or
+   * may be about to, the leader responds with "busy" instead of proposing the waiting command.
    */
   readonly waitsAtLevel?: FeatureLevel | undefined;
   /**
    * True if the command takes away some callers' unrestricted access, for example by enabling
-   * authentication. Commands from unrestricted callers are not checked again in `apply`. Any
-   * further commands from those callers must therefore wait until this command has been applied.
+   * authentication. `apply` does not recheck commands from unrestricted callers, so those callers
+   * could otherwise slip a command past the new restriction. Their further commands must therefore
+   * wait until the restricting command has been applied.
    */
   readonly restrictsCallers?: boolean;
 };
@@ -144,7 +145,7 @@ export type MachineExpiry<Command = unknown, Query = unknown> = {
   /**
    * Called on the leader before it proposes `command`. Returns another command that must be
    * appended first, "wait" if `command` cannot be proposed yet, or null if nothing is needed.
-   * `time` is null while an entry that changes the time is waiting to be applied.
+   * `time` is null while a log entry that changes the cluster time is waiting to be applied.
    */
   commandBefore(command: Command, time: Millis | null): Uint8Array | "wait" | null;
 };
@@ -163,8 +164,8 @@ export type MachinePacing = {
   /** Continues applying the incomplete command for a few milliseconds. */
   advance(): void;
   /**
-   * Hints that these entries will be applied next, so that the state machine can load the data they
-   * access into the CPU cache.
+   * Hints that these log entries will be applied next. The state machine can then load the data
+   * that the entries will access into the CPU cache.
    */
   prefetch(entries: readonly Entry[]): void;
   /** Returns the approximate size of a snapshot of the current state. */
@@ -184,8 +185,8 @@ export type MachinePacing = {
 /** Time estimates, in microseconds, that a server uses to decide when to take a snapshot. */
 export type MachineCosts = {
   /**
-   * Estimated time, in microseconds, to replay all commands that this instance has applied. It
-   * starts at 0 in every instance, including an instance loaded from a snapshot.
+   * Estimated time, in microseconds, to replay all commands that this instance has applied. The
+   * estimate starts at 0 in every instance, including an instance loaded from a snapshot.
    */
   readonly appliedUs: number;
   /** Returns the time it would take to write a snapshot of the current state. Always positive. */

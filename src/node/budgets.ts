@@ -16,20 +16,20 @@ const mib = 2 ** 20;
  * a thread needs less than a separate process, because the application has already loaded most of
  * the runtime.
  *
- * On Bun, a thread actually uses about 12 MiB more than this. The value is not raised to match,
- * because that would lower the store's quota. No release may lower the quota, since existing stores
- * could end up full.
+ * On Bun, a thread actually uses about 12 MiB more than the value given here. However, raising the
+ * value would lower the store's quota. No release may lower the quota, since existing stores could
+ * end up full.
  */
 const runtimeBytes = { process: 152 * mib, thread: 57 * mib } as const;
 /**
  * Bytes of memory needed for each byte of the store's quota. The overhead covers unused space in
- * memory slabs, as well as uncollected garbage, which grows with the heap.
+ * memory slabs and uncollected garbage. The amount of garbage grows with the heap.
  */
 const memoryPerStoreByte = 1.25;
 /**
- * The disk space that a node needs, as a multiple of the store's size. It covers the current
- * snapshot, the next snapshot, the log between the two, and the log that accumulates while the next
- * snapshot is written. Older snapshots are deleted to free up space.
+ * The disk space that a node needs, as a multiple of the store's size. The space must hold the
+ * current snapshot, the next snapshot, the log between the two, and the log that accumulates while
+ * the next snapshot is written. Older snapshots are deleted to free up space.
  */
 const diskCopies = 4;
 /**
@@ -52,9 +52,9 @@ export type Budgets = {
   /** Size limit for changes that have been compacted but that watchers still need. */
   readonly watchBytes: number;
   /**
-   * Size limit for the backlog, which applies when the store is at its quota. The backlog consists
-   * of the log entries and old key versions that stay in memory for a snapshot or a lagging
-   * follower. Writes are throttled to keep the backlog within this limit.
+   * The size limit for the backlog when the store is at its quota. The backlog consists of the log
+   * entries and old key versions that stay in memory for a snapshot or a lagging follower. The
+   * leader throttles writes to keep the backlog within this limit.
    */
   readonly backlogBytes: number;
   /** Maximum amount of snapshot data written in one replica turn. */
@@ -89,10 +89,11 @@ export function budgetsFor(machine: {
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
   const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
   const backlogBytes = (machine.isEmbedded === true ? 2 : 3) * wholeMib(machine.memoryBytes / 32);
-  // Three of the budgets are counted twice. `pendingBytes` is doubled because the client streams
-  // buffer the same amount again. `historyBytes` is doubled because an old version can occupy up to
-  // twice its accounted size. `watchBytes` is doubled because the watched keys themselves use the
-  // same amount again.
+  // Three of the budgets are counted twice:
+  //
+  // - `pendingBytes`, because the client streams buffer the same amount again.
+  // - `historyBytes`, because an old key version can occupy up to twice its accounted size.
+  // - `watchBytes`, because the watched keys themselves use the same amount again.
   const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
   const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
   const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
@@ -132,17 +133,19 @@ export type DiskUse = {
  */
 export function diskReserveBytes(budgets: Budgets): number {
   const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes } = budgets;
-  // `historyBytes` is counted four times. There are two snapshots on disk, and each contains both
-  // the change history and the key versions written by those changes.
+  // `historyBytes` is counted four times. There are two snapshots on disk. Each snapshot needs
+  // `historyBytes` once for the change history and once more for the key versions that those
+  // changes wrote.
   return logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
 }
 
 export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskUse): Capacity {
   const { historyBytes, storeBytes } = budgets;
   const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
-  // If the store has shrunk, the current snapshot may be larger than `copyBytes`, the disk space
-  // allotted to one copy of the store. That snapshot and a log of the same size stay on disk until
-  // the next snapshot is complete. Reduce the capacity by the excess to make room for them.
+  // `copyBytes` is the disk space allotted to one copy of the store. If the store has shrunk, the
+  // current snapshot may be larger than `copyBytes`. That snapshot and a log of the same size stay
+  // on disk until the next snapshot is complete. Subtract the excess from the capacity to leave
+  // space for these files.
   const excessBytes = Math.max(0, snapshotBytes - 2 * historyBytes - copyBytes);
   const onDisk = Math.max(0, Math.floor(copyBytes - excessBytes));
   return { memoryBytes: storeBytes, diskBytes: Math.min(storeBytes, onDisk), historyBytes };

@@ -65,8 +65,9 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
     if (isMeasuring || now - measuredAt < intervalMs) return;
     measuredAt = now;
     if (isWaking) {
-      // The node is waking from idle sleep and must not act on a stale value, so measure the free
-      // space synchronously. Its own files cannot have changed while it was asleep.
+      // The node is waking from idle sleep and must not act on a stale measurement, so measure the
+      // free space synchronously. The node's own files do not need to be measured again, because
+      // they cannot change during sleep.
       const space = { ...disk, freeBytes: measureFreeBytes(dataFolder) };
       disk = { ...space, ...diskUseOf(space) };
       return;

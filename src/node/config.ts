@@ -1,7 +1,7 @@
 /**
- * The configuration of one node, which is validated before any file or socket is opened. The CLI
- * parses it from flags. `nodeArguments` turns it back into flags for the node processes that the
- * supervisor starts.
+ * The configuration of one node. The CLI parses the configuration from flags, and the result is
+ * validated before any file or socket is opened. `nodeArguments` turns a configuration back into
+ * flags for the node processes that the supervisor starts.
  */
 import { createHash } from "node:crypto";
 import {
@@ -26,8 +26,8 @@ export type JoinOptions = {
   /** Addresses of one or more existing members. */
   readonly addresses: readonly Address[];
   /**
-   * The node's final role. Every new node joins as a learner. With "voter", it asks to be promoted
-   * once it has caught up.
+   * The node's final role. Every new node joins as a learner. If the final role is "voter", the
+   * node asks to be promoted once it has caught up.
    */
   readonly as: "voter" | "learner";
   /** A member to remove in the same configuration change that promotes this node. */
@@ -47,8 +47,9 @@ export type NodeConfig = {
   readonly join: JoinOptions | null;
   readonly dataFolder: string;
   /**
-   * The cluster ID, from 1 to 2^48 - 1, or 0 to use the ID in the journal. If it is 0 and there is
-   * no journal, a joining node asks the cluster for the ID, and any other node generates one.
+   * The cluster ID, from 1 to 2^48 - 1. The value 0 means that the node uses the ID in its journal.
+   * If there is no journal to read the ID from, a joining node asks the cluster for the ID. Any
+   * other node generates a new ID.
    */
   readonly clusterId: number;
   /** Path of the secret file, or null with `--insecure`. */
@@ -81,8 +82,8 @@ export type NodeConfig = {
   /** Configuration of the node's etcd gateway, or null to run without one. */
   readonly etcd: GatewayConfig | null;
   /**
-   * Returns the problems that currently keep clients from using the gateways. The node reports them
-   * in its status.
+   * Returns the problems that currently keep clients from using the gateways. The node includes
+   * these problems in its status.
    */
   readonly gatewayProblems?: () => readonly string[];
   /** The client URLs that etcd's `member list` reports for this node. Empty by default. */
@@ -163,9 +164,9 @@ export function parseClusterId(text: string): number | null {
 }
 
 /**
- * Returns the default cluster ID, which is a hash of the peers, so that all nodes with the same
- * `--peers` agree on it. A cluster whose addresses may change later should set `--cluster-id`
- * instead.
+ * Returns the default cluster ID. The ID is a hash of the peers, so all nodes with the same
+ * `--peers` compute the same ID. A cluster whose addresses may change later should set
+ * `--cluster-id` instead.
  */
 export function derivedClusterId(peers: ReadonlyMap<NodeId, Address>): number {
   const digest = createHash("sha256")

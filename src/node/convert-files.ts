@@ -54,12 +54,12 @@ export async function convertClusterFiles(
 }
 
 /**
- * Returns true if `cluster up` must convert journals from an earlier format before it starts the
+ * Returns true if `cluster up` must convert journals from an earlier format before starting the
  * nodes.
  *
- * If an earlier run converted only some of the journals, converting the rest requires the state
- * file that it saved. That file may be gone. If so, and a majority of the journals is already
- * converted, the function returns false and the cluster starts without the unconverted nodes.
+ * An earlier run may have converted only some of the journals. Converting the rest requires a state
+ * file saved by that run. If the state file is gone and a majority of the journals is already
+ * converted, the function returns false. The cluster then starts without the unconverted nodes.
  */
 function needsConversion(folder: string, members: readonly NodeId[]): boolean {
   if (findFormat(1, folder, members).length === 0) return false;
@@ -107,8 +107,9 @@ async function convertLocked(
     disk,
     nodes: request.nodes.filter((node) => isFormat1(disk, node)),
   });
-  // Acquiring the folder's locks creates lock files. A starting node therefore checks beforehand
-  // that its journal can be converted, so that a failure leaves the folder unchanged.
+  // Acquiring the folder's locks creates lock files, which would stay behind if the conversion
+  // failed. A starting node therefore checks that its journal can be converted before acquiring the
+  // locks. A failed check leaves the folder unchanged.
   const check = (): void => {
     if (request.scope !== "node") return;
     readFolder(folder, (disk) =>

@@ -40,9 +40,9 @@ export type Purpose =
 export type FolderLocks = {
   readonly journal: (folder: string, node: NodeId) => Promise<FileLock>;
   /**
-   * Acquires a lock that keeps nodes of the project's first release out of the folder. This lock
-   * creates no file. An embedded node does not provide this function, and keeps that release out
-   * with a marker file (the seal file) instead.
+   * Acquires a lock that keeps nodes of the first rusty-boat release out of the folder. This lock
+   * creates no file. An embedded node omits this function and uses a marker file (the seal file) to
+   * keep the first release out.
    */
   readonly firstRelease?: (folder: string, nodes: readonly NodeId[]) => FileLock;
   readonly supervisor?: (folder: string) => FileLock;
@@ -93,8 +93,9 @@ export class FolderClaim {
       claim.release();
       const isInUse = error instanceof OperatorError && error.details.code === "folder-locked";
       if (!isInUse || request.purpose !== "delete") throw error;
-      // Do not suggest stopping the other process or removing its lock. If the user did that and
-      // ran the command again, it would delete the other process's data.
+      // Another process is using the folder that this command would clear. Do not suggest stopping
+      // that process or removing its lock. If the user followed the suggestion and retried, the
+      // command would delete the other process's data.
       throw new OperatorError({ ...error.details, suggestions: [useOtherFolder] });
     }
   }
@@ -106,13 +107,14 @@ export class FolderClaim {
       if (!isSupervisor(purpose)) return;
       this.#supervisorLock ??= must(locks.supervisor, "only the executable supervises")(folder);
     };
-    // If a supervisor has used this folder before, acquire the supervisor lock first, so that a
-    // lock error names the running cluster rather than one of its nodes. Otherwise acquire that
-    // lock last, so that a failed claim leaves no new file in an application's folder.
+    // If a supervisor has used this folder before, acquire the supervisor lock first. A lock error
+    // then names the running cluster rather than one of the cluster's nodes. In any other folder,
+    // acquire the supervisor lock last, so that a failed claim leaves no new file in an
+    // application's folder.
     if (listFolder(folder).includes("cluster.lock.sqlite")) lockSupervisor();
     this.#nodes = nodesToLock(folder, request);
-    // The "serve" and "supervise" purposes do not take the lock that keeps out the project's first
-    // release. They do not need it, because a node converts that release's files before it starts
+    // The "serve" and "supervise" purposes skip the lock that keeps out the first rusty-boat
+    // release. The lock is unnecessary here, because a node converts that release's files before
     // serving. Taking the lock could also fail on NFS.
     if (purpose !== "serve" && purpose !== "supervise" && locks.firstRelease !== undefined)
       this.#journalLocks.push(locks.firstRelease(folder, this.#nodes));
@@ -250,9 +252,9 @@ export const readFolder = <T>(folder: string, read: (disk: Disk) => T): T =>
   });
 
 /**
- * The only files that `removeDataFiles` may delete. Lock files are excluded: if one were deleted
- * while a process held the lock, a second process could create and lock a new file with the same
- * name.
+ * The only files that `removeDataFiles` may delete. Lock files are excluded. If a lock file were
+ * deleted while a process held the lock, a second process could create and lock a new file with the
+ * same name.
  */
 const dataFilePatterns = [
   /^node\d+\.(log|txt|snap)$/,

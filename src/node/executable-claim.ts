@@ -12,8 +12,8 @@ export const executableLocks: FolderLocks = {
 };
 
 /**
- * Claims the folder, calls `use` with its disk, and releases the claim afterward. Throws an
- * `OperatorError` if a node is using one of the journals or the disk fails.
+ * Claims the data folder, calls `use` with a `Disk` for that folder, and releases the claim
+ * afterward. Throws an `OperatorError` if a node is using one of the journals or the disk fails.
  */
 export async function withClaimedDisk<T>(
   folder: string,

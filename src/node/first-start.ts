@@ -1,7 +1,8 @@
 /**
- * Rejects the first start of a node whose `--id` does not match its address in `--peers`. Otherwise
- * the other members would permanently associate that ID with this node's data folder, and later
- * reject the correct node (replica/identity-handshake.ts).
+ * Rejects the first start of a node whose `--id` does not match its address in `--peers`. If such a
+ * node were allowed to start, the other members would permanently associate the ID with the wrong
+ * data folder. They would later reject the node that the ID really belongs to
+ * (replica/identity-handshake.ts).
  */
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
@@ -41,8 +42,8 @@ export async function checkFirstStart(
   );
   const others = entries.filter(({ peer }) => peer !== id);
   // Several members' addresses can appear to belong to this machine, as happens with Kubernetes
-  // service IPs. That is not an error as long as one of them is the address listed for this node's
-  // ID.
+  // service IPs. Accept this situation as long as the address listed for this node's ID is among
+  // those addresses.
   const hasOwnAddress = entries.some(({ peer, isOwn }) => peer === id && isOwn);
   const taken = others.find(
     ({ address, isOwn }) => addressesEqual(address, advertise) || (isOwn && !hasOwnAddress),

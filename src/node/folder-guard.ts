@@ -1,9 +1,9 @@
 /**
  * Detects when a running node's files are deleted, moved or replaced. The operating system still
- * accepts writes to the open files, but a restarted node would not find them.
+ * accepts writes to the open files, but the node would not find the files after a restart.
  *
- * The guard has no timer. The driver calls it before each replica turn, and a file system watcher
- * reports changes while the node is asleep.
+ * The guard has no timer. The driver calls the guard before each replica turn, and a file system
+ * watcher reports changes while the node is asleep.
  */
 import { existsSync, watch } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
@@ -24,8 +24,8 @@ const checkMs = {
    */
   idle: 1000,
   /**
-   * The check interval at all other times, provided that other voters also store the data. Late
-   * detection is harmless in that case: to the cluster, it just looks as if the files were lost
+   * The check interval when `idle` does not apply and other voters also store the data. Late
+   * detection is harmless in that case, because the cluster merely sees the files being lost
    * slightly later. A sole voter ignores this interval and checks every time.
    */
   replicated: 20,
@@ -45,8 +45,9 @@ export function guardFolder(
   disk.isInPlace(journal);
   return (now, inputs) => {
     if (now - checkedAt < checkMs.replicated && isReplicated()) return;
-    // Check less often while the only inputs are datagrams. The node can only acknowledge a write
-    // after a sync completes, and a completed sync is a different kind of input.
+    // Check less often while the only inputs are datagrams. The node cannot acknowledge a write
+    // until a sync completes. A completed sync is not a datagram, so this shortcut never skips the
+    // check before an acknowledgment.
     if (now - checkedAt < checkMs.idle && inputs.every(({ kind }) => kind === "datagram")) return;
     checkedAt = now;
     if (!disk.isInPlace(journal)) throw folderLostError(disk.folder);
@@ -54,9 +55,9 @@ export function guardFolder(
 }
 
 /**
- * Calls `onChange` when the folder or its files change, and returns a function that stops watching.
- * It is not an error if the folder cannot be watched, because the next replica turn detects the
- * change anyway.
+ * Calls `onChange` when the folder or its files change. Returns a function that stops watching. A
+ * failure to watch the folder is ignored, because the check before the next replica turn detects
+ * any change anyway.
  */
 export function watchFolder(folder: string, onChange: () => void): () => void {
   try {

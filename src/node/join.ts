@@ -1,10 +1,10 @@
 /**
- * Membership requests that a node sends on its own behalf. A node started with `--join` asks the
- * cluster to add it as a learner, and then to promote it once it has caught up. A restarted node
- * announces its address if the log records a different one.
+ * Membership requests that a node sends on its own behalf. A node started with `--join` asks to be
+ * added to the cluster as a learner. Once it has caught up, it asks to be promoted. A restarted
+ * node announces its address if the log records a different address.
  *
- * A node with a non-empty journal never asks to be added again, because it may have been removed on
- * purpose and then restarted with the same `--join` flag.
+ * A node with a non-empty journal never asks to be added again. An operator may have removed the
+ * node on purpose and then restarted it with the same `--join` flag.
  */
 
 import { type Address, addressesEqual, formatAddress } from "../base/address.ts";
@@ -155,8 +155,9 @@ export function isPromoted(
 }
 
 /**
- * Returns the addresses to send requests to: first those of the members in the log, then those from
- * the flags. The node's own address is left out.
+ * Returns the addresses to send membership requests to. The member addresses recorded in the log
+ * come first, followed by the addresses from the command-line flags. The node's own address is left
+ * out.
  */
 function targetAddresses({ config, replica }: MembershipOptions): readonly Address[] {
   const known = memberIds(replica.state.membership.current).flatMap(

@@ -1,7 +1,7 @@
 /**
- * A node's logger, which writes timestamped lines to stderr. Logging must never stop a node, so
- * lines are dropped while stderr is not writable: when its reader has exited or is too slow, or
- * when the disk is full.
+ * A node's logger, which writes timestamped lines to stderr. Logging must never stop a node, so the
+ * logger drops lines while stderr is not writable. This happens if the process that reads stderr
+ * has exited or is too slow, or if the disk is full.
  */
 import { createConsola, LogLevels } from "consola/basic";
 import { hideKeys, toSafeMessage } from "../base/safe-message.ts";

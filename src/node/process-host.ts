@@ -1,7 +1,7 @@
 /**
- * The `NodeHost` for a node that runs as its own process. It converts files from older formats. It
- * also acquires the locks used by earlier releases, so that those releases cannot open the data
- * folder.
+ * The `NodeHost` for a node that runs as its own process. This host converts files from older
+ * formats. It also acquires the locks used by earlier releases, so that those releases cannot open
+ * the data folder.
  */
 import { existsSync } from "node:fs";
 import type { NodeId } from "../base/ids.ts";

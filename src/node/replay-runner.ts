@@ -1,7 +1,7 @@
 /**
- * Runs the steps that load a node's snapshot and replay its log, yielding to the event loop between
- * them. If this takes a while, a `ReplayingReplica` listens on the node's port in the meantime and
- * tells callers that the node is still replaying.
+ * Runs the steps that load a node's snapshot and replay the log, yielding to the event loop after
+ * each step. During a long replay, a `ReplayingReplica` listens on the node's port and tells
+ * callers that the node is still replaying.
  */
 import type { Address } from "../base/address.ts";
 import type { Steps } from "../base/steps.ts";
@@ -23,9 +23,9 @@ const timing = {
   /** How long the replay may run before it yields to the event loop. */
   sliceMs: 20,
   /**
-   * How long the replay runs before the node opens a temporary socket to answer clients. The delay
-   * avoids opening the socket for short replays, because clients have to set up their secure
-   * channels again when the regular socket replaces it.
+   * How long the replay runs before the node opens a temporary socket to answer clients. When the
+   * regular socket later replaces the temporary socket, clients have to set up their secure
+   * channels again. The delay spares them that cost during short replays.
    */
   quietMs: 500,
 } as const;
@@ -85,8 +85,9 @@ export async function runReplay<Result>(
 /**
  * Returns a function that reports whether `promise` has resolved.
  *
- * Do not inline this. The promise retains its callback for as long as the node runs, and a callback
- * created inside `runReplay` would capture that scope, keeping all replayed entries in memory.
+ * Do not inline this function. The promise retains its callback for as long as the node runs. If
+ * the callback were created inside `runReplay`, it would capture that function's scope and keep all
+ * replayed entries in memory.
  */
 function trackSettled(promise: Promise<unknown>): () => boolean {
   let isSettled = false;
@@ -137,9 +138,10 @@ async function startAnswering(options: StandInOptions): Promise<() => void> {
 }
 
 /**
- * Returns the header of the journal's active segment, or null if it cannot be read. Errors can be
- * ignored here because the replay handles them. It either reports the error or, if a segment
- * rotation was interrupted, completes the rotation.
+ * Returns the header of the journal's active segment, or null if the header cannot be read. Errors
+ * are safe to ignore here, because the replay runs into the same error. If the cause is an
+ * interrupted segment rotation, the replay completes the rotation. Otherwise the replay reports the
+ * error.
  */
 function readActiveHeader({ disk, transport }: StandInOptions): SegmentHeader | null {
   const name = activeSegmentName(transport.me);

@@ -340,8 +340,8 @@ type OpenOptions = Pick<
 
 /**
  * Opens the journal and creates the replica from it. The result deliberately omits the recovered
- * entries and store, because `serve` would otherwise keep them in memory for as long as the node
- * runs.
+ * entries and store. If they were included, `serve` would keep them in memory for as long as the
+ * node runs.
  */
 async function openReplica(
   config: NodeConfig,
@@ -428,8 +428,8 @@ async function openNodeJournal(
     ? await openOrRepair({ ...standIn, journal })
     : await runReplay(openJournalInSteps(journal), standIn);
   // Record the journal's current end in the location file before the node votes or acknowledges
-  // anything. The node uses that file to detect if its journal is later replaced with an older
-  // copy.
+  // anything. If the journal is later replaced with an older copy, the recorded position lets the
+  // node detect the replacement.
   if (opened !== "stopped") recordLocation(disk, node, opened.journal.end);
   return opened;
 }
@@ -470,7 +470,7 @@ async function raiseLevel(
 }
 
 /**
- * Waits for the last fsync and for the journal's trailer, which is a marker that proves that the
+ * Waits for the last fsync and for the journal's trailer. The trailer is a marker proving that the
  * last write was synced. Without the trailer, later corruption of that write could be mistaken for
  * a torn write.
  */
@@ -499,9 +499,9 @@ async function clusterIdOf(
   { keys, stopRequested }: Pick<OpenOptions, "keys" | "stopRequested">,
 ): Promise<number | "stopped"> {
   const hasJournal = nodesInFolder(listFolder(dataFolder)).includes(id);
-  // The folder may come from an embedded single-node cluster, which a seal file indicates. The ID
-  // of such a cluster is not derived from the node's address, so the derived ID would not match the
-  // journal. In that case, use the ID in the journal.
+  // A seal file indicates that the data folder comes from an embedded single-node cluster. Such a
+  // cluster does not derive its ID from the node's address, so the default ID computed from the
+  // peers would not match the journal. In that case, use the ID in the journal.
   const isGuessed = peers.size === 1 && clusterId === derivedClusterId(peers);
   if (hasJournal && (clusterId === 0 || (isGuessed && isSealed(dataFolder, id)))) return 0;
   if (clusterId !== 0) return clusterId;
@@ -512,8 +512,8 @@ async function clusterIdOf(
 }
 
 /**
- * Returns the replica's address settings. Host names are resolved while the node runs rather than
- * once at startup, because a peer can move, and its name may not resolve yet.
+ * Returns the replica's address settings. A peer can move to a new address, and the peer's host
+ * name may not resolve yet at startup. The node therefore keeps resolving host names while it runs.
  */
 function addressSettings(config: NodeConfig, log: Logger): AddressSettings {
   const resolver = new HostResolver({
