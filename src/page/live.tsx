@@ -22,9 +22,9 @@ const refusal = signal<string | null>(null);
  */
 const collectMs = { min: 100, max: 1000 } as const;
 /**
- * The delay between renders, as a multiple of the duration of the last render. This makes the UI
- * render less often on a busy machine, which matters because the nodes may run on the same machine
- * as the browser.
+ * The delay between renders, as a multiple of the duration of the last render. On a busy machine,
+ * the UI therefore renders less often. This leaves CPU time for any nodes that run on the same
+ * machine as the browser.
  */
 const updatePeriods = 10;
 let waitMs: number = collectMs.min;
@@ -111,8 +111,9 @@ function Page() {
 }
 
 /**
- * Applies the route and time in the URL, and returns the access key from the URL, if there is one.
- * The key is removed from the address bar, because users copy and share URLs.
+ * Navigates to the route and time given in the URL. Returns the access key from the URL, or null if
+ * the URL contains no key. Since users copy and share URLs, the function also removes the key from
+ * the address bar.
  */
 function openAddress(): string | null {
   const parameters = new URLSearchParams(location.hash.slice(1));

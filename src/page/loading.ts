@@ -1,6 +1,6 @@
 /**
- * Keeps a view's data up to date by polling. Only one load runs at a time, and it is canceled when
- * the view changes.
+ * Keeps a view's data up to date by polling. Only one load runs at a time. Changing the view
+ * cancels the load in progress.
  */
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
@@ -85,9 +85,9 @@ export function useLoaded<Value>(
         render({});
       }
       const pauseMs = timing.pausePerReading * (performance.now() - startedAt);
-      // Normally, the longer a poll takes, the longer the delay before the next one, which limits
-      // the load on the cluster. A poll that failed or waited for a leader may have been slow
-      // without causing any load, so it is followed by the minimum delay.
+      // To limit the load on the cluster, a slow poll is normally followed by a longer delay.
+      // However, a poll that failed or waited for a leader may have been slow without causing any
+      // load. After such a poll, use the minimum delay.
       const pauseMsMax =
         last.current.error === null && source.value?.isStale !== true
           ? timing.pauseMsMax

@@ -62,8 +62,8 @@ export const allLeaderships = computed((): readonly Leadership[] => {
 });
 
 /**
- * A write that the user just made from the web UI. Its log entry is selected as soon as it appears
- * in the recording.
+ * A write that the user just made from the web UI. As soon as the write's log entry appears in the
+ * recording, the UI selects that entry.
  */
 const ownWrite = signal<{ readonly key: string; readonly after: number } | null>(null);
 

@@ -1,15 +1,16 @@
 /**
  * Starts and signals child processes. `spawnProgram` starts another instance of this program.
- * `startChildProcess` runs a command that inherits our standard streams. If this process is killed,
- * an orphan reaper stops the command.
+ * `startChildProcess` runs a command that inherits our standard streams. If our own process is
+ * killed, an orphan reaper stops the command.
  *
- * If stdin is a terminal, the command shares our process group so that it can use the terminal, and
- * the terminal sends Ctrl-C to both processes. To stop such a command, we look up its descendants
- * in the process table. If stdin is not a terminal, the command runs in its own session, and we
- * signal its process group.
+ * If stdin is a terminal, the command needs to share our process group in order to use the
+ * terminal. The terminal then sends Ctrl-C to both processes. To stop such a command, we look up
+ * its descendants in the process table. If stdin is not a terminal, the command runs in its own
+ * session and we signal the command's process group.
  *
  * A shell exits immediately on SIGTERM, but its children may take longer. A command that was
- * terminated by a signal therefore counts as running until its descendants have exited too.
+ * terminated by a signal therefore counts as running until the command's descendants have exited
+ * too.
  */
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
@@ -53,8 +54,9 @@ export type ProcessGroup = "own-group" | "shared-group";
 /** The terminal sends these signals to its whole foreground process group. */
 const terminalSignals: readonly string[] = ["SIGINT", "SIGQUIT"];
 /**
- * Signals whose meaning is defined by the application. They are sent to the command but not to its
- * descendants, because they terminate any process that has no handler for them.
+ * Signals whose meaning is defined by the application. These signals terminate any process that
+ * does not handle them. We therefore send them only to the command, not to the command's
+ * descendants.
  */
 const applicationSignals: readonly string[] = ["SIGUSR1", "SIGUSR2"];
 /** Signals that are sent to the command's descendants as well as to the command. */
@@ -190,8 +192,9 @@ type ProcessRow = { readonly pid: number; readonly parent: number; readonly star
 class ProcessTree {
   readonly #root: number;
   /**
-   * Start times of the descendants found so far, by PID. We remember the descendants because the
-   * process table no longer shows a process's ancestry once its parent has exited.
+   * Start times of the descendants found so far, by PID. Once a process's parent has exited, the
+   * process table no longer shows that the process is a descendant. We therefore have to remember
+   * the descendants ourselves.
    */
   readonly #known = new Map<number, string>();
 
@@ -235,8 +238,9 @@ function readProc(): readonly ProcessRow[] {
   const pids = readdirSync("/proc").filter((name) => /^\d+$/.test(name));
   return pids.flatMap((name) => {
     try {
-      // The process name can contain any character, so parse only what follows it. The state is the
-      // first of those fields, the parent PID the second and the start time the 20th.
+      // The process name can contain any character, so parse only the fields after the name. Of
+      // those fields, the first is the state, the second is the parent PID, and the 20th is the
+      // start time.
       const text = readFileSync(`/proc/${name}/stat`, "latin1");
       const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
       if (fields[0] === "Z") return [];
@@ -270,9 +274,9 @@ export const describeExit = ({ code, signal }: ProcessExit): string =>
   signal ?? `exit ${code ?? "unknown"}`;
 
 /**
- * Environment variable that tells a child process to read forwarded input files from stdin. The
- * parent forwards the files that it has read from pipes, because a pipe cannot be read a second
- * time (see input-file.ts).
+ * Environment variable that tells a child process to read forwarded input files from stdin. An
+ * input file that is a pipe can be read only once. After reading such a file, the parent must
+ * therefore forward the contents to the child (see input-file.ts).
  */
 const keptInputsVariable = "RUSTY_BOAT_INPUTS_ON_STDIN";
 
@@ -290,9 +294,9 @@ const ownCommandLine = (): readonly string[] =>
   Bun.isStandaloneExecutable ? [process.execPath] : [process.execPath, Bun.main];
 
 /**
- * Starts another instance of this program in a new session, so that it does not receive this
- * terminal's Ctrl-C or SIGHUP. Its output is appended to `logPath`, or goes to stderr if `logPath`
- * is null.
+ * Starts another instance of this program. The child runs in a new session, so that it does not
+ * receive this terminal's Ctrl-C or SIGHUP. The child's output is appended to `logPath`, or goes to
+ * stderr if `logPath` is null.
  */
 export function spawnProgram(
   args: readonly string[],

@@ -1,9 +1,9 @@
 /**
- * Implements `Disk` (storage/disk.ts) for one folder on the real file system. Files that are
- * appended to stay open, and all other operations open and close the file each time. Other
+ * Implements `Disk` (storage/disk.ts) for one folder on the real file system. Appending to a file
+ * keeps the file open, whereas all other operations open and close the file each time. Other
  * processes, such as `inspect`, can read data that has been written but not yet synced.
  *
- * The files contain all keys and values, so only their owner may read them (mode 0600).
+ * The files contain all keys and values, so they are readable only by their owner (mode 0600).
  */
 import {
   type BigIntStats,
@@ -44,8 +44,8 @@ import { countCpuThrottles } from "./resources.ts";
 
 const fileMode = 0o600;
 /**
- * One page of zeros. Files are zero-filled a page at a time, because Linux caches a larger write as
- * a single unit, which is slower to sync.
+ * One page of zeros, used to zero-fill files a page at a time. Linux would cache a larger write as
+ * a single unit, and such a unit is slower to sync.
  */
 const zeroPage = new Uint8Array(4096);
 /**
@@ -104,8 +104,9 @@ export class FileDisk implements Disk {
   }
 
   /**
-   * Returns true if the file that `append` writes to is still in the folder under `name`, and false
-   * if it has been deleted or replaced. As a side effect, this opens the file and keeps it open.
+   * Returns true if the file that `append` writes to is still in the folder under `name`. Returns
+   * false if the file has been deleted or replaced. As a side effect, this method opens the file
+   * and leaves it open.
    */
   isInPlace(name: string): boolean {
     try {
@@ -123,8 +124,8 @@ export class FileDisk implements Disk {
   }
 
   read(name: string, offset: number, length: number): Uint8Array {
-    // Report the read to the garbage collector so that it can check memory use now. The collector's
-    // timer cannot fire while a node is reading all of its files synchronously at startup.
+    // At startup, a node reads all of its files synchronously, so the garbage collector's timer
+    // cannot fire. Report the read to let the collector check memory use now.
     garbageCollector.onTraffic(length);
     return withDiskErrors("read", name, () => readBytes(this.#path(name), offset, length));
   }
@@ -199,9 +200,9 @@ export class FileDisk implements Disk {
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
-    // Only sync on the event loop if the disk is otherwise idle. Other file system activity can
-    // hold up a sync, such as writing a snapshot or deleting an old one. Such a deletion takes
-    // 40 ms.
+    // Sync on the event loop only if the disk is otherwise idle. Other file system activity, such
+    // as writing a snapshot or deleting an old snapshot, could hold up the sync and thus block the
+    // event loop. Deleting a snapshot takes 40 ms.
     const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
     if (this.#fsyncPolicy.isAlwaysInline)
       return onDone(this.#flushNow(descriptor, syncNow(descriptor)));
@@ -273,10 +274,10 @@ export class FileDisk implements Disk {
   }
 
   /**
-   * Deletes a file without blocking the event loop. The kernel frees a file's blocks when its last
-   * descriptor is closed, which takes about 1 ms per MiB. So we hold the file open while unlinking
-   * it, and close it in the thread pool. Files are closed one at a time, because syncs need the
-   * same threads.
+   * Deletes a file without blocking the event loop. When the last descriptor of a deleted file is
+   * closed, the kernel spends about 1 ms per MiB freeing the file's blocks. We therefore keep a
+   * descriptor open while unlinking the file, and then close that descriptor in the thread pool.
+   * Descriptors are closed one at a time, because syncs need the same threads.
    */
   remove(name: string): void {
     // Do not hold the file open on Windows, where its name would stay in use and could not be given
@@ -501,9 +502,10 @@ export const fsyncLimits = {
   /** A sync of more than this many bytes runs in the thread pool, however fast the disk is. */
   bytesMax: 1 << 18,
   /**
-   * Syncs run on the event loop only if the fraction that finishes within `fastMs` is at least
-   * `fastShareMin`. This threshold is low on purpose. When the CPU is busy, most syncs are slow
-   * even on a fast disk, and using the thread pool would only add to the load.
+   * Syncs run on the event loop only if the fraction of syncs that finish within `fastMs` is at
+   * least `fastShareMin`. The required fraction is low on purpose. When the CPU is busy, most syncs
+   * are slow even on a fast disk. Moving those syncs to the thread pool would only add to the CPU
+   * load.
    */
   fastMs: 1,
   fastShareMin: 1 / 8,
@@ -532,22 +534,23 @@ export const fsyncLimits = {
  * Decides whether fdatasync runs on the event loop (`inline`) or in the thread pool.
  *
  * On a fast disk, fdatasync takes about as long as switching to a worker thread and back, and the
- * node has little else to do while it waits. On a slow disk, fdatasync must not block the event
- * loop, which has to keep sending heartbeats. So syncs run inline only after a series of fast ones,
- * and only if they are small. After a single slow sync, the policy switches back to the thread
- * pool. A disk that stalls can therefore block the event loop once, and to the other nodes this
- * looks like a paused process.
+ * node has little else to do in the meantime. On a slow disk, however, fdatasync must not block the
+ * event loop, because the node has to keep sending heartbeats. A sync therefore runs inline only if
+ * it is small and follows a series of fast syncs. After a single slow sync, the policy switches
+ * back to the thread pool. A disk that stalls can thus block the event loop once. To the other
+ * nodes, that stall looks like a paused process.
  *
  * There are four special cases:
  *
  * - The kernel pauses a container that has used up its CPU quota, often in the middle of a sync.
  *   Such a delay says nothing about the disk, and the thread pool would use up the quota even
- *   sooner. So a slow sync is ignored if the process has been paused since the previous slow sync.
+ *   sooner. The policy therefore ignores a slow sync if the process has been paused since the
+ *   previous slow sync.
  * - On macOS, each sync is followed by a slow flush of the drive's cache (drive-flush.ts), so syncs
  *   use the thread pool.
- * - An embedded node shares the thread pool with its application, which can keep the pool busy for
- *   seconds. An embedded node therefore always syncs its journal inline.
- * - If nothing waits for a sync, it never runs inline. Syncing the location file is an example.
+ * - An embedded node shares the thread pool with its application, and the application can keep the
+ *   pool busy for seconds. An embedded node therefore always syncs its journal inline.
+ * - A sync that nothing waits for never runs inline. Syncing the location file is an example.
  */
 export class FsyncPolicy {
   readonly isAlwaysInline: boolean;
@@ -600,8 +603,9 @@ export class FsyncPolicy {
 }
 
 /**
- * Creates the folder and any missing parents. It also syncs the parent of each new folder, because
- * otherwise the folder might not survive a power failure. Throws system errors, not DiskError.
+ * Creates a folder and any missing parents. A new folder might not survive a power failure until
+ * its parent is synced, so the function also syncs the parent of each new folder. Throws system
+ * errors, not DiskError.
  */
 function createFolder(folder: string): void {
   const missing = createFolders(folder);
@@ -625,11 +629,12 @@ export function createDataFolder(folder: string): void {
 }
 
 /**
- * Syncs the parent of an existing data folder, in case the process that created the data folder
- * died before doing so.
+ * Syncs the parent of an existing data folder. The process that created the data folder may have
+ * died before syncing the parent.
  *
- * Some parent folders cannot be synced, because they are not readable or their file system does not
- * support syncing (a read-only root, for example). Such a folder is assumed to be durable.
+ * Some parent folders cannot be synced, because they are unreadable or on a file system that does
+ * not support syncing (a read-only root, for example). We assume that such a parent is already
+ * durable.
  */
 function syncParentIfPossible(path: string): void {
   try {

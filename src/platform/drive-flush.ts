@@ -34,8 +34,8 @@ const darwinCall: FlushCall = {
 };
 
 /**
- * Errors that mean the file system does not support the flush, as on a network share. They are
- * ignored, because fsync is the best that such a file system offers.
+ * Error codes that mean the file system does not support flushing the drive's cache, as on a
+ * network share. We ignore these errors, because fsync is the best that such a file system offers.
  */
 const unsupportedCodes = ["ENOTSUP", "EINVAL", "ENOTTY"];
 
@@ -43,8 +43,8 @@ const unsupportedCodes = ["ENOTSUP", "EINVAL", "ENOTTY"];
  * Returns a function that flushes a descriptor. That function returns `errno` on failure and 0 on
  * success.
  *
- * The source text of `openCall` is sent to the worker thread, so it must not refer to anything
- * outside its own body.
+ * `openCall` is sent to the worker thread as source text, so it must not refer to anything outside
+ * its own body.
  */
 function openCall(
   ffi: Ffi,
@@ -115,8 +115,8 @@ export class FcntlFlush implements DriveFlush {
 }
 
 /**
- * Flushes the drive's write cache on this platform. Null if a separate flush is unnecessary because
- * fsync already includes one. On Node.js, that is the case even on macOS.
+ * Flushes the drive's write cache on this platform. Null if fsync already flushes that cache. On
+ * Node.js, fsync does so even on macOS.
  */
 export const systemDriveFlush: DriveFlush | null =
   process.platform === "darwin" && loadFfi() !== null ? new FcntlFlush(darwinCall) : null;

@@ -1,7 +1,7 @@
 /**
  * Drives a component that does no I/O itself: a replica, a client or a watch. The component runs in
- * turns. In each turn it receives the current time and the inputs that have arrived, and returns
- * effects, which are then carried out.
+ * turns. In each turn, it receives the current time and any new inputs. It then returns the effects
+ * that need to be carried out.
  */
 import type { Clock } from "../base/clock.ts";
 import { distantPast, type Millis, noDeadline } from "../base/ids.ts";
@@ -57,12 +57,12 @@ export class EventLoop {
   }
 
   /**
-   * Cancels the timer if it would fire before `time`. Call this only from the `turn` callback. The
-   * callback must then return `time`, so that the timer is set again.
+   * Cancels the timer if it would fire before `time`. Call this method only from the `turn`
+   * callback. The callback must then return `time`, so that the timer is set again.
    *
-   * This is useful for a deadline that is postponed by every input. When inputs are rare, the
-   * outdated timer would cause a useless wake-up after each input. When inputs are frequent, the
-   * cost stays low because the timer is reset at most once per `timerMsMin`.
+   * The method is meant for a deadline that every input postpones. If inputs were rare and the
+   * outdated timer stayed in place, each input would be followed by a useless wake-up. When inputs
+   * are frequent, the cost stays low because the timer is reset at most once per `timerMsMin`.
    */
   dropEarlyTimer(now: Millis, time: Millis): void {
     if (time <= this.#timerAt || now - this.#timerSetAt < timerMsMin) return;

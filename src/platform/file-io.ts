@@ -1,6 +1,6 @@
 /**
- * Helpers that read or write a whole buffer, since a single system call may transfer only part of
- * it. Both functions throw system errors.
+ * Helpers that read or write a whole buffer. A single system call may transfer only part of the
+ * buffer. Both helpers throw system errors.
  */
 import { readSync, writeSync } from "node:fs";
 

@@ -1,9 +1,10 @@
 /**
  * Sets the owner of files that this program creates while running as root.
  *
- * Our files are private (mode 0600), so an application could not open a file that root created in
- * its folder. When running as root, we therefore make each new file, folder and socket belong to
- * the owner of the enclosing folder. For other users, and on Windows, ownership is left alone.
+ * Our files are private (mode 0600). If root owned a file in an application's folder, the
+ * application could not open that file. When running as root, we therefore give each new file,
+ * folder and socket to the owner of the enclosing folder. For other users, and on Windows,
+ * ownership is left alone.
  */
 import { existsSync, lchownSync, lstatSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
@@ -21,8 +22,8 @@ const entriesMax = 32;
 
 /**
  * When running as root, changes the owner of `path` to the owner of the enclosing folder. If `path`
- * is going to replace an existing file, pass that file as `replaced` to use its owner instead. Call
- * this right after creating `path`, and before renaming it into place.
+ * is going to replace an existing file, pass that file as `replaced`. `path` then gets the same
+ * owner as the replaced file. Call this function right after creating `path`, before any rename.
  *
  * System errors are ignored, because some file systems have no file ownership, and a container can
  * prevent root from changing owners.
@@ -54,9 +55,9 @@ function ownerOfFolder(folder: string): Owner | null {
   const stats = statSync(folder);
   if ((stats.mode & modes.sticky) !== 0) return null;
   if (stats.uid !== rootUid || (stats.mode & modes.writableByOthers) === 0) return stats;
-  // A mounted volume often belongs to root, and the application writes to it through group
-  // permissions. In that case, find the application's user by looking at who owns the private files
-  // in the folder.
+  // A mounted volume often belongs to root, while the application writes to the volume through
+  // group permissions. In that case, assume that the application runs as the user who owns the
+  // private files in the folder.
   for (const name of readdirSync(folder).slice(0, entriesMax)) {
     const entry = lstatSync(join(folder, name), { throwIfNoEntry: false });
     if (entry?.isFile() && entry.uid !== rootUid && (entry.mode & modes.anyForOthers) === 0)

@@ -1,6 +1,6 @@
 /**
  * Triggers garbage collections to limit how much garbage this process accumulates. By default, the
- * runtime lets the heap grow to twice its live size before collecting, which would double the
+ * runtime lets the heap grow to twice its live size before collecting. That policy would double the
  * memory used by a large store. The runtime also never collects while the process is idle.
  */
 import { setFlagsFromString } from "node:v8";
@@ -49,13 +49,14 @@ export const garbageLimits = {
    */
   idleBytes: { change: 256 << 10, traffic: 16 << 10 },
   /**
-   * On a machine with plenty of memory, growth does not trigger a collection until the process
-   * reaches this size. A lower threshold would cost the leader of a small store 8% of its time.
+   * On a machine with plenty of memory, growing memory use does not trigger a collection until the
+   * process reaches this size. With a lower threshold, the leader of a small store would spend 8%
+   * of its time collecting garbage.
    */
   ampleBytes: 256 << 20,
   /**
-   * Interval between periodic garbage collections in a large process. They run even if memory use
-   * has not grown, because objects can become garbage without any new allocations.
+   * Interval between periodic garbage collections in a large process. Objects can become garbage
+   * without any new allocations, so these collections run even if memory use has not grown.
    */
   intervalMs: 15_000,
   /**
@@ -71,14 +72,14 @@ export const garbageLimits = {
   uncheckedWorkBytesMax: 64 << 10,
   /**
    * The young generation is collected after this many bytes of network or disk traffic. Such a
-   * collection is cheap, and later allocations can reuse the freed memory. A full collection would
-   * instead return the memory to the operating system, and getting it back would cost one page
-   * fault per page.
+   * collection is cheap, and later allocations can reuse the freed memory. In contrast, a full
+   * collection would return the memory to the operating system. Allocating that memory again would
+   * cost one page fault per page.
    */
   youngBytesMax: 8 << 20,
   /**
    * We collect the young generation only if the live objects take up at least this many bytes. With
-   * a smaller heap, the runtime collects it often enough on its own.
+   * a smaller heap, the runtime's own collections of the young generation are frequent enough.
    */
   youngLiveBytesMin: 128 << 20,
   /**
@@ -87,14 +88,14 @@ export const garbageLimits = {
    */
   threadTrafficShare: 1 / 64,
   /**
-   * A worker thread also collects garbage once its heap has grown by this fraction of its memory
-   * limit. Tiny keys produce a hundred times their size in garbage, and the runtime would let that
-   * garbage grow as large as the store.
+   * A worker thread also collects garbage once its heap has grown by this fraction of the thread's
+   * memory limit. Processing a tiny key produces garbage a hundred times the size of the key. Left
+   * to itself, the runtime would let that garbage grow as large as the store.
    */
   threadGrowthShare: 1 / 64,
   /**
-   * Determines how often a worker thread measures its heap. It does so after transferring, encoding
-   * or decoding a total of `threadCheckShare * memory limit` bytes.
+   * Determines how often a worker thread measures its heap. The thread takes a measurement each
+   * time it has transferred, encoded or decoded another `threadCheckShare * memory limit` bytes.
    */
   threadCheckShare: 1 / 16_384,
   /**
@@ -227,9 +228,9 @@ export class GarbageCollector {
   }
 
   /**
-   * Runs a collection if one is due, and returns the resident size (0 in a worker thread).
-   * Long-running synchronous code must call this regularly, because the timer cannot fire in the
-   * meantime.
+   * Runs a garbage collection if one is due. Returns the process's resident size, or 0 in a worker
+   * thread. Long-running synchronous code must call this method regularly, because such code keeps
+   * the collector's timer from firing.
    */
   collectIfDue(): number {
     const { overheadBytes, overheadShare, growthBytesMin, timeShareMax, intervalMs } =

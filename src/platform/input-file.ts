@@ -18,9 +18,9 @@ type KeptInput = {
   readonly inode: number | null;
   readonly bytes: Uint8Array;
   /**
-   * True if the contents cannot change. False for a path such as /dev/fd/9 whose descriptor refers
-   * to a regular file. That file is reread on every use, and its contents are kept in memory only
-   * so that they can be passed to child processes.
+   * True if the input's contents cannot change. False for a path such as /dev/fd/9 whose descriptor
+   * refers to a regular file. Such a file is reread on every use. The copy in memory is only kept
+   * for passing to child processes.
    */
   readonly isFinal: boolean;
 };
@@ -36,8 +36,8 @@ const pipeBytesMax = 16 << 20;
 const emptyPipePauseMs = 5;
 
 /**
- * Each bundle of the CommonJS package contains its own copy of this module, so the map is stored in
- * a global that they all share.
+ * Each bundle of the CommonJS package contains its own copy of this module. The map of kept inputs
+ * is stored in a global so that all copies share the same map.
  */
 const shared = globalThis as Record<symbol, Map<string, KeptInput> | undefined>;
 const keptKey = Symbol.for("rusty-boat.kept-inputs");
@@ -94,8 +94,8 @@ function finalBytesOf(path: string): Uint8Array | null {
 }
 
 /**
- * Returns the size and mode of an input file. Returns null if there is no need to check its
- * permissions. That is the case for an input that is already in memory or has no name in the file
+ * Returns the size and mode of an input file, or null if the file's permissions do not need to be
+ * checked. No check is needed for an input that is already in memory or has no name in the file
  * system.
  */
 export function statInputFile(
@@ -118,19 +118,20 @@ export function readInputFile(name: string): Uint8Array {
     return readFileSync(path);
   }
   const bytes = stats.isFile() ? readFileSync(path) : readPipe(descriptor ?? path);
-  // On Linux, opening a path such as /dev/fd/9 reopens the underlying file. On other systems it
-  // shares the descriptor's read position, so the file can be read only once.
+  // On Linux, opening a path such as /dev/fd/9 reopens the underlying file. On other systems, the
+  // new descriptor shares its read position with the original descriptor, so the file can be read
+  // only once.
   const isFinal = !stats.isFile() || process.platform !== "linux";
   kept.set(path, { inode: stats.ino, bytes, isFinal });
   return bytes;
 }
 
 /**
- * Reads a pipe to its end, given its descriptor or path.
+ * Reads a pipe to the end, given the pipe's descriptor or path.
  *
  * A descriptor is read directly, because reopening it through a path such as /dev/fd/9 can fail.
- * That happens with sockets, which Node.js passes to its child processes. It also happens with
- * another user's pipe, as in a container.
+ * For example, reopening fails for the sockets that Node.js passes to child processes. Reopening
+ * also fails for another user's pipe, as in a container.
  */
 export function readPipe(source: number | string): Uint8Array {
   const descriptor = typeof source === "number" ? source : openSync(source, "r");
@@ -174,8 +175,8 @@ export function streamInputFile(path: string): AsyncIterable<Uint8Array> {
 
 /**
  * Returns the input files that are kept in memory, for passing to a child process or thread. A
- * child process treats all of their contents as final. A thread shares our file descriptors, so it
- * can still reread an input whose descriptor refers to a regular file.
+ * child process treats the contents of every input as final. A thread, however, shares our file
+ * descriptors and can still reread an input whose descriptor refers to a regular file.
  */
 export const exportKeptInputs = (receiver: "process" | "thread"): KeptInputs =>
   Array.from(kept, ([path, { bytes, isFinal }]) => ({

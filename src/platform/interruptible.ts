@@ -1,7 +1,7 @@
 /**
- * Races one long-lived promise, such as a shutdown signal, against many short-lived ones. Calling
- * `Promise.race` repeatedly would leak memory, because a pending promise retains the result of
- * every race that it takes part in.
+ * Races one long-lived promise, such as a shutdown signal, against many short-lived promises.
+ * Calling `Promise.race` repeatedly would leak memory, because the long-lived promise would retain
+ * the result of every race.
  */
 
 /**

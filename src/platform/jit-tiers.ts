@@ -26,9 +26,9 @@ const executedPathEntry = 31;
 const pointerBytes = 8;
 
 /**
- * On Linux, re-executes this program in order to add any JIT options that are missing from its
- * environment. Call this function before opening any file. If it returns, the program was not
- * re-executed and keeps its current options.
+ * On Linux, re-executes this program in order to add any JIT options that are missing from the
+ * environment. Call this function before opening any file. If the function returns, the program was
+ * not re-executed and keeps its current options.
  */
 export function restartWithJitOptions(): void {
   const missing = Object.entries(jitEnvironment).filter(([name]) => !(name in process.env));
@@ -40,8 +40,9 @@ export function restartWithJitOptions(): void {
   if (libc === null || ffi === null) return;
   const cString = (text: string): Buffer => Buffer.from(`${text}\0`);
   try {
-    // Linux derives the process name from the executed path. With `process.execPath`, a process
-    // started through a symlink would be named after the link's target.
+    // Linux derives the process name from the executed path, so reuse the path that this process
+    // was started with. If we used `process.execPath`, a process started through a symlink would be
+    // renamed after the link's target.
     const path = String(libc.getauxval(executedPathEntry));
     const commandLine = readFileSync("/proc/self/cmdline");
     if (!isRunningExecutable(path) || !hasArguments(commandLine, process.argv.slice(2))) return;

@@ -89,9 +89,9 @@ const linux = { unixFamily: 1, datagramType: 2 | 0x80000, unboundErrors: [2, 111
 
 /**
  * Returns true if a process has bound the Unix stream socket at `path`, even if the socket's accept
- * queue is full. The check tries to connect a datagram socket to the path. A "wrong socket type"
- * error then proves that a stream socket is bound there. Only works with Bun on Linux, and returns
- * null elsewhere.
+ * queue is full. The check tries to connect a datagram socket to `path`. A "wrong socket type"
+ * error then proves that a stream socket is bound to that path. The function works only with Bun on
+ * Linux and returns null elsewhere.
  */
 export function isUnixSocketBound(path: string): boolean | null {
   const ffi = process.platform === "linux" ? loadFfi() : null;

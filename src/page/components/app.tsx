@@ -54,8 +54,9 @@ export function App(props: {
 }
 
 /**
- * How far back the diagnosis looks for earlier status messages to compare with the current ones.
- * The comparison shows whether a disk is slow right now or was only slow in the past.
+ * The cluster diagnosis compares the current status messages with the messages from this many
+ * milliseconds earlier. The comparison shows whether a disk is slow right now or was only slow in
+ * the past.
  */
 const comparedMs = 5000;
 

@@ -12,8 +12,9 @@ import { perform, source } from "../state.ts";
 import { askForConfirmation, type Question } from "./confirmation.tsx";
 
 /**
- * Returns the confirmation to show before running `control`, or null if it needs no confirmation.
- * Always uses the cluster's current state, even while the UI shows an earlier time.
+ * Returns the confirmation prompt to show before running `control`, or null if no confirmation is
+ * needed. The decision is always based on the cluster's current state, even while the UI shows an
+ * earlier time.
  */
 function confirmationFor(control: Control, cluster: ClusterSource): Question | null {
   const now = cluster.now();

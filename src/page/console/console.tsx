@@ -97,8 +97,8 @@ function State() {
 }
 
 /**
- * Banner that reports a cluster problem. Because the banner pushes the rest of the page down, it
- * appears for minor problems only in the "Operation" view.
+ * Banner that reports a cluster problem. The banner pushes the rest of the page down, so minor
+ * problems are reported only in the "Operation" view.
  */
 function Trouble({ view }: Pick<Route, "view">) {
   const { state = "well", text } = diagnoseNow() ?? {};

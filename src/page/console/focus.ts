@@ -1,7 +1,7 @@
 /**
  * Keeps keyboard focus near the last focused control, in every view. Browsers drop focus when a
- * control is removed or disabled, for example after a save or delete, which would send keyboard
- * users back to the top of the page.
+ * control is removed or disabled, for example after a save or delete. Without this module, keyboard
+ * users would then be sent back to the top of the page.
  */
 
 export function keepFocus(page: HTMLElement): void {

@@ -72,8 +72,8 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
 
 const shownMax = 8;
 /**
- * The storage sizes under a prefix are refreshed automatically if it has at most this many keys. A
- * larger prefix is measured again only when the user asks.
+ * If a prefix has at most this many keys, the view refreshes the prefix's storage sizes
+ * automatically. A prefix with more keys is measured again only when the user asks.
  */
 const followedKeysMax = 10_000;
 

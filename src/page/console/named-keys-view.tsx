@@ -44,9 +44,9 @@ async function readNamedKeys(
   read: Read,
   { prefix, from }: { readonly prefix: string; readonly from: string },
 ) {
-  // The request has no prefix filter and can only start after a given name, so build a name that
-  // sorts just before the prefix. For example, "app" becomes "apo~". This works because every
-  // character in a named key's name sorts before "~".
+  // The request that lists named keys has no prefix filter and can only start after a given name.
+  // Build a name that sorts just before the prefix, such as "apo~" for the prefix "app". The trick
+  // works because every character allowed in a name sorts before "~".
   const before =
     prefix === ""
       ? ""

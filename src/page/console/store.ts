@@ -1,6 +1,6 @@
 /**
- * Gives the web UI's views access to the live cluster and performs their writes. Writes are
- * conditional, so they never overwrite a change that the user has not seen.
+ * Lets the web UI's views read from and write to the live cluster. Writes are conditional, so they
+ * never overwrite a change that the user has not seen.
  */
 import { noRevision, type Revision } from "../../base/ids.ts";
 import { putKeepingLease } from "../../connection/older-levels.ts";
@@ -24,8 +24,8 @@ import { source } from "../state.ts";
 export const liveCluster = (): LiveCluster => source.value as LiveCluster;
 
 /**
- * Returns true if the signed-in user may write `key`. This only determines which controls are
- * shown. The nodes enforce permissions on every write.
+ * Returns true if the signed-in user may write `key`. The result only determines which controls the
+ * UI shows. The nodes enforce permissions on every write.
  */
 export const canWrite = (key: string): boolean =>
   covers(liveCluster().rights.write, keyInterval(key));

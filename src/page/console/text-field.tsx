@@ -1,6 +1,7 @@
 /**
- * Text area for the value editor. Browsers lay out the entire contents of a text area, which takes
- * seconds for 1 MiB, so a long text is shown one part at a time.
+ * Text area for the value editor. Browsers lay out the entire contents of a text area, and that
+ * layout takes seconds for 1 MiB of text. This component therefore shows a long text one part at a
+ * time.
  */
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { formatNumber } from "../format.ts";

@@ -128,8 +128,9 @@ export function Difference({
 }
 
 /**
- * If the diff replaces a single line with another single line and `at` points to one of the two,
- * returns the text of the other. Otherwise returns null.
+ * Returns the text of the line that replaces, or is replaced by, the diff line at index `at`.
+ * Returns null unless exactly one removed line is followed by exactly one added line at that
+ * position.
  */
 function counterpartOf(lines: readonly DifferenceLine[], at: number): string | null {
   const first = lines[at]!.kind === "removed" ? at : at - 1;

@@ -1,10 +1,10 @@
 /**
- * Signs in to the web UI: determines the permissions of the user's access key, and uses the key to
- * connect to the cluster.
+ * Signs in to the web UI by determining the permissions of the user's access key and connecting to
+ * the cluster with that key.
  *
  * The gateway's HTTP routes accept only role keys and the token in the link that `cluster up`
- * prints. With a named key, the UI sends all requests to the nodes over the WebSocket, so
- * everything it displays has passed a node's permission check.
+ * prints. With a named key, the UI therefore sends all requests to the nodes over the WebSocket.
+ * Everything that the UI displays has then passed a node's permission check.
  */
 import { errorMessage } from "../../base/error.ts";
 import { otherSecretText } from "../../client/request.ts";
@@ -71,8 +71,8 @@ async function openRole(key: string): Promise<Session> {
     role === "reader" ? { read: [""], write: [] } : { read: [], write: [""] },
   );
   // If the WebSocket connection to the nodes fails, fall back to HTTP requests through the gateway.
-  // This is needed for the token in a `cluster up` link, which the nodes do not accept, and for
-  // proxies that do not forward WebSockets.
+  // The fallback is needed in two cases: the nodes do not accept the token from a `cluster up`
+  // link, and some proxies do not forward WebSockets.
   const requests = await connectToNodes(key).then(
     ({ calls }) => calls,
     (error) => (error instanceof BoatError ? throughGateway(key) : Promise.reject(error)),

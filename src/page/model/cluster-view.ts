@@ -10,8 +10,8 @@ import {
 export type NodeView = {
   readonly id: number;
   /**
-   * The reason why the node is not responding, or null if it is. For an unresponsive node, the
-   * remaining fields hold its last known state.
+   * The reason why the node is not responding, or null if the node is responding. For an
+   * unresponsive node, the remaining fields hold the last known state.
    */
   readonly error: string | null;
   /**

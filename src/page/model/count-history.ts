@@ -19,8 +19,8 @@ export class CountHistory {
   }
 
   /**
-   * Adds a sample. When the history is full, every other sample in its older half is dropped, so it
-   * still covers the whole time span.
+   * Adds a sample to a queue's history. When the history is full, every other sample in the older
+   * half is dropped. The remaining samples still cover the whole time span.
    */
   add(queue: string, sample: CountSample): void {
     const { samplesMax, queuesMax } = historyLimits;

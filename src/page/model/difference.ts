@@ -15,9 +15,9 @@ const limits = {
 } as const;
 
 /**
- * Returns the line diff between two values. A null value means that the key does not exist. JSON
- * values are pretty-printed before the comparison. If they differ only in formatting, the original
- * texts are compared instead.
+ * Returns the line diff between two values of a key. A null value means that the key does not
+ * exist. JSON values are pretty-printed before the comparison, unless they differ only in
+ * formatting. In that case, the original texts are compared.
  */
 export function differenceOf(
   before: Uint8Array | null,

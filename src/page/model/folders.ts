@@ -95,8 +95,9 @@ export const keyRow = ({ key, revision, lease }: KeyVersion): KeyRow => ({
 });
 
 /**
- * Reads one page of a folder. `previous` is the last result for the same page. If the store's
- * revision has not changed since then, the previous rows are reused instead of being listed again.
+ * Reads one page of a folder. `previous` is the result of the last read of the same page. If the
+ * store's revision has not changed since that read, the function reuses the rows in `previous`
+ * instead of listing the keys again.
  */
 export async function readFolder(
   read: Read,

@@ -96,10 +96,10 @@ export function journeyOf(
 
 /**
  * Corrects follower timestamps for clock skew. Node clocks can only be aligned to within a few
- * milliseconds, which could make an effect appear before its cause. Follower times are therefore
- * clamped to bounds taken from the leader's own clock.
+ * milliseconds. The remaining error could make an effect appear before its cause, so follower
+ * timestamps are clamped to bounds taken from the leader's own clock.
  *
- * `confirmed` lists the followers whose acknowledgements the leader counted toward the commit.
+ * `confirmed` lists the followers whose acknowledgments the leader counted toward the commit.
  */
 export function inCausalOrder(
   recorded: readonly NodeSteps[],
@@ -130,7 +130,7 @@ export function inCausalOrder(
 
 /**
  * Returns the first event after the time `after` in which the node's progress for `step` is at
- * least `index`. Searches backward, because recent entries are viewed most often.
+ * least `index`. The search runs backward, because users mostly look at recent log entries.
  */
 function firstReaching(
   progress: readonly ProgressEvent[],
@@ -141,6 +141,6 @@ function firstReaching(
   while (first > 0 && progress[first - 1]!.at > after && progress[first - 1]![step] >= index)
     first -= 1;
   // If even the oldest recorded event is already at or past `index`, the step may have happened
-  // before the recording began, so its time is unknown.
+  // before the recording began. The time of the step is then unknown.
   return first === 0 ? null : (progress[first] ?? null);
 }

@@ -11,8 +11,8 @@ export type LinkState = {
   readonly text: string;
   readonly about: string;
   /**
-   * Health of the link. `cut` means that the user cut it from the web UI. `down` means that one of
-   * the two nodes is not responding.
+   * Health of the link. `cut` means that the user cut the link in the web UI. `down` means that one
+   * of the link's two nodes is not responding.
    */
   readonly state: "well" | "lossy" | "unknown" | "cut" | "silent" | "down";
 };

@@ -58,9 +58,9 @@ export async function readLocks(
   });
   const waiters = items.filter(({ key }) => isWaiterKey(folderOf(key), key));
   const queues = [...Map.groupBy(waiters, ({ key }) => folderOf(key))];
-  // A page may contain only part of a lock's wait queue, because the keys of a nested lock can lie
-  // in the middle of that queue. For example, the waiter keys of `lock/a` can sort both before and
-  // after those of `lock/a/b`.
+  // A page of listed keys may contain only part of a lock's wait queue, because the keys of a
+  // nested lock can lie in the middle of that queue. For example, the waiter keys of `lock/a` can
+  // sort both before and after the waiter keys of `lock/a/b`.
   const isWhole = (prefix: string): boolean =>
     prefix >= range.from && prefix.startsWith(range.prefix) && !continueAfter?.startsWith(prefix);
   const locks = queues.slice(0, locksMax).map(async ([prefix, listed]): Promise<ListedLock> => {

@@ -17,8 +17,8 @@ export type LogCell = {
   /** The entry's term, or null if it is unknown. */
   readonly term: number | null;
   /**
-   * Term of the entry that was recently removed from this index because it conflicted with the
-   * leader's log, if any.
+   * If an entry at this index was recently removed because it conflicted with the leader's log, the
+   * term of that entry. Otherwise null.
    */
   readonly removedTerm: number | null;
 };
@@ -39,8 +39,8 @@ function stageOf(node: NodeView, index: number): Stage {
 
 /**
  * Returns the log index range of each visible column. When the log reaches the last column, the
- * view scrolls by half its width. Scrolling in large steps keeps the entries still most of the
- * time.
+ * view scrolls by half of the visible columns. Scrolling in such large steps keeps the entries from
+ * moving most of the time.
  */
 export function logColumns(
   recording: Recording,

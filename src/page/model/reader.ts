@@ -35,8 +35,8 @@ export const listPage = async (
 ): Promise<ReplyOf<"listed">> => expectReply(await read({ ...listAllKeys, ...fields }), "listed");
 
 /**
- * Counts the keys in a range, which the nodes can do without scanning them. Returns null at feature
- * level 1, which does not support this.
+ * Counts the keys in a range. The nodes can compute the count without scanning the keys. Returns
+ * null at feature level 1, which does not support counting.
  */
 export const countKeys = (read: Read, range: Partial<KeyRange>): Promise<number | null> =>
   countInOneRequest(async (operation) => expectReply(await read(operation), "counted"), range);

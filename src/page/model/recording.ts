@@ -47,8 +47,8 @@ export class NodeTrack {
   readonly reports: ReportEvent[] = [];
   readonly availability: Availability[] = [];
   /**
-   * A sampled subset of the node's messages, stripped of events and entries. Each message holds the
-   * node's status, links and latencies at the time it was sent.
+   * A sampled subset of the node's messages, stripped of events and log entries. Each message is a
+   * snapshot of the node's status, links and latencies.
    */
   readonly messages: FeedMessage[] = [];
   /** The entries that have occupied each log index, oldest first. */

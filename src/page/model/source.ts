@@ -1,6 +1,6 @@
 /**
- * The interface between the web UI and the cluster it displays, which is either a real cluster
- * behind the gateway or the simulator.
+ * The interface between the web UI and the displayed cluster. That cluster is either a real cluster
+ * behind the gateway or a simulation.
  */
 import { shellQuote } from "../../base/data-flag.ts";
 import type { ReadOperation, Reply } from "../../store/operations/command.ts";

@@ -14,7 +14,8 @@ export const timeStepsMs = [
 
 /**
  * Returns the range of the time axis for the given sample times. uPlot's default range is
- * unsuitable: with only one sample, it extends from 0 to twice the sample's timestamp.
+ * unsuitable, because for a single sample the axis would extend from 0 to twice the sample's
+ * timestamp.
  */
 export function timeRange(times: ArrayLike<number>): [number, number] | [null, null] {
   const first = times[0];

@@ -23,8 +23,9 @@ function compare(one: Uint8Array, other: Uint8Array): number {
 export const Buffer = { prototype: { latin1Slice, copy }, compare };
 
 /**
- * Runs `callback` in a later task. It uses a `MessageChannel` because browsers delay nested
- * `setTimeout` calls by 4 ms, and by a second or more in a hidden tab, but do not delay messages.
+ * Runs `callback` in a later task, using a `MessageChannel`. Browsers delay nested `setTimeout`
+ * calls by 4 ms, and by a second or more in a hidden tab. Unlike timers, channel messages are not
+ * delayed.
  */
 export function setImmediate(callback: () => void): void {
   const { port1, port2 } = new MessageChannel();

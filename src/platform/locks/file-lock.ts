@@ -3,12 +3,12 @@
  * folder.
  *
  * A journal is protected by a socket lock, which embedded nodes also use (journal-lock.ts). Earlier
- * releases do not know the socket lock, and lock a journal with an exclusive SQLite transaction on
- * `node1.lock.sqlite`. The executable therefore takes both locks. The kernel releases them when the
- * process exits, even after a crash, so a stale lock cannot block a node.
+ * releases ignore the socket lock and instead lock a journal with an exclusive SQLite transaction
+ * on `node1.lock.sqlite`. The executable therefore takes both locks. The kernel releases both locks
+ * when the process exits, even after a crash, so a stale lock cannot block a node.
  *
- * The hidden file `.node1.pid` contains the holder's PID for error messages. Earlier releases write
- * the PID to `node1.lock`, so we use that file instead if it exists.
+ * The hidden file `.node1.pid` contains the lock holder's PID for error messages. Earlier releases
+ * write the PID to `node1.lock`. If `node1.lock` exists, we use it instead of the hidden file.
  *
  * Lock files are never removed. If they were, two processes could end up locking different files
  * with the same name.
@@ -79,10 +79,10 @@ function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
 /**
  * Takes the journal's socket lock.
  *
- * `hasDatabase` is true if we already hold the SQLite lock. Holding it proves that no node on
- * another machine is using the journal. If such a node ran in the executable, it would hold the
- * SQLite lock itself. If it were embedded, it would have sealed the journal, which makes the SQLite
- * lock impossible to take.
+ * `hasDatabase` is true if we already hold the journal's SQLite lock. Holding the SQLite lock
+ * proves that no node on another machine is using the journal. If such a node ran in the
+ * executable, it would hold the SQLite lock itself. If the node were embedded, it would have sealed
+ * the journal, and the SQLite lock of a sealed journal cannot be taken.
  */
 async function lockSocket(
   folder: string,
@@ -95,8 +95,9 @@ async function lockSocket(
     return await acquireSocketLock(folder, name, options);
   } catch (error) {
     if (!hasDatabase) throw error;
-    // The file system is full, so an embedded node cannot take the lock either. Continue without
-    // the socket lock, unless another process already holds it.
+    // The socket lock could not be created because the file system is full. An embedded node could
+    // not create that lock either, so continue without the lock unless another process already
+    // holds it.
     return (await findHolder(folder, name, options)) ?? { kind: "acquired", release: () => {} };
   }
 }
