@@ -33,8 +33,8 @@ export type { LogEntry, OpenOptions } from "./embedded/options.ts";
 
 /**
  * Starts an embedded node on a data folder and returns a client with the same API as `connect`. The
- * node runs until the client is closed or disposed. Like `connect`, this does not wait for other
- * nodes, except when joining a cluster or when `restoreIfEmpty` is set.
+ * node runs until the client is closed or disposed. Like `connect`, `open` normally does not wait
+ * for other nodes. It only waits when the node joins a cluster or when `restoreIfEmpty` is set.
  *
  *     await using boat = await open({ data: "./state" });
  *     await boat.put("config/color", "blue");
@@ -92,9 +92,9 @@ async function startNode(
 }
 
 /**
- * Returns the path of a secret file that this process can read. Normally this is the file that the
- * node uses. However, the process that runs a shared node may have read its secret from a pipe.
- * Other processes cannot open that pipe, so they use their own `secretFile` option.
+ * Returns the path of a secret file that this process can read. Normally the result is the file
+ * that the node uses. However, the process that runs a shared node may have read the secret from a
+ * pipe. Other processes cannot open that pipe, so they use their own `secretFile` option.
  */
 const readableSecretFile = ({ secretFile }: Access, own: Settings): string | null =>
   secretFile !== null && isExportedPipe(secretFile) ? (own.secretFile ?? secretFile) : secretFile;

@@ -137,10 +137,10 @@ export class Nodes {
     this.membersKnownAt = now;
     const ids = new Set(members.map(({ id }) => id));
     for (const node of this.all) {
-      // Set `isFormer` on every known address. The `addMember` calls below then clear it for the
-      // addresses in the member list. The exception is a member that has just responded: the client
-      // may be reaching it at an unlisted address, such as a forwarded port, so that address is not
-      // marked.
+      // Set `isFormer` on every known address. The `addMember` calls below then clear the flag for
+      // the addresses in the member list. However, do not set the flag on an address from which a
+      // member has just responded. The client may be reaching that member at an unlisted address,
+      // such as a forwarded port.
       node.isFormer = node.id === null || !ids.has(node.id) || node.lastResponseAt < now;
     }
     for (const { id, address } of members) this.addMember({ id, address });

@@ -1,8 +1,8 @@
 /**
- * Handles nodes that report a different store from the one the client knows (see known-store.ts).
- * The client holds back their messages until a quorum confirms the new store, and then switches to
- * it. The client never acquires a fencing token from the new store if that token could be lower
- * than an earlier one.
+ * Handles nodes that report a different store than the client expects (see known-store.ts). The
+ * client holds back messages from such nodes until a quorum confirms the new store. After that
+ * confirmation, the client switches to the new store. The client never acquires a fencing token
+ * from the new store if that token could be lower than a token from an earlier store.
  */
 import { addMs, distantPast, type Millis, noStore } from "../base/ids.ts";
 import type { Reply } from "../store/operations/command.ts";
@@ -48,8 +48,9 @@ type CoreActions = {
 };
 
 /**
- * Maximum number of watch messages held back per node, which matches the number that a node keeps
- * in flight for a subscription. Any further messages are dropped, and the node resends them.
+ * Maximum number of watch messages that the client holds back per node. The limit equals the number
+ * of messages that a node keeps in flight for a subscription. The client drops any further
+ * messages, and the node resends them later.
  */
 const heldMessagesMax = 64;
 
@@ -81,8 +82,8 @@ export class StoreChanges {
   }
 
   /**
-   * Handles a message from a node of another cluster. A single stray node must not pull the client
-   * away from its own cluster, so the other nodes are given time to respond first.
+   * Handles a message from a node of another cluster. A single stray node must not make the client
+   * switch clusters, so the client first gives the remaining nodes time to respond.
    */
   onOtherCluster(
     { cluster, parent }: Extract<ServerMessage, { kind: "other-cluster" }>,
@@ -124,8 +125,8 @@ export class StoreChanges {
   }
 
   /**
-   * Handles a "session-unknown" reply that was caused by a store replacement, and returns true.
-   * Returns false if the store was not replaced, in which case the session has simply expired.
+   * Handles a "session-unknown" reply if a store replacement caused the reply, and returns true.
+   * Returns false if the store was not replaced. In that case, the session has simply expired.
    */
   onSessionUnknown({ pending, mayArriveTwice }: Attempt): boolean {
     if (pending.session === null || pending.store?.isReplaced !== true) return false;
@@ -156,12 +157,12 @@ export class StoreChanges {
    * and requests the node's status.
    *
    * Watch messages do not include the tag that identifies a store, so this method relies on the
-   * last tag that the node sent. That is safe because a node can only get a different store in two
-   * ways: through a new data folder, or through a restore, which closes the node's watchers.
+   * last tag that the node sent. A node can only get a different store through a new data folder or
+   * through a restore. The client notices a new data folder on every datagram, and a restore closes
+   * the node's watchers. Relying on the last tag is therefore safe.
    *
-   * The tag can still be outdated in one respect, since the store may have been assigned an ID in
-   * the meantime. For that reason, the revisions in watch messages must not be passed to
-   * `onRevision`.
+   * However, the store may have been assigned an ID since the node sent that tag. For that reason,
+   * the revisions in watch messages must not be passed to `onRevision`.
    */
   onWatchMessage(node: Node, store: NodeStore, message: ServerMessage, now: Millis): void {
     const { watches, transport } = this.#options;
@@ -189,8 +190,9 @@ export class StoreChanges {
     // The attempt may have been sent before the client switched to the current store, or before
     // that store was assigned its ID.
     const isLate = attempt.store !== current || attempt.storeId !== (current?.id ?? noStore);
-    // Stores that have no store ID all issue the same session IDs. If both the old and the new
-    // store lack an ID, the reply could therefore be meant for another client.
+    // Stores without a store ID all issue the same session IDs. If both the old and the new store
+    // lack a store ID, another client may now have our session ID. The reply could then be meant
+    // for that client.
     const mayBeForeign = pending.store?.id === noStore && store.tag?.id === noStore;
     const isOwnReply = spec.kind === "command" && !mayBeForeign;
     if (isWrite(spec) && (mayBeForeign || reply.kind !== "session-unknown"))
@@ -209,9 +211,10 @@ export class StoreChanges {
   /**
    * Returns whether a request that acquires a fencing token can be sent now.
    *
-   * If the store could issue a lower token than an earlier store did, the request waits for a fresh
-   * node status. A restore may have finished since the last response, which would remove the risk.
-   * The request is rejected only if the fresh status shows that the risk remains.
+   * A replacement store that has not been restored could issue a lower token than an earlier store
+   * did. However, a restore may have finished since the last response. The request therefore waits
+   * for a fresh node status, and the client rejects the request only if that status shows that a
+   * lower token is still possible.
    */
   canTakeToken(pending: PendingRequest, now: Millis): boolean {
     if (!this.#stores.isBehindEarlierStores) return true;
@@ -249,9 +252,9 @@ export class StoreChanges {
   }
 
   /**
-   * Discards the request IDs of all pending requests after the store was replaced. Stores that have
-   * no store ID all issue the same session IDs, so in the new store these request IDs could belong
-   * to another client.
+   * Discards the request IDs of all pending requests after the store was replaced. Stores without a
+   * store ID all issue the same session IDs. If the request IDs were kept, they could collide with
+   * another client's request IDs in the new store.
    */
   #dropRequestIds(): void {
     const { requests, core } = this.#options;

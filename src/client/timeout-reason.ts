@@ -24,8 +24,9 @@ type Observations = {
   readonly stage: RequestStage;
   readonly wasBusy: boolean;
   /**
-   * True if nodes answered "not-leader" to a read that any node may serve. Followers can serve such
-   * a read too, so the answer means that those nodes know of no leader.
+   * True if nodes answered "not-leader" to a read that any node may serve. A follower can serve
+   * such a read as long as the follower knows a leader. The answer therefore means that those nodes
+   * know of no leader.
    */
   readonly wasDenied: boolean;
   /** See `Stalls.blockedMsSince`. */
@@ -66,8 +67,9 @@ const wasTooShort = ({ nodes, submittedAt, now }: Observations): boolean =>
 
 /**
  * Returns whether a node appears to be down. Two timeouts alone are not enough, because requests
- * also time out on a running node whose disk has stalled. The client tells the two cases apart by
- * sending a status request after the second timeout, which a running node still answers.
+ * also time out on a running node whose disk has stalled. To tell the two cases apart, the client
+ * sends a status request after the second timeout. A running node answers that request even with a
+ * stalled disk.
  */
 function isDown(node: Node, now: Millis): boolean {
   if (node.refusedAt > node.lastResponseAt) return true;

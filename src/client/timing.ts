@@ -103,8 +103,8 @@ export const clientLimits = {
 
 /**
  * The bounds passed to `RoundTrip.timeoutMs`, which derives the response timeout from measured
- * round-trip times. Retries do not distort those measurements, because each attempt has its own ID,
- * so a late response is matched to the right attempt.
+ * round-trip times. Each attempt has its own ID, so the client matches a late response to the right
+ * attempt. Retries therefore do not distort the measurements.
  */
 export const responseTimeoutBounds = {
   initial: clientTiming.initialTimeoutMs,

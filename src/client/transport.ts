@@ -1,8 +1,9 @@
 /**
- * Encodes requests and decodes responses. It knows nothing about leaders or sessions.
+ * The client's transport layer, which encodes requests and decodes responses. The transport knows
+ * nothing about leaders or sessions.
  *
- * It also keeps the list of nodes up to date by periodically asking each responding node for its
- * status, which contains the members' addresses.
+ * The transport also keeps the list of nodes up to date. It periodically asks each responding node
+ * for a status, which contains the members' addresses.
  */
 
 import { type Address, addressesEqual, type ResolveHost } from "../base/address.ts";
@@ -125,8 +126,8 @@ export class ClientTransport {
   /** The nodes that already have a member list request queued in `#datagrams`. */
   readonly #askedForMembers = new Set<Node>();
   /**
-   * The ID of the cluster that requests are addressed to, or 0 if it is not known yet. Requests
-   * carry it because a different cluster may later run at a node's address.
+   * The ID of the cluster that requests are addressed to, or 0 if the ID is not known yet. Requests
+   * carry the ID because a different cluster may later run at a node's address.
    */
   #cluster: number;
   #firstResponseAt: Millis | null = null;
@@ -163,15 +164,16 @@ export class ClientTransport {
   }
 
   /**
-   * Packs requests into batches and sends them to a node. If a batch is dropped because too many
-   * are already queued, its attempts are treated as lost.
+   * Packs requests into batches and sends the batches to a node. A batch is dropped if too many
+   * batches are already queued. The client then treats the attempts in the dropped batch as lost.
    */
   sendRequests(node: Node, requests: readonly OutgoingRequest[]): void {
     const batchBytes = requests.length > 1 ? this.routes.batchBytesTo(node) : this.#bodyBytes;
     const bodies = packRequests(requests, batchBytes, splitMessageBytes);
     if (bodies.length === 1) return void this.routes.send(node, "request-batch", bodies[0]!);
-    // Force in-order delivery. Otherwise the last batch, which may be small enough for a single
-    // datagram, would overtake the earlier batches in the stream.
+    // Force in-order delivery. Large batches travel over the reliable stream, but the last batch
+    // may be small enough for a single datagram. Without `inOrder`, that batch would overtake the
+    // earlier batches.
     const inOrder = batchBytes > this.#bodyBytes;
     for (const body of smallFirst(bodies)) this.routes.send(node, "request-batch", body, inOrder);
   }
@@ -198,7 +200,8 @@ export class ClientTransport {
 
   /**
    * Checks whether a process is still listening on the node's port. If the process has exited, the
-   * remote kernel reports the closed port, which is faster than waiting for another timeout.
+   * remote kernel reports that the port is closed. That report arrives sooner than the next timeout
+   * would.
    */
   probePort(node: Node, now: Millis): void {
     if (now < addMs(node.probedAt, clientTiming.timeoutMsMin)) return;
@@ -287,12 +290,12 @@ export class ClientTransport {
   }
 
   /**
-   * Requests the member list from a node if its refresh interval has elapsed. The first interval
-   * starts when the client receives its first response, so a short-lived client never sends this
-   * request.
+   * Requests the member list from a node if the node's refresh interval has elapsed. The first
+   * interval starts when the client receives its first response, so a short-lived client never
+   * sends this request.
    *
-   * Each node has its own interval. With a shared interval, the client could keep asking the same
-   * removed node and never reach a node that knows the new members.
+   * Each node has its own interval. If the nodes shared one interval, the client could keep asking
+   * the same removed node and never reach a node that knows the new members.
    */
   #requestMembersIfDue(node: Node, now: Millis): void {
     this.#firstResponseAt ??= now;
@@ -336,8 +339,8 @@ export class ClientTransport {
 }
 
 /**
- * The message kinds that nodes accept regardless of cluster ID. Because even a node of another
- * cluster answers them, the client can detect that it has reached the wrong cluster.
+ * The message kinds that nodes accept regardless of cluster ID. Even a node of another cluster
+ * answers these messages, so the client can detect that it has reached the wrong cluster.
  */
 const kindsForAnyCluster: readonly DatagramKind[] = ["status-request", "client-chunk-ack"];
 
@@ -371,8 +374,8 @@ export function storeTagIn(message: ServerMessage): StoreTag | null {
 const dropped: ServerMessage = { kind: "dropped" };
 
 /**
- * Ignores a response that this release cannot decode, as if it had been lost. The rest of the batch
- * is still processed.
+ * Ignores a response that this release cannot decode, as if the response had been lost. The client
+ * still processes the rest of the batch.
  */
 const ignoreUnknown = (): void => undefined;
 

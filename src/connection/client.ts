@@ -38,9 +38,9 @@ import { WatchStream } from "./watch-stream.ts";
 /** The services that a client needs from the machine it runs on, which can be real or simulated. */
 export type ClientMachine = Machine & {
   /**
-   * Wraps a promise that the caller is going to await. The real machine returns `promise`
-   * unchanged. `testCluster` uses the wrapper to advance simulated time only while a promise is
-   * pending.
+   * Wraps a promise that the caller is going to await. Outside a simulation, this function returns
+   * `promise` unchanged. `testCluster` uses the wrapper to advance simulated time only while a
+   * promise is pending.
    *
    * A watch also passes `nextChange`, which returns the revision that the watch is waiting for. A
    * watch's promise does not advance simulated time until the store has reached that revision.
@@ -112,9 +112,9 @@ export class Client {
   #frozenNow: Millis | null = null;
   #isClosed = false;
   /**
-   * The number of results that were last delivered together. If there was more than one, several
-   * callers are probably about to submit new requests. The client then holds back the first new
-   * request, so that all of them can share a batch.
+   * The number of results that were last delivered together. After a delivery of several results,
+   * several callers are probably about to submit new requests. The client then holds back the first
+   * new request, so that all the new requests can share a batch.
    */
   #lastResultCount = 0;
   readonly #storeListeners = new Set<() => void>();
@@ -156,8 +156,8 @@ export class Client {
   }
 
   /**
-   * Information about the client's named key, or undefined if it does not use one. It can change
-   * when the key file does.
+   * Information about the client's named key, or undefined if the client uses no named key. The
+   * information can change when the key file changes.
    */
   get #keyInfo(): KeyInfo | undefined {
     return this.#keys.of("named")[0]?.keyInfo;
@@ -200,10 +200,10 @@ export class Client {
   }
 
   /**
-   * Sends a lone request without waiting for the next turn.
+   * Sends a lone request without waiting for the next iteration of the client's loop.
    *
-   * Results are deliberately not delivered here. If they were, a caller that keeps retrying an
-   * instantly failing request would starve the event loop, and the process would never read any
+   * This function deliberately delivers no results. If it did, a caller that keeps retrying an
+   * instantly failing request would starve the event loop. The process would then never read any
    * input.
    */
   readonly #sendLone = (): void => {
@@ -306,9 +306,9 @@ export class Client {
   }
 
   /**
-   * Runs one iteration of the client's loop and returns the time at which to run the next one.
-   * Results are delivered first, because their callbacks usually submit another request, which can
-   * then be sent in the same iteration.
+   * Runs one iteration of the client's loop and returns the time of the next iteration. A result's
+   * callback usually submits another request. Results are therefore delivered first, so that the
+   * new requests can be sent in the same iteration.
    */
   #turn(now: Millis): Millis {
     this.#core.stalls.onTurn(now);
@@ -318,8 +318,8 @@ export class Client {
     this.#core.tick(now);
     this.#deliverResults(this.#core.drainCompleted());
     if (this.#isClosed) return noDeadline;
-    // Deliver watch events first. This frees buffer space, which the acknowledgements sent below
-    // can then advertise.
+    // Deliver watch events first to free buffer space. The acknowledgements sent below can then
+    // advertise the freed space to the node.
     this.#deliverUpdates();
     const { datagrams, completed, wakeAt } = this.#core.drainOutput();
     this.#socket.send(datagrams);
@@ -407,8 +407,8 @@ const openSocket = (
  * address otherwise.
  *
  * With a mix of IPv4 and IPv6 nodes, the result is always `::`, because an IPv6 socket bound to
- * `::1` cannot send to IPv4 addresses. The same applies to host names, since they can resolve to
- * either address family.
+ * `::1` cannot send to IPv4 addresses. A non-loopback host name can resolve to either address
+ * family, so such a name also results in `::`.
  */
 export function localAddressFor({
   nodes,

@@ -60,8 +60,9 @@ export class ClusterObserver {
     const name = formatAddress(address);
     const known = this.#nodes.get(name);
     if (known !== undefined) known.id ??= id;
-    // Do not observe a member twice. Its address in the member list can differ from the address at
-    // which the caller reaches it.
+    // Check by node ID whether the member is already being observed. A member's address in the
+    // member list can differ from the address that the caller uses, so comparing addresses is not
+    // enough.
     const isObserved = [...this.#nodes.values()].some(
       ({ last }) => last !== null && last.activity !== null && last.node === id,
     );
@@ -82,8 +83,8 @@ export class ClusterObserver {
   }
 
   /**
-   * Polls all known nodes and any further members that they report, and returns the latest
-   * messages. `learned` lists members that this process knows about from other sources.
+   * Polls all known nodes, as well as any further members that those nodes report. Returns the
+   * latest messages. `learned` lists members that this process knows about from other sources.
    */
   async observe(learned: readonly NodeAddress[] = []): Promise<readonly FeedMessage[]> {
     const { followsMembers = true, gateways = [] } = this.#options;
@@ -131,10 +132,10 @@ export class ClusterObserver {
 }
 
 /**
- * Number of requests sent just to measure the node's clock offset, before any events are requested.
- * The first request for events is unsuitable for this measurement, because it would include a
- * handshake and return all recorded events. Its long round trip would skew the timestamps by 10 ms
- * or more.
+ * The number of requests that the observer sends just to measure a node's clock offset, before
+ * requesting any events. The first request for events is unsuitable for this measurement, because
+ * that request would include a handshake and return all recorded events. The resulting long round
+ * trip would skew the timestamps by 10 ms or more.
  */
 const clockProbes = 8;
 

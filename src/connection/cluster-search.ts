@@ -132,8 +132,8 @@ function clusterOfNamedFolder(search: ClusterSearch): number {
   const cluster = search.readJournalCluster(dataFolder);
   if (cluster !== null) return cluster;
   // The folder has no journal from which to read the cluster ID. Continue anyway if the user gave a
-  // cluster ID, or if the client uses the folder's secret. Either one keeps the client from
-  // connecting to the wrong cluster.
+  // cluster ID, or if the client uses the folder's secret. Either the ID or the secret is enough to
+  // keep the client from connecting to the wrong cluster.
   const usesSecretOfFolder =
     search.secretFile === undefined && search.findSecretFile(dataFolder) !== null;
   if (search.clusterId !== undefined || usesSecretOfFolder) return 0;
@@ -234,8 +234,8 @@ export const relayedMachine = (gateways: readonly string[]): ClientMachine => ({
 });
 
 /**
- * Asks the gateways for the node addresses, and returns them along with a machine that relays
- * datagrams to those nodes.
+ * Asks the gateways for the node addresses. Returns the addresses along with a `ClientMachine` that
+ * relays datagrams to those nodes through the gateways.
  */
 export async function askGateways(
   gateways: readonly string[],

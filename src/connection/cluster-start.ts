@@ -1,7 +1,7 @@
 /**
  * Tracks the startup period, which lasts until an embedded node's cluster first responds.
  * Application instances start one after another, so the first instance initially has no quorum.
- * During this period, its calls must wait for the other instances rather than fail.
+ * During the startup period, calls must wait for the other instances rather than fail.
  */
 import { addMs } from "../base/ids.ts";
 import { classifyResult } from "../client/failure.ts";

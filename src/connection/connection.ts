@@ -1,9 +1,10 @@
 /**
- * The layer between `Client` and its users: the library, the CLI, backups and the gateways. It
- * sends requests, classifies their results (client/failure.ts), and tracks which features the
+ * The layer between `Client` and its users: the library, the CLI, backups and the gateways. This
+ * layer sends requests, classifies the results (client/failure.ts), and tracks which features the
  * cluster supports (features.ts).
  *
- * Operations that need more than one request, and their fallbacks, are implemented in pages.ts.
+ * Operations that need more than one request are implemented in pages.ts, along with their
+ * fallbacks.
  */
 import { assert } from "../base/assert.ts";
 import { addMs } from "../base/ids.ts";

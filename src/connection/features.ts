@@ -1,11 +1,11 @@
 /**
- * The features that a cluster supports at each feature level. This is the only client code that
- * uses the level to choose a fallback.
+ * The features that a cluster supports at each feature level. No other client code uses the level
+ * to choose a fallback.
  *
  * Support for a write depends on the cluster's level, which the client tracks in
- * `ClientCore.levelMax`. Support for a read depends on the release of the node that answers it. If
- * a node's status shows that its release is too old, the client rejects the read without sending
- * it.
+ * `ClientCore.levelMax`. In contrast, support for a read depends on the release of the answering
+ * node. If a node's status shows that the node's release is too old, the client rejects the read
+ * instead of sending it.
  */
 
 /** The minimum feature level for each kind of write that has a fallback. */

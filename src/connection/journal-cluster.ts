@@ -16,7 +16,7 @@ const headerBytesMax = 1 << 16;
 
 /**
  * Returns the cluster ID recorded in the folder's journal. Returns null if there is no valid
- * journal, and 0 if the current user lacks permission to read it.
+ * journal, and 0 if the current user lacks permission to read the journal.
  */
 export function readJournalCluster(folder: string): number | null {
   try {

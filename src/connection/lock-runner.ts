@@ -47,8 +47,8 @@ async function readUpdates(
 }
 
 /**
- * Drives a `LockHolder` (client/locks/lock-holder.ts), or a wrapper around one, by calling its
- * `step` after each input and whenever its timer is due.
+ * Drives a `LockHolder` (client/locks/lock-holder.ts) or an object that wraps a `LockHolder`. The
+ * runner calls `step` after each input and whenever `wakeAt` is reached.
  */
 export class LockRunner<Holder extends Pick<LockHolder, "step" | "wakeAt">> {
   /**

@@ -9,8 +9,8 @@ const membersTiming = { intervalMs: 2000, responseMs: 1000 } as const;
 
 /**
  * Keeps a client's member list fresh by polling the nodes. A client normally learns about members
- * from responses, so an idle client could otherwise be left knowing only nodes that have failed or
- * been removed.
+ * from responses, but an idle client receives no responses. Without polling, an idle client could
+ * end up knowing only nodes that have failed or been removed.
  */
 export class Members {
   readonly #client: Client;
@@ -64,8 +64,8 @@ export class Members {
 
   /**
    * Refreshes the member list if the client is idle, and schedules the next check. A client that is
-   * receiving replies from the leader needs no refresh, because it already requests the member list
-   * every `membersMs`.
+   * receiving replies from the leader already requests the member list every `membersMs`, so such a
+   * client needs no extra refresh.
    */
   #refreshIfIdle(): void {
     const { clock, confirmedAt } = this.#client;

@@ -109,8 +109,8 @@ export type NewKey = {
 };
 
 /**
- * Creates a named key. Returns the contents of its key file, which cannot be retrieved later, or
- * the reason that no key was created. Requires the operator role.
+ * Creates a named key and returns the contents of the key file. The contents cannot be retrieved
+ * later. If no key was created, the result gives the reason instead. Requires the operator role.
  */
 export async function createNamedKey(
   send: SendAccess,
@@ -140,11 +140,11 @@ export async function revokeNamedKey(send: SendAccess, name: string): Promise<bo
 }
 
 /**
- * Derives a child key and returns its text, or null if its grants are too large to encode.
- * `parents` holds the parent named key, with one entry per cluster secret.
+ * Derives a child key and returns the key as text. Returns null if the grants are too large to
+ * encode. `parents` holds the parent named key, with one entry per cluster secret.
  *
- * The grants are not checked here. The nodes reject any child key whose rights exceed its parent's
- * (`findExcess`).
+ * This function does not check the grants. The nodes reject any child key that has more rights than
+ * its parent (`findExcess`).
  */
 export function makeChildKey(
   parents: readonly RoleKey[],

@@ -44,8 +44,8 @@ type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
 const datagramBytesMax = datagramBytesDefault.network;
 
 /**
- * A client for exactly one node. Each node needs its own client because the kernel does not report
- * which address refused a datagram.
+ * A client for exactly one node. The kernel does not report which address refused a datagram. With
+ * a separate client for each node, a refusal can still be attributed to the right node.
  */
 export class NodeClient {
   /**
@@ -296,9 +296,10 @@ class TransferAttempts {
 }
 
 /**
- * Sends a membership change, leadership transfer or upgrade, and retries until it completes, is
- * rejected or times out. It follows redirects to the leader, and updates the expected version after
- * a conflict (see protocol/admin-messages.ts).
+ * Sends a request for a membership change, a leadership transfer or an upgrade. The function
+ * retries until the request completes, is rejected or times out. Along the way, the function
+ * follows redirects to the leader and updates the expected version after a conflict (see
+ * protocol/admin-messages.ts).
  */
 export async function runAdminRequest(options: AdminRequestOptions): Promise<AdminResult> {
   const { timeoutMs, firstAttemptMs = adminTiming.firstAttemptMs } = options;

@@ -48,8 +48,9 @@ async function* readBackwards<Listed extends ListedReply>(
 }
 
 /**
- * Emulates a descending list on old nodes, which can only list in ascending order. It first reads
- * all keys without their values, then fetches the values page by page from the end.
+ * Emulates a descending list on old nodes, which can only list in ascending order. The function
+ * first reads all keys without values and then fetches the values page by page, starting from the
+ * end.
  */
 async function* readBackwardsAtLevel1<Listed extends ListedReply>(
   read: ReadPage<Listed>,
@@ -114,11 +115,11 @@ export async function countInOneRequest(
 }
 
 /**
- * Writes a key while keeping its current lease. `put` must name that lease, and must include a
+ * Writes a key while keeping the key's current lease. `put` must name that lease and include a
  * condition that fails if the key's lease has changed.
  *
- * If the cluster supports the "update" operation, this function sends an update instead of the put,
- * because a put would also restart the key's TTL.
+ * A put would also restart the key's TTL. This function therefore sends an "update" operation
+ * instead of the put if the cluster supports updates.
  */
 export async function putKeepingLease(
   send: (operation: Operation) => Promise<Reply>,
@@ -150,8 +151,8 @@ export function sizesReader(
 }
 
 /**
- * Computes a page of prefix sizes by listing keys along with their values, which is the only way on
- * nodes of earlier releases.
+ * Computes a page of prefix sizes by listing the keys along with their values. Nodes of earlier
+ * releases offer no other way to measure sizes.
  */
 async function measureByList(
   { list }: SizesSource,
@@ -174,8 +175,8 @@ export const orNoNamedKeys = <Result>(read: Promise<Result>): Promise<Result | n
   ifSupported(read);
 
 /**
- * Requests a page of principals with their quotas. Retries without quotas on nodes below feature
- * level 3, which do not support them.
+ * Requests a page of principals with their quotas. Nodes below feature level 3 do not support
+ * quotas, so on such nodes the function retries the request without quotas.
  */
 export async function askForPrincipals(
   send: (operation: Extract<Operation, { kind: "access-read" }>) => Promise<Reply>,

@@ -3,7 +3,7 @@
  * at a time.
  *
  * The caller passes in a function that sends one request. That function throws the caller's own
- * error type if the reply is not the expected one.
+ * error type on an unexpected reply.
  */
 import { must } from "../base/assert.ts";
 import { noRevision } from "../base/ids.ts";
@@ -99,12 +99,13 @@ function endOfPart({ items, continueAfter }: ListedReply): string | null {
 
 /**
  * Deletes a range in one request if possible, and otherwise in parts, in key order. Yields the
- * result of `remove` for each part. `remove` must return null if its range contains too many keys.
+ * result of `remove` for each part. `remove` must return null if the range passed to it contains
+ * too many keys.
  *
- * A job in a job queue consists of several keys, which must be deleted together. A queue that lies
- * entirely within the range is therefore never split between two parts. If such a queue is too
- * large for one part, it is passed to `removeQueue` instead, provided that the cluster's feature
- * level supports queue removal.
+ * A job in a job queue consists of several keys, which must be deleted together. This function
+ * therefore never splits a queue that lies entirely within the range. If such a queue is too large
+ * for one part, the function calls `removeQueue` instead, provided that the cluster's feature level
+ * supports queue removal.
  */
 export async function* deleteInParts<Deleted>(
   source: {
@@ -128,8 +129,8 @@ export async function* deleteInParts<Deleted>(
       from = to;
     }
     const page = await source.list({ ...listAllKeys, ...range, from });
-    // If the page holds just one key although more follow, then that key or the next one is very
-    // long. Fetch the next key separately and use it as the end of the part.
+    // A page can hold just one key even though more keys follow. In that case, either the listed
+    // key or the next key is very long. Fetch the next key separately and end the part at that key.
     const { items, continueAfter: after } = page;
     const isSingle = items.length === 1 && after !== null;
     const next = isSingle ? await source.list({ ...listAllKeys, ...range, after, limit: 1 }) : null;

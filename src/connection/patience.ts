@@ -5,9 +5,9 @@
  */
 
 /**
- * Minimum time allowed for an attempt, even if the overall timeout is shorter. Scripts pass a tiny
- * timeout to start a change without waiting for it to finish, and their request still needs time to
- * reach the node.
+ * Minimum time allowed for an attempt, even if the overall timeout is shorter. A script may pass a
+ * tiny timeout to start a cluster change without waiting for the result. The script's request still
+ * needs time to reach the node.
  */
 const attemptMsMin = 300;
 
@@ -23,8 +23,8 @@ export class Patience {
   readonly #now: () => number;
   #deadline: number;
   /**
-   * The current attempt timeout. It is shared with the instances that `limitedTo` returns, since
-   * they use the same network link.
+   * The current attempt timeout. The instances that `limitedTo` returns use the same network link
+   * as this instance, so all of them share this object.
    */
   #link: { attemptMs: number };
 

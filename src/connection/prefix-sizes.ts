@@ -25,8 +25,8 @@ type Request = {
 };
 
 /**
- * Measures the prefixes under `prefix` and returns the `count` largest. Each page reflects the
- * store at the time it is read, so the result is not a consistent snapshot.
+ * Measures the prefixes under `prefix` and returns the `count` largest. The sizes are read page by
+ * page, and the store can change between pages. The result is therefore not a consistent snapshot.
  */
 export async function readPrefixSizes(
   source: SizesSource,

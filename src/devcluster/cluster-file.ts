@@ -2,8 +2,9 @@
  * Reads and writes `cluster.json`, the file in a local cluster's data folder that lists the IDs and
  * addresses of the nodes. The supervisor writes the file, and all other commands read it.
  *
- * The file is kept when the cluster stops, because it stores the cluster ID, which must not change.
- * The file also contains the control channel's token, so only its owner may read it.
+ * The file stores the cluster ID, which must not change, so the file is kept when the cluster
+ * stops. The file also contains the control channel's token and is therefore readable only by the
+ * user who owns the file.
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

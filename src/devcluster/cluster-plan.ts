@@ -1,7 +1,7 @@
 /**
  * Works out which nodes `cluster up` will start, and validates that plan before any file is
  * changed. If the data folder already contains a cluster, the nodes and the cluster ID come from
- * its `cluster.json`.
+ * the folder's `cluster.json`.
  */
 
 import { type Address, formatAddress } from "../base/address.ts";
@@ -68,8 +68,8 @@ export function planCluster(options: UpOptions): ClusterPlan {
  * maximum cluster size.
  *
  * Such a high ID means that the membership has changed, so the log already records the members and
- * their addresses. Every node is listed as having joined as a learner. That keeps the nodes from
- * requesting another membership change when they start.
+ * their addresses. The nodes must not request another membership change when they start. To prevent
+ * that request, this function lists every node as having joined as a learner.
  */
 const joinedMembers = (
   ids: readonly NodeId[],
@@ -86,7 +86,7 @@ const joinedMembers = (
 
 /**
  * Returns the `cluster up N` command to suggest to the user. N is omitted if it exceeds the maximum
- * number of nodes. Without N, the command starts the nodes that it finds in the data folder.
+ * number of nodes. Without N, the command starts the nodes whose files are in the data folder.
  */
 const upCommand = (count: number): string =>
   count <= nodeLimits.nodesMax ? `cluster up ${count}` : "cluster up";
@@ -128,8 +128,9 @@ export const addressAt = (basePort: number, id: NodeId): Address => ({
 
 /**
  * Creates the error for an attempt to change the base port after a membership change. Once the
- * membership has changed, the node addresses are stored in the log, and only a leader can update
- * them. If every node moved to a new port, no leader could be elected.
+ * membership has changed, the node addresses are stored in the log, where only a leader can update
+ * them. If every node moved to a new port, the nodes could not reach each other to elect that
+ * leader.
  */
 function portsFixedError({ basePort }: ClusterFile): OperatorError {
   return new OperatorError({
@@ -176,9 +177,9 @@ function portRangeError(basePort: number, count: number): OperatorError {
 
 /**
  * Creates the error for a folder that has node data but no `cluster.json`. The error suggests
- * `cluster up N`, which starts nodes 1 to N, so N must be the highest node ID rather than the
- * member count. The error does not suggest `--fresh`, because that would delete data that may
- * belong to an application.
+ * `cluster up N`. That command starts nodes 1 to N, so N must be the highest node ID rather than
+ * the member count. The error does not suggest `--fresh`, because that flag would delete data that
+ * may belong to an application.
  */
 function missingClusterFileError(dataFolder: string, highestId: number): OperatorError {
   return new OperatorError({
@@ -262,8 +263,8 @@ export function findFreeTcpAddress(address: Address): Address {
 }
 
 /**
- * Binds a TCP address, closes it again, and returns the address that was bound. If the port is 0,
- * the operating system picks one.
+ * Briefly binds a TCP socket to an address and returns the address that was actually bound. If the
+ * port is 0, the operating system picks a free port.
  */
 function listenBriefly({ host, port }: Address): Address {
   const server = Bun.listen({

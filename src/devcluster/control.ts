@@ -26,8 +26,9 @@ import type { SupervisorRecord } from "./cluster-file.ts";
 export type ControlRequest =
   | { readonly kind: "state" | "heal" | "down" }
   /**
-   * Performs an action on one node. The "remove" action stops a node that is no longer a cluster
-   * member, and deletes its entry from `cluster.json`.
+   * Performs an action on one node. The "remove" action applies to a node that is no longer a
+   * cluster member. The supervisor stops that node and deletes the node's entry from
+   * `cluster.json`.
    */
   | { readonly kind: NodeAction | "remove"; readonly node: NodeId }
   | { readonly kind: "partition"; readonly partition: Partition }

@@ -1,10 +1,10 @@
 /**
- * Runs a node as a child process of the supervisor, and reads its output. Node 1 logs to
+ * Runs a node as a child process of the supervisor and reads the node's output. Node 1 logs to
  * `node1.txt`, and so on.
  *
  * Each node runs in its own process session, so that Ctrl-C reaches only the supervisor. If the
- * supervisor exits, each node sees its IPC channel close and stops. A paused node cannot react to
- * the closed channel, so an orphan reaper kills it instead.
+ * supervisor exits, each node sees its IPC channel close and stops. However, a paused node cannot
+ * react to the closed channel, so a helper process (the orphan reaper) kills the node instead.
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
@@ -35,8 +35,8 @@ export interface NodeProcess {
 
 export function spawnNode(args: readonly string[], logPath: string): NodeProcess {
   const child = spawnProgram(args, logPath, { serialization: "json", ipc: () => undefined });
-  // The reaper kills the node if the supervisor exits. It is only needed while the node is paused,
-  // because a paused node cannot notice that its IPC channel has closed.
+  // The reaper kills the node if the supervisor exits. A running node stops on its own when the IPC
+  // channel closes, so the reaper is only needed while the node is paused.
   let reaper: OrphanReaper | null = null;
   const disarmReaper = (): void => {
     reaper?.disarm();
@@ -83,16 +83,16 @@ const cannotPauseError = (): OperatorError =>
   });
 
 /**
- * Returns the exit code to report when a child process has exited unexpectedly. If the child's
- * `code` is one of our own failure codes, it is passed through. Otherwise the result is
- * `exitCodes.environment`.
+ * Returns the exit code to report when a child process has exited unexpectedly. The result is the
+ * child's `code` if that code is one of our own failure codes, and `exitCodes.environment`
+ * otherwise.
  */
 export const failureExitCode = (code: number | null): ExitCode =>
   Object.values(exitCodes).find((known) => known === code && code !== 0) ?? exitCodes.environment;
 
 /**
- * Returns true if a process with this ID exists. It may be an unrelated process, because the
- * operating system reuses IDs.
+ * Returns true if a process with this ID exists. The operating system reuses IDs, so the process
+ * may not be the one that the caller expects.
  */
 export function processExists(pid: number): boolean {
   try {

@@ -174,8 +174,9 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
 }
 
 /**
- * Returns the default node ID, which is the ID of the node whose files are in the folder, or 1 if
- * there are none. If the default were always 1, a folder that belongs to node 2 would look empty.
+ * Returns the default node ID, which is the ID of the node whose files are in the folder. Returns 1
+ * if the folder has no node files. If the default were always 1, a folder that belongs to node 2
+ * would look empty.
  */
 function idInFolder(folder: string, refuse: Refuse): NodeId {
   const [first = nodeId(1), ...others] = nodesInFolder(listFolder(folder));
@@ -185,16 +186,17 @@ function idInFolder(folder: string, refuse: Refuse): NodeId {
 }
 
 /**
- * Returns the address to bind to, given the node's own address. A host name binds to all
- * interfaces, because it may not resolve yet, may resolve differently on this machine, and could be
- * IPv4 or IPv6.
+ * Returns the address to bind to, given the node's own address. If that address has a host name,
+ * the node binds to all interfaces. The name may not resolve yet, may resolve differently on this
+ * machine, or may resolve to either IPv4 or IPv6.
  */
 const bindTo = (own: Address): Address =>
   isLoopback(own.host) || /^[\d.]+$|:/.test(own.host) ? own : { ...own, host: "::" };
 
 /**
  * Rejects a wildcard such as `0.0.0.0` as the advertised address. When a second node joins, the
- * address is written to the Raft log, and other nodes must be able to reach it.
+ * advertised address is written to the Raft log. Other nodes must be able to reach this node at
+ * that address.
  */
 function checkReachable({ advertise }: NodeConfig, refuse: Refuse): void {
   if (!isWildcard(advertise.host)) return;
@@ -204,8 +206,8 @@ function checkReachable({ advertise }: NodeConfig, refuse: Refuse): void {
 
 /**
  * Validates the secret. A node that opens a port must have a secret unless `insecure` is set. This
- * prevents the node from running unprotected by accident, for example after the secret file was
- * lost.
+ * rule prevents the node from running unprotected by accident, for example after the secret file
+ * was lost.
  */
 function checkSecret(
   { insecure = false }: Settings,

@@ -1,13 +1,14 @@
 /**
  * The route between an embedded node and the clients in the same process.
  *
- * Their threads share an address space, and messages between them arrive exactly once and in order,
- * so no channel is needed: there is no handshake, encryption or acknowledgement. These clients have
- * operator rights, which the node's secret would give them anyway.
+ * The node's thread and the clients' thread share an address space, and messages between the
+ * threads arrive exactly once and in order. The route therefore needs no channel, which means no
+ * handshake, encryption or acknowledgements. In-process clients have operator rights, since the
+ * node's secret would give them those rights anyway.
  *
  * A batch consists of a marker byte followed by the messages of one `send` call. Each message is:
- * client number (u32), kind (u8), length (u32), body. Each side counts the bytes that it has
- * received in shared memory, so the sender knows how many bytes are in flight.
+ * client number (u32), kind (u8), length (u32), body. Each side keeps a counter of received bytes
+ * in shared memory, so the sender knows how many bytes are in flight.
  */
 
 import { type Address, addressesEqual } from "../base/address.ts";
@@ -88,8 +89,8 @@ class Link {
   }
 
   /**
-   * Posts the datagrams as one batch. As with a stream, a large message is dropped if too much data
-   * is already waiting for the other thread to read it.
+   * Posts the datagrams as one batch. As with a stream, a large message is dropped if the other
+   * thread already has too much unread data.
    */
   send(datagrams: readonly DatagramToSend[], clientOf: (to: Address) => number): void {
     const room = streamBudgets.pendingBytesMax.client - this.#pendingBytes();
@@ -145,8 +146,8 @@ export class DirectServer {
   readonly #link: Link;
   #socket: Parameters<OpenDirectRoute>[0] | null = null;
   /**
-   * The source address of the last request. The same object is reused for later requests, because
-   * responses are only batched into one message if their addresses are the same object.
+   * The source address of the last request. The node only batches responses into one message if
+   * their addresses are the same object, so later requests reuse this object.
    */
   #lastSource: Address = { host: ownHost, port: 0 };
 
@@ -185,7 +186,7 @@ type Connection = {
   readonly sender: Sender;
   /**
    * The node's addresses, or null if the node has no port. A node without a port receives every
-   * datagram, whatever its destination address (see thread-network.ts).
+   * datagram, regardless of the destination address (see thread-network.ts).
    */
   readonly addresses: readonly Address[] | null;
 };

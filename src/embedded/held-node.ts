@@ -76,9 +76,9 @@ export class HeldNode {
   }
 
   /**
-   * Applies the options of another client of the shared node, restarting the node if they change
-   * its configuration. If the restart fails, the previous options are restored. Returns whether the
-   * options changed. Calls must not overlap.
+   * Applies the options of another client of the shared node. If the options change the node's
+   * configuration, this method restarts the node. If the restart fails, the node starts again with
+   * the previous options. Returns whether the node's options changed. Calls must not overlap.
    */
   async adopt(tuning: Tuning, network: NetworkSettings): Promise<boolean> {
     if (this.#state !== "serving") return false;
@@ -86,8 +86,8 @@ export class HeldNode {
     const formerTuning = this.#tuning;
     this.#tuning = this.#withRoomForStore(mergeTuning(formerTuning, tuning));
     // Accept another client's network options only if this application passed `shared`. An
-    // application that did not opt in to sharing would not expect another program to open a port on
-    // its node.
+    // application that did not opt in to sharing would not expect another program to make the node
+    // open a port.
     const mayAddNetwork = this.#task.isShared === true && !hasNetworkSettings(former);
     const settings = this.#withTuning({ ...former, ...(mayAddNetwork && network) });
     if (isDeepStrictEqual(settings, former)) return false;
@@ -110,8 +110,8 @@ export class HeldNode {
 
   /**
    * Drops `memoryBytes` from the options if the resulting quota would leave the store nearly full.
-   * A script that opens the folder with a small value must not push a running application's store
-   * over its quota.
+   * Otherwise, a script that opens the folder with a small `memoryBytes` could push a running
+   * application's store over the quota.
    */
   #withRoomForStore(tuning: Tuning): Tuning {
     const { memoryBytes, ...others } = tuning;

@@ -1,10 +1,10 @@
 /**
  * Locks the journal of an embedded node (see platform/locks/journal-lock.ts).
  *
- * Earlier releases do not know about this lock, so it cannot keep them out of the folder. To be
- * safe, the node only opens a journal if those releases would refuse to open it. They refuse a
- * journal that has a raised feature level, or a special marker called the seal file. The node adds
- * a seal file to every new journal.
+ * Earlier releases do not know about this lock, so the lock cannot keep those releases out of the
+ * folder. To be safe, the node only opens a journal that earlier releases would refuse to open.
+ * Earlier releases refuse a journal that has either a raised feature level or a special marker
+ * called the seal file. The node adds a seal file to every new journal.
  */
 
 import { dataFlag } from "../base/data-flag.ts";
@@ -78,8 +78,8 @@ const helloMs = 2000;
 
 /**
  * Builds the "folder is locked" error for a caller that did not pass `shared`. The message names
- * the process that holds the folder. It never suggests using another folder, because the
- * application's data would then be split between two folders.
+ * the process that holds the folder, but never suggests using another folder. If the user followed
+ * such advice, the application's data would be split between two folders.
  */
 export async function explainHeld(error: FolderHeldError, place: Place): Promise<OperatorError> {
   const signal = AbortSignal.timeout(helloMs);

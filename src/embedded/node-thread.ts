@@ -138,7 +138,7 @@ export class NodeThread implements RunningNode {
 
   /**
    * Handles a message from the node's thread. Unknown messages are ignored, since they come from
-   * the runtime or from a tool that it loaded into the thread.
+   * the runtime or from a tool that the runtime loaded into the thread.
    */
   #onMessage(message: FromNode | null): void {
     if (isBatch(message)) return this.#clients?.receive(message);
@@ -177,8 +177,8 @@ export class NodeThread implements RunningNode {
   }
 
   /**
-   * Handles the thread's exit. A failure is not reported until this point, so that the application
-   * can reopen the folder as soon as it learns of the failure.
+   * Handles the thread's exit. A failure is not reported until the thread has exited, so that the
+   * application can reopen the folder as soon as the report arrives.
    */
   #onExit(): void {
     const unexplained = describeFailure(new Error("the node's thread has exited"));

@@ -20,14 +20,14 @@ export type LogEntry = { readonly level: "info" | "warn" | "error"; readonly mes
  */
 export type OpenOptions = {
   /**
-   * Path of the data folder, where the node stores its files. It must be on persistent storage, and
-   * is created if it does not exist.
+   * Path of the data folder, where the node stores its files. The folder must be on persistent
+   * storage. `open` creates the folder if necessary.
    */
   readonly data: string;
   /**
-   * Allows the data folder to be opened more than once, from this process or from others. If the
-   * folder is already open, the client uses the node that is already running. When the process that
-   * runs the node exits or closes its client, one of the remaining clients takes over.
+   * Allows the data folder to be opened more than once, from this process or from other processes.
+   * If the folder is already open, the new client uses the running node. When the process that runs
+   * the node exits or closes its client, one of the remaining clients takes over the node.
    *
    * Defaults to false, in which case `open` fails with `folder-locked` if the folder is in use.
    */
@@ -88,9 +88,9 @@ export type OpenOptions = {
    */
   readonly repair?: boolean;
   /**
-   * The amount of memory, in bytes, that the node may use on top of the application's own. This
-   * also determines the store's quota. Defaults to a quarter of the container's memory limit or the
-   * machine's memory. The minimum is 128 MiB.
+   * The amount of memory, in bytes, that the node may use in addition to the application's own
+   * memory. This option also determines the store's quota. Defaults to a quarter of the container's
+   * memory limit or the machine's memory. The minimum is 128 MiB.
    */
   readonly memoryBytes?: number;
   /**
@@ -109,8 +109,8 @@ export type OpenOptions = {
    * Restores from `backup` on startup if the store is empty. If a backup exists, the store contains
    * the backup's data by the time `open` resolves. Requires `backup`. Defaults to false.
    *
-   * The data folder may hold a store other than the one that was backed up. If the folder's store
-   * has no keys, the backup replaces it. If it has keys, `open` fails.
+   * The data folder may hold a different store than the backup does. If the folder's store has no
+   * keys, the backup replaces that store. If the folder's store has keys, `open` fails.
    */
   readonly restoreIfEmpty?: boolean;
   /** Interval between the leader's heartbeats, in milliseconds. Defaults to 60. */
@@ -123,8 +123,8 @@ export type OpenOptions = {
   /** Timeout in milliseconds for calls that do not set their own `timeoutMs`. Defaults to 5000. */
   readonly timeoutMs?: number;
   /**
-   * Aborts `open` while it is waiting, for example for a join, a repair or a restore. It has no
-   * effect once `open` has resolved.
+   * A signal that aborts `open` while the call is waiting, for example for a join, a repair or a
+   * restore. The signal has no effect once `open` has resolved.
    */
   readonly signal?: AbortSignal;
   /**
@@ -133,8 +133,8 @@ export type OpenOptions = {
    */
   readonly log?: (entry: LogEntry) => void;
   /**
-   * Called once if the node fails after `open` has resolved, for example because its disk is full.
-   * From then on, every call fails with this error.
+   * Called once if the node fails after `open` has resolved, for example because the disk is full.
+   * From then on, every call on the client fails with the same error that this callback received.
    */
   readonly onFailure?: (error: BoatError) => void;
 };
@@ -199,8 +199,9 @@ export function toSettings(options: OpenOptions, call: string): Settings {
 }
 
 /**
- * Prepares the secret file for use by the node's threads. A pipe can only be read once, so if the
- * file is a pipe, this thread reads it and passes the content on.
+ * Prepares the secret file for use by the node's threads. The file may be a pipe, which can only be
+ * read once. In that case, the calling thread reads the pipe and passes the content on to the
+ * node's threads.
  */
 function prepareSecretFile(path: string): string {
   try {
@@ -220,7 +221,7 @@ export const resolveLocation = (backup: string): string =>
 
 /**
  * @internal A placeholder for an option value that cannot be sent to the node's thread. No option
- * accepts it, so it always fails validation.
+ * accepts the placeholder, so validation always fails.
  */
 export type Uncopyable = { readonly description: string };
 

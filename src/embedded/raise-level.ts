@@ -1,10 +1,10 @@
 /**
- * Raises the feature level of a data folder that was written by an earlier release. This applies
- * only to single-node clusters.
+ * Raises the feature level of a data folder that was written by an earlier release. This module
+ * only handles single-node clusters.
  *
  * The folder's lock proves that no other node is running. However, another process that shares the
- * node may be running an earlier release. After the level is raised, that process would be unable
- * to take over the node. The level is therefore only raised while no such process is connected.
+ * node may be running an earlier release. If the level were raised, that process would be unable to
+ * take over the node. The level is therefore only raised while no such process is connected.
  */
 import type { FeatureLevel } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
@@ -43,9 +43,8 @@ type Parts = {
 
 /**
  * Raises the feature level. Resolves once the level has been raised, or after logging a warning
- * that explains why it could not be raised. If the obstacle is a client that runs an earlier
- * release, the function keeps waiting in the background and raises the level after that client
- * exits.
+ * that explains the obstacle. If the obstacle is a client that runs an earlier release, the
+ * function keeps waiting in the background and raises the level after that client exits.
  */
 export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise<void> {
   const decided = deferred<void>();

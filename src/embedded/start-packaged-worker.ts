@@ -7,9 +7,9 @@ import { Worker } from "node:worker_threads";
 import type { startWorker as startFromSource } from "./start-worker.ts";
 
 /**
- * These two constants are defined at build time, and together form the path of a file that contains
- * the worker's code. On Bun, the worker is started from that file if it exists. Starting the worker
- * from a string would make Bun keep several copies of the code in memory.
+ * These two constants are defined at build time. Together they form the path of a file that
+ * contains the worker's code. On Bun, `startWorker` uses that file if the file exists. If the
+ * worker were started from a string instead, Bun would keep several copies of the code in memory.
  */
 declare const moduleFolder: string;
 declare const bunWorkerFile: string;

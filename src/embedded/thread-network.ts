@@ -1,7 +1,7 @@
 /**
  * Carries datagrams between a shared node that has no network port and the other processes that use
- * it (see sharing/). Each process has a *link*, which sends batches of datagrams through the data
- * folder's socket.
+ * the node (see sharing/). Each process has a *link*, which sends batches of datagrams through the
+ * data folder's socket.
  *
  * The node and the clients run their usual code on top of the link, including channels, sessions
  * and retries. When another process takes over the node, the clients therefore only need a new
@@ -103,9 +103,9 @@ export class NodeNetwork {
 }
 
 /**
- * The clients' side of a link. Every datagram goes to the node, whatever its destination address.
- * This is needed because the Raft log may still contain an address from a time when the node had a
- * network port.
+ * The clients' side of a link. The Raft log may still contain an address from a time when the node
+ * had a network port, and clients may send to that address. Every datagram therefore goes to the
+ * node, regardless of the destination address.
  */
 export class ClientNetwork {
   /**

@@ -1,6 +1,6 @@
 /**
- * Determines how much of its quota the store is using, and which nodes limit the quota. Used by
- * `status`, `doctor`, the web UI and the etcd gateway's alarms.
+ * Determines how much of the quota the store is using, and which nodes keep the quota from being
+ * higher. Used by `status`, `doctor`, the web UI and the etcd gateway's alarms.
  */
 import { formatBytes } from "../../base/byte-size.ts";
 import {
@@ -36,15 +36,15 @@ export type ClusterSpace = {
 };
 
 /**
- * The tolerance for deciding which members' disks limit the quota. A disk is reported if its
- * capacity is at most `diskSpread` times the quota. An exact comparison would not work, because the
- * quota lags behind changes in free space.
+ * The tolerance for deciding which members' disks limit the quota. A disk is reported as limiting
+ * if its capacity is at most `diskSpread` times the quota. The quota lags behind changes in free
+ * space, so an exact comparison would not work.
  */
 const diskSpread = 1.1;
 
 /**
  * Computes the cluster's space usage from the statuses of the nodes that responded. Returns null if
- * none of them reports its space.
+ * no status includes space information.
  */
 export function clusterSpace(statuses: readonly NodeStatus[]): ClusterSpace | null {
   const reporting = statuses.filter(({ space }) => space !== null);

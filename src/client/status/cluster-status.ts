@@ -102,7 +102,7 @@ export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterSt
   const { voters = [], outgoing = [] } = upToDate?.members ?? {};
   const isMajorityOf = (group: readonly number[]): boolean =>
     others.filter(({ id }) => group.includes(id)).length > group.length / 2;
-  // A leader steps down when it loses its quorum, so a leader's existence normally implies a
+  // A leader steps down when it loses its quorum, so the existence of a leader normally implies a
   // quorum. Report a lost quorum only if a majority of the voters responded and are not following a
   // leader.
   const isRefuted = isMajorityOf(voters) || isMajorityOf(outgoing);
@@ -111,8 +111,8 @@ export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterSt
 }
 
 /**
- * Finds a leader that the caller could not reach, although the nodes in the highest term still
- * follow it. Returns the IDs of the leader and its followers, or null if there is no such leader.
+ * Finds a leader that the caller could not reach but that the nodes in the highest term still
+ * follow. Returns the IDs of the leader and its followers, or null if there is no such leader.
  */
 export function unreachedLeader(
   statuses: readonly NodeStatus[],
@@ -138,8 +138,8 @@ export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null
   }, null);
 
 /**
- * Fills in the IDs of nodes that did not respond, by looking up their addresses in the member list.
- * IDs that already appear in another report are skipped.
+ * Fills in the IDs of nodes that did not respond, by looking up each node's address in the member
+ * list. An ID is not filled in if another node's report already uses that ID.
  */
 export function withMemberIds(nodes: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const members = mostUpToDate(nodes.flatMap(({ status }) => status ?? []))?.addresses ?? [];

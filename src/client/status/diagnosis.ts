@@ -128,8 +128,9 @@ function explainUnreachedLeader(
 }
 
 /**
- * Returns true if node `id` did not respond to the `earlier` poll, but one of its peers has heard
- * from it since. In that case the node is still running, and only the observer cannot reach it.
+ * Returns true if node `id` did not respond to the `earlier` poll but has sent a message to a peer
+ * since then. In that case the node is still running and is unreachable only from the process that
+ * polls.
  */
 function hasSentSinceFailure(
   id: number,
@@ -184,7 +185,7 @@ function explainNoLeader(nodes: readonly ObservedNode[]): string {
 
 /**
  * Describes a node that has lost its data folder, or returns null if there is no such node. The
- * other nodes ignore such a node, so without this check the problem would look like a network
+ * other members ignore such a node. Without this check, the problem would look like a network
  * failure.
  */
 function findRejectedNode(statuses: readonly NodeStatus[]): string | null {
@@ -282,8 +283,8 @@ function findLag(leader: NodeStatus, members: readonly ObservedNode[]): string |
 }
 
 /**
- * Compares the members' mean sync times and describes the slowest disk if it counts as slow.
- * Otherwise returns null.
+ * Compares the members' mean disk sync times and describes the slowest disk. Returns null if that
+ * disk is not slow enough to report (see `diagnosisLimits`).
  */
 function findSlowDisk(
   members: readonly ObservedNode[],

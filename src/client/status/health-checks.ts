@@ -1,8 +1,9 @@
 /**
  * The health checks behind `/livez`, `/readyz` and `cluster doctor`.
  *
- * A node that is not alive should be restarted, and a node that is not ready should receive no
- * requests. Restarting does not help when there is no leader, so `/livez` does not check for one.
+ * A node that is not alive should be restarted, whereas a node that is not ready should receive no
+ * requests. Restarting a node does not help a cluster without a leader, so `/livez` does not check
+ * for a leader.
  */
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import type { NodeStatus } from "./node-status.ts";

@@ -1,7 +1,7 @@
 /**
- * Formats node metrics in the Prometheus text format. We do not use a library such as prom-client,
- * because those libraries keep the counters in their own process, whereas our counters live in the
- * nodes.
+ * Formats node metrics in the Prometheus text format. A library such as prom-client would not fit
+ * here. Such libraries keep the counters in the process that serves the metrics, whereas our
+ * counters live in the nodes.
  *
  * Metrics whose names start with `etcd_` have the same meaning as in etcd (see "Alerts" in
  * docs/reference/etcd-api.md).
@@ -58,9 +58,9 @@ type Metric = {
 );
 
 /**
- * Returns a function that reads the number `name` from the `store` group of a node's status. While
- * the node is repairing its journal or loading a snapshot, it has no store. The function then
- * returns no sample, because a 0 would suggest an empty store.
+ * Returns a function that reads the number `name` from the `store` group of a node's status. A node
+ * has no store while it is repairing its journal or loading a snapshot. Reporting 0 during that
+ * time would suggest an empty store, so the function returns no sample instead.
  */
 const storeNumber =
   (name: string) =>
@@ -314,7 +314,7 @@ export const metricsContentType = "text/plain; version=0.0.4; charset=utf-8";
 
 /**
  * Formats the metrics of all nodes that responded. Set `hasNodeLabel` to false to omit the `node`
- * label, as an etcd member does when it reports only its own metrics.
+ * label. The output then resembles the metrics that a single etcd member reports about itself.
  */
 export function formatMetrics(
   messages: readonly FeedMessage[],

@@ -1,9 +1,9 @@
 /**
  * Parses a node's status into the typed form that clients use. The status text is written by
- * replica/describe.ts, and metrics.ts and `cluster show` also read fields from that text directly.
+ * replica/describe.ts. Both metrics.ts and `cluster show` also read fields directly from that text.
  *
- * To add a field, write it in describe.ts, then add it to `NodeStatus` and `parseNodeStatus`. Give
- * it a default for nodes of earlier releases, which do not send it.
+ * To add a field, write the field in describe.ts, then extend `NodeStatus` and `parseNodeStatus`.
+ * Nodes of earlier releases will not send the new field, so the parser needs a default value.
  */
 
 import { parseAddress } from "../../base/address.ts";

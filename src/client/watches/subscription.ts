@@ -2,16 +2,17 @@
  * A subscription fetches the changes for a set of watches from one node at a time. It delivers each
  * change exactly once and in order, despite lost datagrams, node failures and leader changes.
  *
- * Its position is a single number, `next`, which is the first revision that has not arrived yet.
- * Each batch covers a range of revisions. A batch that starts after `next` is buffered. If a batch
- * starts before `next`, the events already seen are skipped. Any node can therefore continue where
- * another left off.
+ * The subscription's position is a single number, `next`, which is the first revision that has not
+ * arrived yet. Each batch from the node covers a range of revisions. If a batch starts after
+ * `next`, the subscription buffers the batch. If a batch starts before `next`, the subscription
+ * skips the events that have already arrived. Any node can therefore continue where another node
+ * left off.
  *
- * The subscription requests the common prefix of its watches, and routes each event to the matching
- * watches itself. It also sends filters to the node, but only to reduce traffic. No event is missed
- * if the filters are lost or the node's release does not support them.
+ * The subscription requests the common prefix of all its watches and then routes each event to the
+ * matching watches. It also sends filters to the node, but only to reduce traffic. No event is
+ * missed if the filters are lost or the node's release does not support filters.
  *
- * Watches can leave a subscription, but cannot join it after it is created.
+ * Watches can leave a subscription, but cannot join an existing subscription.
  */
 
 import {
@@ -114,10 +115,10 @@ export class Subscription implements Progress {
   /** Number of node switches since the last batch arrived. */
   #failures = 0;
   /**
-   * Tracks the nodes' rejections of the subscription. It is set at the first rejection and cleared
-   * when a batch arrives. `tried` holds the nodes tried in the meantime. `first` is the oldest
-   * revision still available among the nodes that have compacted revision `next`, or null if no
-   * node has reported compaction.
+   * Tracks which nodes have rejected the subscription. The field is set at the first rejection and
+   * cleared when a batch arrives. `tried` holds the nodes tried in the meantime. Some of those
+   * nodes may report that they have compacted revision `next`. `first` is the oldest revision that
+   * any such node still has, or null if no node has reported compaction.
    */
   #refusal: { readonly since: Millis; first: Revision | null; readonly tried: Set<Node> } | null =
     null;
@@ -186,8 +187,9 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Called when a consumer has read its events. If the window last advertised to the node was
-   * small, schedules a request to reopen it.
+   * Called when a watch's consumer has read the buffered events. If the receive window last
+   * advertised to the node was small, this method schedules a request that advertises the freed
+   * space.
    */
   onEventsConsumed(now: Millis): void {
     if (this.#advertisedWindow < watchWindowBytes / 2) this.#nextRequestAt = now;
@@ -312,9 +314,9 @@ export class Subscription implements Progress {
     this.#nextRequestAt = now;
     if (position === 0) connection.parts = { revision, next: 0, events: [] };
     const { parts } = connection;
-    // Ignore a part that arrives out of sequence. This happens when an earlier part was lost
-    // because its channel closed. The node resends the whole revision when it receives no
-    // acknowledgement.
+    // Ignore a part that arrives out of sequence. An earlier part of the revision can get lost when
+    // the channel to the node closes. The node then receives no acknowledgement and resends the
+    // whole revision.
     if (parts?.revision !== revision || parts.next !== position) return;
     for (const event of batch.events) parts.events.push(event);
     this.#lastProgressAt = now;
@@ -366,8 +368,9 @@ export class Subscription implements Progress {
    *
    * A denial for a key range ends only the watches on exactly that range. There may be no such
    * watch, because the denied range can also be the common prefix that the subscription requested.
-   * Either way, the remaining watches continue, and the subscription sends filters that list their
-   * exact ranges. Every node that supports named keys understands these filters.
+   * Either way, the remaining watches continue. The subscription then sends filters that list the
+   * exact range of each remaining watch. Every node that supports named keys understands these
+   * filters.
    *
    * Any other kind of denial ends the whole subscription.
    */
@@ -392,7 +395,8 @@ export class Subscription implements Progress {
 
   /**
    * Handles the case in which the store has not reached the subscription's starting revision. If
-   * this persists, the revision must have come from a different store, and the subscription ends.
+   * the revision is still missing after `replacedMs`, the revision must have come from a different
+   * store. The subscription then ends.
    */
   #onRevisionMissing(last: Revision, now: Millis): void {
     this.#missingSince ??= now;
@@ -410,13 +414,13 @@ export class Subscription implements Progress {
     this.#failures = 0;
     const isUpToDate = ageMs !== null && ageMs < watchTiming.upToDateMs;
     const isBehind = current < previousRevision(this.next);
-    // Detect a node that claims to be up to date but has not reached the last revision that we
-    // received. Do not count a batch that starts before `next`. Such a batch is simply an old one
-    // that arrived late.
+    // Detect a node that claims to be up to date but has not reached the last revision that the
+    // subscription received. A batch that starts before `next` is not evidence of such a node. It
+    // is simply an old batch that arrived late.
     const isOlderStore = isUpToDate && isBehind && from === this.next;
-    // Treat a node with an older store as lagging, because its claim to be up to date may be wrong,
-    // for example if its clock has stopped. The subscription then tries other nodes before it ends
-    // its watches.
+    // A node's claim to be up to date may be wrong, for example if the node's clock has stopped. A
+    // node that seems to have an older store is therefore treated as lagging. As a result, the
+    // subscription tries other nodes before ending the watches.
     if (isUpToDate && !isOlderStore) connection.laggingSince = null;
     else connection.laggingSince ??= now;
     this.isCurrent = from <= this.next && to === current && !isBehind;
@@ -426,8 +430,8 @@ export class Subscription implements Progress {
       return false;
     }
     // Reset `#missingSince` only if the node has actually reached the missing revision. Right after
-    // a switch, the new node does not know yet how stale it is, so its first batch proves nothing
-    // by itself.
+    // the subscription switches nodes, the new node does not yet know how stale its data is. The
+    // mere arrival of that node's first batch therefore proves nothing.
     if (!isBehind) this.#missingSince = null;
     if (this.#refusal?.first === null) this.#refusal = null;
     this.servedAt = now;
@@ -440,9 +444,10 @@ export class Subscription implements Progress {
     const next = nextRevision(current);
     for (const watch of this.watches) {
       if (watch.isAccepted) continue;
-      // Move a watch that starts at a future revision to its own subscription. The revision may
-      // come from a different store, in which case this store might never reach it. A subscription
-      // can only detect that problem for its own starting revision.
+      // Move a watch that starts at a future revision to a subscription of its own. The revision
+      // may come from a different store, so the current store might never get that far. A
+      // subscription only detects this problem for the revision at which the subscription itself
+      // starts.
       if (watch.next > next && this.next <= next) this.#evict(watch);
       else {
         watch.isAccepted = true;
@@ -466,8 +471,8 @@ export class Subscription implements Progress {
         }
       }
     }
-    // Evict a watch whose consumer has fallen behind, so that it does not delay the others. If all
-    // consumers are behind, the receive window throttles the node instead.
+    // Evict a watch whose consumer has fallen behind, so that the slow consumer does not delay the
+    // other watches. If all consumers are behind, the receive window throttles the node instead.
     const hasRoom = eventsByWatch.size > 0 && this.#room() > 0;
     for (const [watch, own] of eventsByWatch) {
       if (hasRoom && watch.room === 0) this.#evict(watch);
@@ -480,8 +485,8 @@ export class Subscription implements Progress {
 
   /**
    * Handles an event that matches no watch, by arranging for the filters to be resent. Such an
-   * event arrives if the filters were lost, the node has forgotten them, or watches have left the
-   * subscription.
+   * event arrives if the filters were lost in transit, if the node has forgotten the filters, or if
+   * watches have left the subscription.
    */
   #onUnwantedEvent(now: Millis): void {
     this.#needsFilters = true;
@@ -504,7 +509,7 @@ export class Subscription implements Progress {
 
   /**
    * Returns the receive window to advertise, which is the largest amount of free buffer space among
-   * the watches. The search stops early if it finds a watch whose buffer is at least half empty.
+   * the watches. The search stops at the first watch whose buffer is at least half empty.
    */
   #room(): number {
     let room = 0;
@@ -551,8 +556,8 @@ export class Subscription implements Progress {
         : addMs(lastResponseAt, watchTiming.silentMs);
     const canMove = this.#host.nodes.all.length > 1;
     const idleSince = millis(Math.max(connectedAt, this.#lastProgressAt));
-    // A stalled subscription does not switch nodes. Its current node retains the changes that have
-    // not been fetched yet, whereas other nodes may have compacted them.
+    // A stalled subscription does not switch nodes. The current node retains the changes that the
+    // subscription has not fetched yet, whereas other nodes may have compacted those changes.
     const idleAt = canMove && !this.isStalled ? addMs(idleSince, watchTiming.idleMs) : noDeadline;
     // A lagging node is given less time if other nodes have already rejected the subscription.
     const laggingMs = this.#refusal === null ? watchTiming.laggingMs : this.#firstResponseMs;

@@ -1,13 +1,13 @@
 /**
  * Watch cursors. A cursor is the position of one change in a watch. Another watch can resume from
- * it, even in the middle of a transaction.
+ * the cursor, even in the middle of a transaction.
  *
  *     42                all changes up to and including revision 42
  *     42.2.1x9k3        only up to the 2nd change of revision 42, with a checksum of those keys
  *     42@5f0c2a9e41d7   either form, followed by the store's ID if it has one
  *
- * If the cursor is passed to a watch on different keys, the checksum does not match and the watch
- * reports the whole revision, so a change is never skipped.
+ * If the cursor is passed to a watch on different keys, the checksum does not match. The watch then
+ * reports the whole revision, so no change is skipped.
  */
 import { fromBinaryString } from "../../base/bytes.ts";
 import { crc32 } from "../../base/checksum.ts";
@@ -23,7 +23,7 @@ import type { KeyVersion } from "../../store/operations/command.ts";
 
 /**
  * The position at which a watch starts. If the watch resumes partway through revision `from`,
- * `seen` is its cursor without the store ID. Otherwise `seen` is null.
+ * `seen` is the cursor to resume from, without the store ID. Otherwise `seen` is null.
  */
 export type WatchStart = {
   readonly from: Revision;

@@ -41,8 +41,9 @@ export const watchTiming = {
   upToDateMs: 1_500,
   laggingMs: 2_000,
   /**
-   * The subscription switches nodes after this long without a new revision. This guards against a
-   * node that is stuck without knowing it, for example because its clock has stopped.
+   * The subscription switches nodes after this long without a new revision. The switch guards
+   * against a node that is stuck but still reports being up to date, for example because the node's
+   * clock has stopped.
    */
   idleMs: 10_000,
   /** Interval at which a client merges its subscriptions. */
@@ -116,8 +117,8 @@ export class Watch {
   readonly options: WatchOptions;
   readonly filter: KeyFilter;
   /**
-   * The subscriptions that serve this watch. There are two during a merge, and none while the watch
-   * is waiting for one.
+   * The subscriptions that serve this watch. The set has two elements during a merge, and is empty
+   * while the watch is waiting for a subscription.
    */
   readonly sources = new Set<Progress>();
   /** Whether a node has accepted the watch. */

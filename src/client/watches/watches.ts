@@ -29,7 +29,7 @@ export const subscriptionLimits = {
   usualCount: 8,
   /**
    * The filter size, in bytes, above which a subscription counts as large. A large subscription is
-   * only merged if the merge makes it at least 50% larger. Every merge resends all filters, and
+   * only merged if the result would be at least 50% larger. Every merge resends all filters, so
    * this rule ensures that each filter is resent only a logarithmic number of times.
    */
   smallBytes: 4 << 10,
@@ -59,8 +59,8 @@ export class Watches {
   readonly #unbound = new Set<Watch>();
   #updated = new Set<Watch>();
   /**
-   * The merge in progress, if any. The original subscriptions (`parts`) keep running until the
-   * merged subscription has caught up, in case the node rejects the merged one.
+   * The merge in progress, if any. The node may reject the merged subscription, so the original
+   * subscriptions (`parts`) keep running until the merged subscription has caught up.
    */
   #merge: { readonly merged: Subscription; readonly parts: readonly Subscription[] } | null = null;
   #mergeAt: Millis = distantPast;
@@ -267,7 +267,7 @@ export class Watches {
   }
 
   /**
-   * Closes a subscription, and ends any of its watches that have no other subscription. If the
+   * Closes a subscription and ends the watches that no other subscription serves. However, if the
    * subscription ended because of compaction, a watch that is already past the compacted revisions
    * gets a new subscription instead.
    */
@@ -292,9 +292,9 @@ export class Watches {
 }
 
 /**
- * Picks the subscriptions to merge, among those that have caught up. They are added in order of
- * filter size, smallest first. The largest ones are left out if the merge would barely increase
- * their size (see `smallBytes`).
+ * Picks the subscriptions to merge. Only subscriptions that have caught up are candidates, and they
+ * are added in order of filter size, smallest first. A large subscription is left out if the merge
+ * would barely increase its size (see `smallBytes`).
  */
 function partsToMerge(all: readonly Subscription[]): readonly Subscription[] {
   const { smallBytes, filterBytesMax } = subscriptionLimits;

@@ -1,6 +1,6 @@
 /**
- * Remembers which stores have passed the `restoreIfEmpty` check, which verifies that a store
- * contains the data from a backup target. Once its store has passed, an application can start even
+ * Remembers which stores have passed the `restoreIfEmpty` check. That check verifies that a store
+ * contains the data from a backup target. Once the store has passed, the application can start even
  * while the backup target is down.
  *
  * Each record is an empty file whose name identifies the store and the backup target. Any process
@@ -16,15 +16,16 @@ import { inheritOwner } from "../../platform/file-owner.ts";
 /** The feature level of the first release that records which stores have been checked. */
 const firstRecordedLevel = 4;
 /**
- * The name of a marker file for data folders from an earlier release, which did not record checked
- * stores. While the marker exists, every store counts as checked. The marker is removed as soon as
- * a check is recorded for a specific store.
+ * The name of the file that marks a data folder as coming from an earlier release. Earlier releases
+ * did not record checked stores, so every store counts as checked while this marker exists. The
+ * marker is removed as soon as a check is recorded for a specific store.
  */
 const earlierReleaseName = "backup.earlier.checked";
 
 /**
  * Adds the marker file if the folder was last used by a release that did not record checked stores.
- * Those releases could start while the backup target was down, and an upgrade must not break that.
+ * With those releases, an application could start while the backup target was down. The marker
+ * keeps such a start possible after an upgrade.
  */
 export function noteEarlierRelease(folder: string, level: number): void {
   if (level < firstRecordedLevel) addRecord(join(folder, earlierReleaseName));

@@ -1,10 +1,10 @@
 /**
  * Runs the backup of an embedded node on the application's thread. In a cluster, the instance whose
- * node is the leader backs up changes continuously, and every instance saves the latest writes when
- * it shuts down.
+ * node is the leader backs up changes continuously. In addition, every instance saves the latest
+ * writes during shutdown.
  *
- * Errors leave this module as plain data, because the npm package bundles it separately, with its
- * own copies of the error classes.
+ * The npm package puts this module in a separate bundle, which has its own copies of the error
+ * classes. The module therefore reports errors as plain data.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { Backup, isClusterUnavailable } from "../../backup/backup.ts";
@@ -55,10 +55,9 @@ type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
  * itself.
  *
  * Relying only on the backup age in the node's status would cause false alarms. Right after a
- * restart, the node reports no age at all, and then it reports the age of the last backup file,
- * which can be old. The alarm therefore remembers the latest time at which the backup was known to
- * be up to date, and measures the lag from that time. The initial value is this instance's start
- * time.
+ * restart, the node reports no age at all. The node then reports the age of the last backup file,
+ * and that file can be old. The alarm therefore measures the lag from the latest time at which the
+ * backup was known to be up to date. Initially, the alarm uses this instance's start time.
  */
 export class LagAlarm {
   #coveredUntil: number;
@@ -145,7 +144,7 @@ export class NodeBackup {
 
   /**
    * Records that the current store has passed the `restoreIfEmpty` check. Does nothing if the store
-   * has no ID yet, since a new cluster only gets one after `open` has returned.
+   * has no ID yet. A new cluster's store is only assigned an ID after `open` has returned.
    */
   #noteChecked(status: NodeStatus | null): void {
     const id = status?.identity?.id ?? noStore;
@@ -215,9 +214,9 @@ export class NodeBackup {
     const stop = async (): Promise<void> => {
       reading.abort();
       this.#node.client.timeOutAll();
-      // Normally, abort the writes to the backup target immediately, because unsaved changes can be
-      // read from the node again later. That is not possible if the node has failed, so in that
-      // case allow time to save the changes.
+      // Normally, abort the writes to the backup target immediately, because the backup can read
+      // the unsaved changes from the node again later. A failed node cannot be read again, however,
+      // so after a failure allow time to save the changes.
       const timer = setTimeout(() => writing.abort(), this.#hasNodeFailed ? timing.lastWriteMs : 0);
       await ended;
       clearTimeout(timer);
@@ -262,8 +261,8 @@ export class NodeBackup {
     } catch (error) {
       if (!(error instanceof OperatorError) || !isClusterUnavailable(error)) throw error;
       // The other instances have stopped, so there is no leader. Fall back to a stale read, which
-      // still returns only committed writes. An `OlderStoreError` is ignored, because it means that
-      // the backup is ahead of this node and already contains all of the node's writes.
+      // still returns only committed writes. An `OlderStoreError` means that the backup is ahead of
+      // this node and already contains all of the node's writes, so ignore that error.
       await this.#create(this.#node.access(writing.signal, "stale"), target)
         .catchUp()
         .catch((failure) => {

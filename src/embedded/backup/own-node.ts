@@ -1,6 +1,6 @@
 /**
- * The backup's own connection to the embedded node and its cluster. It cannot share the
- * application's connection, which closes before the backup has finished.
+ * The backup's own connection to the embedded node and its cluster. The application's connection
+ * closes before the backup has finished, so the backup cannot share that connection.
  */
 import type { DestinationOptions } from "../../backup/destination.ts";
 import type { Address } from "../../base/address.ts";

@@ -1,11 +1,10 @@
 /**
- * Implements the `restoreIfEmpty` option, which makes sure that the node's store contains the
- * backup's data, and throws if that is not possible. Stores are compared by their IDs (see
- * store-check.ts).
+ * Implements the `restoreIfEmpty` option. This module makes sure that the node's store contains the
+ * backup's data, or throws if it cannot. Stores are compared by their IDs (see store-check.ts).
  *
- * If the node has an empty store that differs from the backed-up store, this module restores the
- * backup into it. It also finishes a restore that was interrupted. The instance whose node is the
- * leader performs the restore while the other instances wait.
+ * If the node's store is empty and is not the store that was backed up, this module restores the
+ * backup into the node's store. The module also finishes an interrupted restore. The instance whose
+ * node is the leader performs the restore while the other instances wait.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { isClusterUnavailable } from "../../backup/backup.ts";
@@ -41,14 +40,14 @@ const timing = {
   /** Interval between log messages about waiting or about a restore's progress. */
   reportMs: 10_000,
   /**
-   * How long an instance that is not the leader waits for the store to change before it performs
-   * the restore itself. This fallback is needed because the leader may be a standalone node, and
-   * standalone nodes never start a restore.
+   * How long an instance waits for the leader to restore the store. If the store has not changed by
+   * then, the waiting instance performs the restore itself. This fallback is needed because the
+   * leader may be a standalone node, and standalone nodes never start a restore.
    */
   takeoverMs: 15_000,
   /**
-   * How long to wait for leftover locks to expire, such as those of a build step that was killed.
-   * This is twice the default lock TTL.
+   * How long to wait for leftover locks to expire. For example, a build step that was killed can
+   * leave locks behind. The value is twice the default lock TTL.
    */
   locksMs: 20_000,
 } as const;
@@ -186,8 +185,8 @@ class Examiner {
 
   /**
    * Returns whether this instance can start while the cluster has no leader. An instance that
-   * already has the backed-up store may start before the other instances, even if its copy is
-   * behind the backup.
+   * already has the backed-up store may start before the other instances, even if the local copy of
+   * the store is behind the backup.
    */
   async #isReadyWithoutLeader(status: NodeStatus | null): Promise<boolean> {
     const identity = status?.identity ?? noIdentity;
@@ -222,8 +221,8 @@ class Examiner {
    * Returns an empty list in two cases:
    *
    * - The target's folder does not exist, which is normal before the first backup.
-   * - The target is down, and this store passed the check on an earlier start. An outage of the
-   *   target then does not keep the application from starting.
+   * - The target is down, and the node's store passed the `restoreIfEmpty` check on an earlier
+   *   start. An outage of the target then does not keep the application from starting.
    */
   async #listSaved({ id }: StoreIdentity, isUsed: boolean): Promise<readonly Catalog[]> {
     if (this.#listing?.store === id) return this.#listing.saved;

@@ -51,8 +51,9 @@ export async function findReplacement(
 }
 
 /**
- * Returns the backed-up store that should be restored. If the backup target holds both a store that
- * stayed in use and an unmodified copy from a test restore, the copy is ignored.
+ * Returns the backed-up store that should be restored. After a test restore, the backup target can
+ * hold two stores: the original, which stayed in use, and an unmodified copy. This function ignores
+ * such a copy.
  */
 export async function findLatestStore(
   target: BackupTarget,
@@ -70,9 +71,10 @@ function findLaterStore(
   const own = saved.find(({ owner }) => owner.id === identity.id);
   const complete = saved.filter(({ fulls }) => fulls.length > 0);
   if (own !== undefined) return complete.find((child) => hasReplaced(child, own));
-  // This store has no backup files of its own, but it may have been restored from a backed-up store
-  // (its parent). Look for another store that was restored from the same parent more recently. Each
-  // restore jumps to a higher revision, so a more recent store starts above this store's revision.
+  // The given store has no backup files of its own, but it may have been restored from a backed-up
+  // store (its parent). Look for a sibling that was restored from the same parent more recently.
+  // Each restore jumps to a higher revision, so a more recent sibling starts above the given
+  // store's revision.
   const parent = saved.find((other) => isParentOf(identity, other));
   return complete.find(
     (other) =>

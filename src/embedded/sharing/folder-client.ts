@@ -1,6 +1,7 @@
 /**
  * Connects the CLI to the embedded node that serves a data folder. The CLI acts as a client of the
- * shared node, but never takes it over, and reconnects if the node restarts.
+ * shared node and reconnects if the node restarts. Unlike other clients, the CLI never takes over
+ * the node.
  */
 import { type ClientMachine, realMachine } from "../../connection/client.ts";
 import { listFolder } from "../../platform/disk.ts";
@@ -20,8 +21,8 @@ export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
    */
   readonly machine: ClientMachine | null;
   /**
-   * Describes the folder's state for error messages. It reflects the latest connection attempt,
-   * because the folder can change owners while a command runs.
+   * A description of the folder's state, for error messages. The folder can change owners while a
+   * command runs, so the description reflects the latest connection attempt.
    */
   readonly source: string;
   /** Whether the latest connection attempt found a node that is still starting. */
@@ -45,10 +46,11 @@ const defaultGreetingMs = 5000;
 
 /**
  * Finds the embedded node of a data folder. Returns null if no application has ever used the
- * folder, or if a standalone node currently holds it.
+ * folder, or if a standalone node currently holds the folder.
  *
- * It is not an error if no application responds, because the folder may be changing owners and some
- * commands only need its files. In that case the node is assumed to have no network port.
+ * If no application responds, the function assumes that the node has no network port. A missing
+ * response is not an error, because the folder may be changing owners and some commands only need
+ * the folder's files.
  */
 export async function findFolderNode(
   folder: string,

@@ -1,7 +1,7 @@
 /**
- * The options that configure a folder's node, and so affect every process that opens the folder.
- * Any of those processes can set such an option, and it applies no matter which process runs the
- * node.
+ * The options that configure a folder's node and therefore affect every process that opens the
+ * folder. Any of those processes can set such an option. The option applies no matter which process
+ * runs the node.
  */
 import type { OpenOptions, Settings } from "../options.ts";
 

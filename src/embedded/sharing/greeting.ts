@@ -8,12 +8,14 @@
  *     server ──▶ welcome   sent once the node is serving: how a client can reach it
  *
  * Both sides then exchange datagrams over the connection, unless the node has a port. The
- * connection lasts as long as the node does, so when it closes, the guests attempt a takeover.
+ * connection lasts as long as the node does. When the connection closes, the guests therefore
+ * attempt a takeover.
  *
  * Only the owner of the node's files can access the folder that contains the socket. On Windows,
- * however, other users can open a named pipe or claim its name, so both sides must prove that they
- * can write to the folder. The guest creates a file named after the challenge before sending
- * `enter`, and the serving process deletes it before sending `welcome`.
+ * however, the socket is a named pipe. Other users can open the pipe or claim its name, so both
+ * sides must prove that they can write to the folder. The guest creates a file named after the
+ * challenge before sending `enter`, and the serving process deletes that file before sending
+ * `welcome`.
  */
 import { randomBytes } from "node:crypto";
 import { existsSync, rmSync, unlinkSync, writeFileSync } from "node:fs";
@@ -104,15 +106,16 @@ export type ServingProcess = {
 };
 
 /**
- * The result when no process is sharing the folder. "unshared" means that it is held by a
+ * The result when no process is sharing the folder. "unshared" means that the folder is held by a
  * standalone node, or by a release that does not support sharing.
  */
 type NoServingProcess = { readonly kind: "free" | "unshared" };
 
 /**
- * The number of connection attempts that the folder's owner must close before we conclude that it
- * does not share the folder. An owner that does not share closes every connection. A single closed
- * connection is inconclusive, because a sharing owner may have just exited.
+ * The number of connections that the folder's owner must close before the guest concludes that the
+ * folder is not shared. An owner that does not share the folder closes every connection. However, a
+ * single closed connection is inconclusive, because an owner that does share the folder may have
+ * just exited.
  */
 const attemptsMax = 3;
 

@@ -1,7 +1,7 @@
 /**
  * Manages the connections that other clients of the shared node (guests) make to the folder's
- * socket. They are handled on the node's thread, so they are served even while the application's
- * event loop is blocked.
+ * socket. The node's thread handles these connections, so guests are served even while the
+ * application's event loop is blocked.
  */
 import type { Socket } from "node:net";
 import { latestLevel } from "../../machine/feature-level.ts";
@@ -71,16 +71,17 @@ export class Guests {
   }
 
   /**
-   * Starts welcoming the guests that called `open`. Those guests wait for both `admit` and this
-   * method, so that they cannot write before a restore has finished.
+   * Starts welcoming the guests that called `open`. Those guests receive no welcome until both
+   * `admit` and this method have been called. The delay keeps the guests from writing before a
+   * restore has finished.
    */
   admitOpeners(): void {
     this.#restored.resolve();
   }
 
   /**
-   * Disconnects all guests. Call it only after releasing the folder's lock, because disconnected
-   * guests try to acquire it.
+   * Disconnects all guests. A disconnected guest tries to acquire the folder's lock, so call this
+   * method only after releasing the lock.
    */
   close(): void {
     for (const frames of this.#connections.keys()) frames.close();

@@ -1,9 +1,9 @@
 /**
  * Implements `open({ shared: true })`. If the folder is free, this process runs the node. Otherwise
- * it connects as a guest to the process that runs the node, called the serving process.
+ * this process connects as a guest to the process that runs the node, called the serving process.
  *
- * When the serving process exits, the guest that wins the takeover lock starts the node. To clients
- * this looks like a node restart, since their sessions and leases are stored in the journal.
+ * When the serving process exits, the guest that wins the takeover lock starts the node. Sessions
+ * and leases are stored in the journal, so to clients the takeover looks like a node restart.
  */
 import { formatAddress } from "../../base/address.ts";
 import { exitCodes, OperatorError } from "../../base/error.ts";
@@ -32,8 +32,8 @@ import { enter, findServingProcess, type Place, pause } from "./greeting.ts";
 
 const timing = {
   /**
-   * Delay before retrying if the folder was locked but its serving process accepted no connection.
-   * It doubles up to `retryMsMax`.
+   * The initial delay before retrying when the folder was locked but the serving process accepted
+   * no connection. The delay doubles up to `retryMsMax`.
    */
   retryMsMin: 10,
   retryMsMax: 1000,
@@ -125,8 +125,8 @@ export class SharedNode implements RunningNode {
   }
 
   /**
-   * Returns whether this process is responsible for writing the backup named in its `backup`
-   * option. The serving process always writes its own backup. If guests specify a different backup
+   * Returns whether this process is responsible for writing to the location in its `backup` option.
+   * The serving process always writes to its own backup location. If guests specify a different
    * location, one of those guests writes to that location.
    */
   readonly makesBackup = (): boolean =>
@@ -216,7 +216,8 @@ export class SharedNode implements RunningNode {
 
   /**
    * Tries to start the node in this process, and connects as a guest if the folder is locked.
-   * Returns null if the folder was locked but its serving process has exited since.
+   * Returns null if the folder was locked but the serving process exited before this process could
+   * connect.
    */
   async #hold(): Promise<Role | null> {
     const task = {
@@ -268,7 +269,7 @@ export class SharedNode implements RunningNode {
 
   /**
    * Switches the clients over to the node that `role` describes. Throws if the node's settings
-   * conflict with this caller's options, or if it is not the node that the clients used before.
+   * conflict with this caller's options, or if the clients previously used a different node.
    */
   #adopt(role: Role): void {
     const { data } = this.#settings;
@@ -278,7 +279,8 @@ export class SharedNode implements RunningNode {
       this.#lastTuning = role.tuning ?? this.#lastTuning;
       const inherits = this.#access === null && !hasNetworkSettings(this.#settings);
       // Inherit the serving process's network options. For example, a script may open the folder of
-      // a cluster member. If the script takes over the node, it must run as that same member.
+      // a cluster member. If the script later takes over the node, the node must keep running as
+      // that same member.
       if (inherits)
         this.#settings = { ...this.#settings, ...role.settings, id: this.#own?.node ?? 1 };
       const expected = inherits ? role.access : (this.#access ?? this.#own?.access ?? role.access);
@@ -301,7 +303,8 @@ type Way = Pick<Access, "nodes" | "hasPort" | "secretFile">;
 
 /**
  * Describes the settings that a client depends on, for comparison and for error messages. The
- * secret's path is left out, because it can differ between two releases of an application.
+ * description leaves out the path of the secret file, because that path can differ between two
+ * releases of an application.
  */
 const describeAccess = ({ nodes: [own], hasPort, secretFile }: Way): string =>
   `${hasPort && own !== undefined ? `the address ${formatAddress(own.address)}` : "no port"} and ${secretFile === null ? "no" : "a"} secret`;
