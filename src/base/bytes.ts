@@ -66,8 +66,9 @@ export function fromHex(text: string): Uint8Array | null {
 /** Minimum size for which a slice is returned as a view. Below this size, copying is cheaper. */
 export const viewBytesMin = 512;
 /**
- * Size of the largest buffer that a view may keep from being garbage collected. This size is enough
- * for one append message or one batch of requests.
+ * The size of the largest buffer that a view is allowed to keep alive. A view prevents its whole
+ * buffer from being garbage collected. The limit is high enough for one append message or one batch
+ * of requests.
  */
 const retainedBytesMax = 5 << 16;
 
@@ -86,9 +87,9 @@ export const ownSlice = (slice: Uint8Array): Uint8Array =>
   slice.length < viewBytesMin ? slice : slice.slice();
 
 /**
- * Returns a slice that the caller may retain. The result is normally a view, so `bytes` must never
- * be modified afterwards. The slice is copied instead if it is short, or if a view would keep a
- * large buffer from being garbage collected.
+ * Returns a slice that the caller may retain. The result is normally a view of `bytes`, so `bytes`
+ * must never be modified afterwards. However, the result is a copy if the slice is short or if a
+ * view would keep a large buffer from being garbage collected.
  */
 export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from < viewBytesMin || bytes.buffer.byteLength > retainedBytesMax
@@ -110,12 +111,13 @@ export function copyRange({ bytes, from, to }: ByteRange, target: Uint8Array, at
 export const freedBytesMin = 16 << 10;
 
 /**
- * Immediately frees a large buffer, so that the next allocation can reuse its memory. The buffer
- * must never be read again. If buffers were left to the garbage collector, every new one would need
- * fresh pages from the operating system.
+ * Immediately frees a large buffer, so that the next allocation can reuse the memory. If buffers
+ * were left to the garbage collector, every new buffer would need fresh pages from the operating
+ * system.
  *
- * Afterwards `bytes` is empty. Nothing is freed if `bytes` covers only part of its buffer, or if
- * the runtime does not support `ArrayBuffer.transfer`.
+ * A freed buffer must never be read again, and `bytes` is empty afterwards. Nothing is freed if
+ * `bytes` covers only part of its buffer, or if the runtime does not support
+ * `ArrayBuffer.transfer`.
  */
 export function freeBytes(bytes: Uint8Array): void {
   if (bytes.length < freedBytesMin) return;

@@ -1,6 +1,6 @@
 /**
- * The clock interface. platform/system.ts implements it with the real clock, simulator/clock.ts
- * with a simulated one.
+ * The clock interface. The real clock is implemented in platform/system.ts, and the simulated clock
+ * in simulator/clock.ts.
  */
 import type { Millis } from "./ids.ts";
 

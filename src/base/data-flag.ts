@@ -1,7 +1,7 @@
 /**
  * Adds flags such as `--data` to the CLI commands that a message suggests. Without `--data`, a
- * command looks for a cluster at the default address, so advice about an embedded node must name
- * its data folder.
+ * command looks for a cluster at the default address. A command that is meant for an embedded node
+ * must therefore name the node's data folder.
  */
 
 import { formatReferences } from "./references.ts";

@@ -11,8 +11,8 @@ const fieldsMax = 4;
 const secretPattern = /[0-9a-f]{32,}|(?<=:\/\/[^\s/:@]*:)[^\s@]+(?=@)/gi;
 
 /**
- * Quotes a string and truncates it if it is long. Secrets are redacted before truncating, because a
- * truncated secret would no longer match the patterns.
+ * Quotes a string, truncating long strings. Secrets are redacted first, because a truncated secret
+ * would no longer match the redaction patterns.
  */
 function describeString(text: string): string {
   const safe = hideKeys(text.slice(0, 2000)).replace(secretPattern, "<hidden>");
@@ -22,8 +22,8 @@ function describeString(text: string): string {
 }
 
 /**
- * Describes an object by its class name, or by its field names if it is a plain object. Field
- * values are omitted because they may be confidential.
+ * Describes an object by its class name. A plain object is described by its field names instead.
+ * The description never includes field values, which may be confidential.
  */
 function describeObject(value: object): string {
   if (Array.isArray(value)) return value.length === 0 ? "an empty array" : "an array";

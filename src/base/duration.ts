@@ -7,8 +7,8 @@ const msPerUnit = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 } as 
 const nsPerMs = 1_000_000;
 
 /**
- * The accepted units and their lengths in nanoseconds. Months and years are left out because their
- * length varies.
+ * The accepted units and their lengths in nanoseconds. Months and years are not accepted because
+ * they have no fixed length.
  */
 const units: readonly (readonly [names: RegExp, ns: number])[] = [
   [/^ns$/, 1],

@@ -27,8 +27,8 @@ export const exitCodes = {
 export type ExitCode = (typeof exitCodes)[keyof typeof exitCodes];
 
 /**
- * A rusty-boat command that may fix the problem. `cli/` formats it as a command line and adds the
- * flags that select the same cluster.
+ * A rusty-boat command that may fix the problem. The code in `cli/` formats the suggestion as a
+ * command line and adds the flags that select the cluster on which the problem occurred.
  */
 export type SuggestedCommand = {
   /**
@@ -74,8 +74,8 @@ export type OperatorErrorDetails = {
    */
   readonly applied?: Applied;
   /**
-   * The ID of a request whose outcome is unknown. If the request is retried with this ID, it is
-   * applied at most once.
+   * The ID of a request whose outcome is unknown. The caller can safely retry with this ID, because
+   * the cluster applies the request at most once.
    */
   readonly requestId?: string;
 };
@@ -103,8 +103,9 @@ export const errorMessage = (error: unknown): string =>
   error instanceof Error ? error.message : String(error);
 
 /**
- * Returns the code of a system error, such as `ENOENT`, or null if the error has no code. It avoids
- * `instanceof`, because under Jest, errors thrown by Node.js are not instances of `Error`.
+ * Returns the code of a system error, such as `ENOENT`, or null if the error has no code. This
+ * function avoids `instanceof` because errors thrown by Node.js are not instances of `Error` under
+ * Jest.
  */
 export const errorCode = (error: unknown): string | null =>
   typeof error === "object" && error !== null && "code" in error && typeof error.code === "string"

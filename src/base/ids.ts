@@ -1,7 +1,7 @@
 /**
- * Branded integer types used by the protocol. They are plain numbers at run time, but the compiler
- * treats them as distinct, so a term cannot be passed where a log index is expected. Use the
- * functions below for arithmetic, because they check the range.
+ * Branded integer types used by the protocol. All of these types are plain numbers at run time.
+ * However, the compiler treats the types as distinct, so a term cannot be passed in place of a log
+ * index. For arithmetic, use the range-checked functions below.
  */
 import { assert } from "./assert.ts";
 

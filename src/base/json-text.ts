@@ -1,6 +1,6 @@
 /**
- * Locates JSON values inside a larger string. `JSON.parse` alone is not enough, because it requires
- * exactly one value and rounds large numbers.
+ * Locates JSON values inside a larger string. `JSON.parse` alone cannot do the job, because its
+ * input must be exactly one value. `JSON.parse` also rounds large numbers.
  */
 
 /** Parses JSON. Returns undefined if the text is not valid JSON. */
@@ -13,8 +13,9 @@ export function parseJson(text: string): unknown {
 }
 
 /**
- * Tracks bracket depth and string state while an object or array is read one character at a time.
- * It does not validate the JSON.
+ * Tracks the bracket depth of a JSON object or array as the text is read one character at a time.
+ * This class also tracks whether the current character is inside a string. It does not validate the
+ * JSON.
  */
 export class JsonNesting {
   depth = 0;
@@ -55,9 +56,9 @@ export function jsonAt(text: string, from: number): JsonSpan {
 }
 
 /**
- * Extracts one field of a valid JSON object and returns its value as JSON text, or "" if the field
- * does not exist. The result matches `JSON.stringify`, except that numbers keep all their digits
- * and fields keep their order.
+ * Returns the value of one field of a valid JSON object as JSON text, or "" if the field does not
+ * exist. The result matches the output of `JSON.stringify`, except that all digits of numbers and
+ * the order of fields are preserved.
  */
 export function fieldText(object: string, name: string): string {
   const nesting = new JsonNesting();

@@ -13,9 +13,9 @@ export const readU48 = (bytes: Uint8Array, at: number): number =>
   joinWords(readU32(bytes, at), readU16(bytes, at + 4));
 
 /**
- * Combines two 32-bit words into one number. When `high` is 0, the multiplication is skipped so
- * that the JavaScript engine can keep representing a small result as an integer. Integers are
- * faster than floats in all the code that uses the result.
+ * Combines two 32-bit words into one number. When `high` is 0, this function skips the
+ * multiplication, which could make the JavaScript engine represent a small result as a float. All
+ * the code that uses the result runs faster with an integer.
  */
 export const joinWords = (low: number, high: number): number =>
   high === 0 ? low : low + high * 2 ** 32;

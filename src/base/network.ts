@@ -1,7 +1,7 @@
 /**
- * The interface for sending and receiving datagrams. platform/udp-socket.ts implements it with UDP,
- * and simulator/network.ts with a simulated network. Datagrams may be lost, duplicated, delayed or
- * reordered, but are never corrupted.
+ * The interface for sending and receiving datagrams. The UDP implementation is in
+ * platform/udp-socket.ts, and the simulated network is in simulator/network.ts. Datagrams may be
+ * lost, duplicated, delayed or reordered, but are never corrupted.
  */
 import { type Address, isLoopback } from "./address.ts";
 
@@ -14,8 +14,8 @@ export type OutgoingDatagram = {
    */
   readonly isForUnauthenticated?: true;
   /**
-   * If set, `bytes` contains several datagrams of this size, the last of which may be shorter. This
-   * field may only be used with a network that sets `acceptsSegments`.
+   * If this field is set, `bytes` contains several datagrams of this size. The last datagram may be
+   * shorter. Use this field only with a network that sets `acceptsSegments`.
    */
   readonly segmentBytes?: number;
   /** Set if the datagram probes the path MTU, in which case IP must not fragment it. */
@@ -56,8 +56,8 @@ export interface Network {
   readonly send: (datagrams: readonly OutgoingDatagram[]) => void;
   /**
    * Sends a probe to test whether a process is listening at the address. The host must be an IP
-   * address. An open port does not respond. A closed port causes a "port closed" error, which is
-   * reported to the code that opened this socket.
+   * address. If the port is open, nothing comes back. If the port is closed, the code that opened
+   * this socket receives a "port closed" error.
    */
   readonly probePort?: (to: Address) => void;
   /**

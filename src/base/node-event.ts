@@ -1,14 +1,14 @@
 /**
- * Node events: things that happen on a node and are reported to the operator as one line of output
- * each. They are not Raft log entries. Programs should identify an event by its code, because the
- * message text may change.
+ * Node events, which tell the operator what is happening on a node. Each event is printed as one
+ * line of output and has nothing to do with Raft log entries. The message text may change, so
+ * programs should identify an event by its code.
  */
 import type { LogIndex } from "./ids.ts";
 
 /**
  * The numeric codes of the events that can appear in a node's activity report
- * (protocol/activity.ts). Clients from existing releases discard the whole report if it contains a
- * code that is not listed here.
+ * (protocol/activity.ts). If a report contained any other code, clients from existing releases
+ * would discard the whole report.
  */
 export const nodeEventCodes = {
   "campaign-started": 0,

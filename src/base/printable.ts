@@ -5,9 +5,9 @@
 
 /**
  * Matches characters that a terminal would interpret, hide or use to reorder text: control
- * characters, zero-width and bidirectional marks, surrogates and tag characters. The first
- * alternative matches a whole regional flag emoji, such as Scotland's, which is made up of tag
- * characters.
+ * characters, zero-width and bidirectional marks, surrogates and tag characters. Regional flag
+ * emoji, such as the flag of Scotland, are made up of tag characters. The first alternative in the
+ * pattern matches such a flag as a whole.
  */
 const invisible =
   /\u{1f3f4}[\u{e0030}-\u{e007a}]{3,6}\u{e007f}|[\p{Cc}\xad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ud800-\udfff\ufeff\ufff9-\ufffb\ufffe\uffff\u{1bca0}-\u{1bca3}\u{1d173}-\u{1d17a}\u{e0000}-\u{e0fff}]/gu;

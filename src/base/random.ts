@@ -16,9 +16,9 @@ export function between(random: Random, range: { min: number; max: number }): nu
 }
 
 /**
- * Creates an sfc32 generator from an integer seed of up to 53 bits. It is not cryptographically
- * secure. The state is kept in signed 32-bit integers, which are the fastest for the JavaScript
- * engine.
+ * Creates an sfc32 random number generator from an integer seed of up to 53 bits. The generator is
+ * not cryptographically secure. It keeps its state in signed 32-bit integers, the fastest number
+ * type in a JavaScript engine.
  */
 export function seededRandom(seed: number): Random {
   let a = 0x9e3779b9 | 0;

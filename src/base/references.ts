@@ -1,10 +1,11 @@
 /**
- * Rewrites the flags and commands mentioned in a message to suit its audience, such as CLI users or
+ * Rewrites the flags and commands mentioned in a message to suit the audience, such as CLI users or
  * library users.
  *
- * A message refers to a setting by its flag (`--memory-max SIZE`) and to a command by putting it in
- * backticks. Only these references are rewritten, so the words around them can change freely. If
- * the whole sentence differs between audiences, use `AdviceByAudience` (error.ts) instead.
+ * In a message, a setting is written as its flag (`--memory-max SIZE`), and a command is written in
+ * backticks. This module rewrites only those two kinds of reference, so the rest of the message can
+ * be reworded freely. If a whole sentence differs between audiences, use `AdviceByAudience`
+ * (error.ts) instead.
  */
 
 export type Audience = {

@@ -35,8 +35,8 @@ export const escapeTerminalControls = (text: string): string =>
 export const toSafeMessage = (text: string): string => escapeTerminalControls(hideKeys(text));
 
 /**
- * Like `JSON.stringify`, but also escapes the control characters above 0x7e, which `JSON.stringify`
- * leaves as they are. The result still parses to the same value.
+ * Like `JSON.stringify`, but also escapes the control characters above 0x7e. The extra escapes do
+ * not change the value that the result parses to.
  */
 export const formatJson = (value: unknown): string =>
   JSON.stringify(value).replace(controls, (found) => `\\u${hexOf(found.charCodeAt(0), 4)}`);

@@ -1,7 +1,8 @@
 /**
- * A map for short-lived entries with sequential integer keys, such as log indexes. Each key maps to
- * a slot in a ring buffer. This is ten times faster than a `Map` and creates no garbage. If a new
- * key's slot is still in use, the old value is moved to an overflow `Map`.
+ * A map for short-lived entries with sequential integer keys, such as log indexes. Each key
+ * corresponds to a slot in a ring buffer. The ring buffer is ten times faster than a `Map` and
+ * creates no garbage. If a new key's slot is still in use, the old value moves to an overflow
+ * `Map`.
  */
 const slotsMin = 2;
 const slotsMax = 1024;
@@ -55,7 +56,8 @@ export class SequentialMap<Value extends object> {
 
   /**
    * Calls `measure` on every value and returns the lowest result, or Infinity if the map is empty.
-   * This is cheaper than using the iterator, which sorts the entries.
+   * This method is cheaper than iterating over the map, because the iterator has to sort the
+   * entries.
    */
   minOf(measure: (value: Value) => number): number {
     let min = Number.POSITIVE_INFINITY;

@@ -86,8 +86,8 @@ function toSexp(input: SexpInput): Sexp {
 }
 
 /**
- * Returns a string value if `value` is printable UTF-8. Otherwise returns a bytes value that wraps
- * it without copying.
+ * Converts `value` to an s-expression. Printable UTF-8 becomes a string. Anything else becomes a
+ * bytes literal that shares its memory with `value`.
  */
 export function stringOrBytes(value: Uint8Array): Sexp {
   const text = decodeUtf8(value);
@@ -298,9 +298,9 @@ function skip(cursor: Cursor, pattern: RegExp): void {
   cursor.at = pattern.lastIndex;
 }
 
-// The parser scans with regular expressions, because they are much faster than loops until the JIT
-// has optimized the code. The parser usually stays unoptimized, because a client runs it only once
-// a second, to read a node's status.
+// A client runs the parser only once a second, to read a node's status, so the JIT usually never
+// optimizes the parser. In unoptimized code, regular expressions are much faster than loops. The
+// parser therefore scans with these patterns.
 const whitespacePattern = /[ \n\t\r]*/y;
 const restOfLinePattern = /[^\n]*/y;
 const tokenPattern = /[^ \n\t\r()";]*/y;

@@ -1,7 +1,7 @@
 /**
- * Long-running synchronous work, written as a generator that yields between short steps. A node
- * that is starting up lets the event loop run between steps so that it stays responsive. Other
- * callers run all the steps without pausing.
+ * Long-running synchronous work, written as a generator that yields between short steps. To stay
+ * responsive during startup, a node lets the event loop run between steps. Other callers run all
+ * the steps without pausing.
  */
 export type Steps<Result> = Generator<void, Result, void>;
 

@@ -44,8 +44,9 @@ export class TextFileDecoder {
   #encoding: Encoding | null = null;
   #decode: Decode = () => "";
   /**
-   * Bytes that have not been decoded yet. Until the encoding is detected, this holds the start of
-   * the file. After that, it holds at most one incomplete code unit.
+   * Bytes that have not been decoded yet. Until the encoding is detected, this field holds the
+   * start of the file. Once the encoding is known, the field holds at most one incomplete code
+   * unit.
    */
   #pending = emptyBytes;
   #line = 1;
@@ -104,9 +105,11 @@ export class TextFileDecoder {
 /**
  * Detects the encoding from the first bytes, or returns null if more bytes are needed.
  *
- * All our file formats start with an ASCII character. If there is no byte order mark, the zero
- * bytes in that character therefore identify the encoding. UTF-8 is detected from just two bytes,
- * because a process that writes to a pipe may send one short line and then wait for a response.
+ * All our file formats start with an ASCII character. Even without a byte order mark, the zero
+ * bytes in that character therefore identify the encoding.
+ *
+ * A process that writes to a pipe may send one short line and then wait for a response. For that
+ * reason, this function needs only two bytes to detect UTF-8.
  */
 function detectEncoding(bytes: Uint8Array, isLast: boolean): Encoding | null {
   const [a, b, c, d] = bytes;

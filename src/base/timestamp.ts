@@ -1,8 +1,8 @@
 /**
  * The project's only parser for dates and times that a user types or pastes. `Date.parse` and
- * natural-language date libraries guess when the input is ambiguous, and a wrong guess can delete
- * keys. This parser therefore accepts a fixed set of formats and rejects everything else with a
- * reason.
+ * natural-language date libraries guess when the input is ambiguous. A wrong guess could cause keys
+ * to be deleted. This parser therefore accepts a fixed set of formats and rejects everything else
+ * with a reason.
  */
 import { parseDuration } from "./duration.ts";
 
@@ -27,8 +27,8 @@ const atTime = (timeMs: number): Time | Refusal =>
 
 /**
  * Parses an absolute or relative time into Unix milliseconds. `present` supplies the current time
- * and the local time zone. Pass null if the text comes from a file, because a file must mean the
- * same no matter when or where it is read.
+ * and the local time zone. Pass null for text from a file, because a file's meaning must not depend
+ * on when or where the file is read.
  */
 export function parseTimestamp(text: string, present: TimeContext | null): Time | Refusal {
   const word = text.trim();
@@ -50,8 +50,8 @@ const millisOf = (fraction = ""): number => Number(fraction.padEnd(3, "0").slice
 const compactPattern = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)/;
 const clockPattern = /(?:^|[\sT_])(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?:\s?([ap])m\b)?/i;
 /**
- * Matches a trailing time zone name. JavaScript and email clients put it in parentheses, and Java
- * puts it in brackets.
+ * Matches a trailing time zone name. JavaScript and email clients put the name in parentheses,
+ * whereas Java uses brackets.
  */
 const notePattern = /\(([^()]*)\)$|\[([^[\]]*)\]$/;
 

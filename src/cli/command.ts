@@ -1,9 +1,10 @@
 /**
- * Defines what a command is. A command is a citty definition, from which flags, usage and help are
- * derived, plus features that citty lacks: examples, named variadic arguments, and returning an
- * exit code.
+ * Defines what a command is. Each command is based on a citty definition, which determines the
+ * flags, usage and help. This module adds features that citty lacks: examples, named variadic
+ * arguments, and returning an exit code.
  *
- * To add a command, export `command({...})` from a file and list it in its group's `commands`.
+ * To add a command, export `command({...})` from a file and list the export in the command group's
+ * `commands`.
  */
 
 import type { ArgDef, ArgsDef, ParsedArgs } from "citty";
@@ -195,8 +196,8 @@ export type Alias = OutputAlias & {
    */
   readonly flags?: Readonly<Record<string, string>>;
   /**
-   * Loads a legacy variant of the command, which accepts old flags that have no replacement. If the
-   * user gives one of these flags, the variant runs instead of the current command.
+   * Loads a legacy variant of the command. The variant accepts old flags that have no replacement.
+   * If the user gives any of those flags, the variant runs instead of the current command.
    */
   readonly variant?: () => Promise<Command>;
   /** Set if the variant's extra flags must not be read from environment variables. */

@@ -7,9 +7,10 @@
 export type JsonObject = Readonly<Record<string, unknown>>;
 
 /**
- * Supplies the value of a legacy output field. A string names the field that replaced it in the
- * same object. A function computes the value from the containing object and the whole result. An
- * undefined value is not printed.
+ * Supplies the value of a legacy output field. If the source is a string, it names the current
+ * field in the same object that replaced the legacy field. If the source is a function, it computes
+ * the value from the containing object and the whole result. The legacy field is not printed if its
+ * value is undefined.
  */
 type FieldSource = string | ((object: JsonObject, result: JsonObject) => unknown);
 
@@ -73,8 +74,8 @@ export function createFieldAdder(
       const current = value[name];
       if (path.length > 1)
         return current == null ? value : { ...value, [name]: add(current, path.slice(1), source) };
-      // An old field never overwrites a current one. Old fields are appended at the end, so the
-      // current fields also keep their positions.
+      // A legacy field never overwrites a current field. Legacy fields go at the end of the object,
+      // so that the current fields also keep their positions.
       if (current !== undefined) return value;
       const old = typeof source === "string" ? value[source] : source(value, whole);
       return old === undefined ? value : { ...value, [name]: old };

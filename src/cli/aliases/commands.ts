@@ -70,9 +70,9 @@ export const watchStatusCommand = command({
 
 /**
  * Returns a variant of the `original` command that also accepts the cluster selection flags, such
- * as `--nodes`. The flags cannot actually select another cluster, because a supervisor can start
- * nodes only in its own cluster. The variant just checks that the flags refer to the supervisor's
- * cluster, and then runs `original`.
+ * as `--nodes`. A supervisor can start nodes only in its own cluster, so the flags cannot actually
+ * select another cluster. The variant just checks that the flags refer to the supervisor's cluster
+ * before running `original`.
  */
 const withTargetFlags = (original: Command): Command =>
   command({

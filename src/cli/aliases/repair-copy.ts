@@ -1,8 +1,8 @@
 /**
  * Implements the legacy `inspect FILE --repair-copy FOLDER` (see table.ts), which copies a log up
- * to its first invalid record. The copy can be passed to `inspect` and `cluster recover`, but a
- * node cannot start from it. Making a copy is optional, because both commands can also read the
- * damaged log directly.
+ * to the first invalid record. `inspect` and `cluster recover` can read the copy, but a node cannot
+ * start from the copy. Making a copy is optional, because both commands can also read the damaged
+ * log directly.
  */
 import { join } from "node:path";
 import { exitCodes, OperatorError } from "../../base/error.ts";
@@ -101,9 +101,9 @@ function snapshotParts(scan: LogScan): readonly CopiedPart[] {
 }
 
 /**
- * Checks whether the damage cuts off any committed entries. To find out, it salvages the records
- * after the damage and reads their commit index. Returns that index if it is past the last readable
- * entry, and null otherwise.
+ * Checks whether the damage in a log cuts off any committed entries. To find out, this function
+ * salvages the records after the damage and reads the commit index from those records. Returns the
+ * commit index if it is past the last readable entry, and null otherwise.
  */
 function findLostCommit({ log, error, last }: LogScan): number | null {
   if (error === null) return null;

@@ -1,12 +1,13 @@
 /**
  * The commands, flags, keywords and output fields from earlier releases that have since been
- * renamed or dropped. They are described in docs/compatibility.md. Never remove an entry.
+ * renamed or dropped. All of them are described in docs/compatibility.md. Never remove an entry
+ * from this table.
  *
  * The `index` field is a special case. Earlier releases used the log index as the revision, the
- * fencing token and the watch position, and `client` commands printed it as `index`. Existing
- * scripts pass the printed value to flags that take a revision in this release. To keep those
- * scripts working, `index` holds the revision in `client` results. In `inspect` results, `index` is
- * still a log index.
+ * fencing token and the watch position, and `client` commands printed that number as `index`.
+ * Existing scripts pass the printed number to flags that take a revision in this release. To keep
+ * those scripts working, `index` holds the revision in `client` results. In `inspect` results,
+ * however, `index` is still a log index.
  */
 import {
   formatSexp,
@@ -41,8 +42,8 @@ const operationWords = new Map([
 
 function renameWords(value: Sexp): Sexp {
   if (value.kind !== "list") return value;
-  // In earlier releases, `(hold)` made a list operation read all of its pages at one revision. That
-  // is the default behavior in this release, so the option is dropped.
+  // In earlier releases, `(hold)` made a list operation read all of its pages at one revision. This
+  // release does so by default, so we remove the option from the operation.
   const isHold = (item: Sexp): boolean => formatSexp(item) === "(hold)";
   const isList = /^[lL](ist|s)$/.test(headSymbol(value) ?? "");
   const items = value.items.filter((item) => !(isList && isHold(item))).map(renameWords);

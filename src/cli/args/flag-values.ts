@@ -304,9 +304,9 @@ export const valueType: ValueType<Uint8Array> = {
 export const keyType: ValueType<string> = { ...text("key"), parse: parseKeyArgument };
 
 /**
- * The value type for the end of a key range. It rejects the empty string, because the store treats
- * an empty end as unbounded. Without this check, an unset shell variable in `--to "$UNSET"` would
- * select all keys.
+ * The value type for the end of a key range. The store treats an empty end as unbounded, so an
+ * unset shell variable in `--to "$UNSET"` would select all keys. To prevent that mistake, this type
+ * rejects the empty string.
  */
 export const rangeEndType: ValueType<string> = {
   ...keyType,

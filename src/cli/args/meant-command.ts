@@ -16,8 +16,8 @@ export const findSubcommand = (word: string, commands: CommandLoaders): string |
   [word, spellings.get(word) ?? word].find((name) => Object.hasOwn(commands, name)) ?? null;
 
 /**
- * Maps our commands to their equivalents in Redis, etcd, Consul and shells. These words are used
- * for suggestions only and are not accepted as commands.
+ * Maps our commands to their equivalents in Redis, etcd, Consul and shells. If a user types such an
+ * equivalent, the CLI does not run it but suggests our command instead.
  */
 const otherWords: Readonly<Record<string, string>> = {
   put: "set setex setnx write add create insert update store expire",
@@ -56,7 +56,7 @@ const suggestionsMax = 3;
 
 /**
  * Returns the full names of the commands that the user may have meant, most likely first. `typed`
- * is the unknown word, and `group` is the command group in which it was looked up.
+ * is the unknown word, and `group` is the command group in which the word was looked up.
  */
 export async function suggestCommands(
   typed: string,

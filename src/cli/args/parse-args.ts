@@ -1,9 +1,9 @@
 /**
- * Parses a command line: finds the command, validates its flags and arguments, and passes them to
- * citty.
+ * Parses a command line. This module finds the command and validates the flags and arguments before
+ * passing them to the citty library.
  *
  * On its own, citty accepts unknown flags, drops unexpected arguments, treats `-5` as a flag, and
- * loses flags that precede the command name. This layer therefore checks each word and separates
+ * loses flags that precede the command name. This module therefore checks each word and separates
  * flags from arguments. It also translates names from earlier releases (see aliases/table.ts).
  */
 import { type ArgDef, type ArgsDef, parseArgs } from "citty";
@@ -78,8 +78,8 @@ export async function parseCommandLine(
   const names = positionalNames(selected.args);
   const words = positionals.map((word, at) => command.values[names[at] ?? ""]?.(word) ?? word);
   const error = errors[0] ?? null;
-  // After an error, only the global flags are parsed, because citty would throw on a missing
-  // argument. The global flags are still needed to choose the error's output format.
+  // After an error, citty would throw if one of the command's arguments were missing. We therefore
+  // parse only the global flags, which are still needed to choose the error's output format.
   const definitions = error === null ? { ...globalArgs, ...selected.args } : globalArgs;
   const parsed = parseArgs<typeof globalArgs>(formatArgv(flags, words), definitions);
   return { command: selected, flags, commandLineFlags, positionals: words, parsed, error };
@@ -156,8 +156,9 @@ function selectVariant(
   if (variant === null || old === undefined || flags.get("help") === "true") return command;
   const other = [...commandLineFlags.keys()].find((name) => !has(variant.args, name));
   if (other === undefined) return named(command.name, variant);
-  // An old flag and a current flag conflict. If the old flag was set by an environment variable,
-  // the flag on the command line wins, so the current command runs.
+  // Only the legacy variant accepts `old`, and only the current command accepts `other`. If `old`
+  // was set by an environment variable, the flag on the command line takes precedence and the
+  // current command runs.
   if (!commandLineFlags.has(old)) return command;
   throw conflictingFlags([`--${old}`, `--${other}`]);
 }
@@ -274,10 +275,10 @@ const formats = ["json", "sexpr"];
  * An empty variable is treated as unset. `--json` or `--sexpr` on the command line overrides the
  * variables for both formats.
  *
- * Variables for old flags are listed first, so that variables for current flags override them. If
- * an old flag's variable has an invalid value, the variable is assumed to be meant for another
- * command and is ignored. For example, RUSTY_BOAT_NODES holds addresses, but the old
- * `cluster recover --nodes` takes a number.
+ * The result lists old flags first, so that the variables for current flags take precedence. If the
+ * variable for an old flag has an invalid value, this function ignores the variable on the
+ * assumption that it is meant for another command. For example, RUSTY_BOAT_NODES holds addresses,
+ * but the old `cluster recover --nodes` takes a number.
  */
 function findEnvironmentFlags(
   command: ParsedCommand,

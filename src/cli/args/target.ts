@@ -25,8 +25,8 @@ import { clusterId, filePath, option, parseValue, text } from "./flag-values.ts"
 import { invalidValue } from "./usage-errors.ts";
 
 /**
- * The flags that select a cluster. Their values are left unparsed because suggested commands repeat
- * them verbatim.
+ * The flags that select a cluster. The values are left unparsed, so that an error message can
+ * repeat them verbatim in a suggested command.
  */
 export const targetArgs = {
   nodes: option(
@@ -56,8 +56,8 @@ export type TargetFlags = {
   /** The flag or environment variable that set `data`, or null if `data` has its default value. */
   readonly dataSource?: string | null;
   /**
-   * The command's `--timeout` in milliseconds, if it has one. It also limits how long the command
-   * waits for a gateway or for an application's embedded node.
+   * The command's `--timeout` in milliseconds, or undefined if the command has no timeout. The
+   * timeout also limits the wait for a gateway or for an application's embedded node.
    */
   readonly timeout?: number | undefined;
 } & {

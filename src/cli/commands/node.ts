@@ -124,8 +124,8 @@ export const parseTuning = (
 
 /**
  * The `--accept-copied-data` flag. With this flag, the command accepts the copied files once and
- * then exits. It is deliberately not a permanent setting, because a node would then silently start
- * from any outdated backup of its files.
+ * then exits. If the flag were a permanent setting, a node would silently start from any outdated
+ * backup of its files.
  */
 export const acceptCopyFlag = flag(
   "Accept data files that were copied or moved here while the node was stopped, then exit",
@@ -290,9 +290,9 @@ function clientUrlsOf(args: NodeFlags, { host: nodeHost }: Address): readonly st
 }
 
 /**
- * Throws unless the node has either a secret or the `--insecure` flag, but not both. Requiring the
- * flag keeps a node from running without a secret by accident, for example because the secret file
- * was lost.
+ * Throws unless the node has either a secret or the `--insecure` flag, but not both. If the flag
+ * were not required, a node could run without a secret by accident, for example after losing its
+ * secret file.
  */
 function checkInsecureFlag(
   { insecure = false }: NodeFlags,

@@ -23,8 +23,8 @@ import { defaultColumns } from "../output/sexpr-printer.ts";
 import { duplicateSignalMs } from "../signals.ts";
 
 /**
- * Runs a node and resolves once it has stopped, either after SIGTERM or SIGINT or because its
- * supervisor (`cluster up`) exited.
+ * Runs a node and resolves once the node has stopped. The node stops on SIGTERM or SIGINT, or when
+ * its supervisor (`cluster up`) exits.
  */
 export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitCode> {
   const log = createLogger(config.logLevel);
@@ -32,8 +32,8 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
   /** Problems with the shared gateways that `cluster up` runs, as reported by the supervisor. */
   let sharedProblems: readonly string[] = [];
   let stoppingSince: number | null = null;
-  // The gateways are stopped first, so that they can finish their calls in progress while the node
-  // is still voting and leading. A second signal kills them instead of waiting.
+  // We stop the gateways before the node, so that calls in progress can finish while the node is
+  // still voting and leading. If a second signal arrives, we kill the gateways instead of waiting.
   const stop = (transfersLeadership: boolean): void => {
     if (stoppingSince === null) {
       stoppingSince = performance.now();
@@ -59,8 +59,8 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
     });
     process.on("disconnect", () => stop(false));
   }
-  // The node is started only after the signal handlers are installed, so that a signal cannot kill
-  // the process while the journal is being read.
+  // We install the signal handlers before starting the node. Otherwise, a signal could kill the
+  // process while the node is reading its journal.
   const node = startNode({ ...config, gatewayProblems }, log, processHost);
   const address = await Promise.race([node.listening, node.stopped]);
   if (address && stoppingSince === null) gateways = startGateways(config, log);
@@ -73,8 +73,8 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
 }
 
 /**
- * Starts the HTTP and etcd gateways. They run as separate processes so that neither their load nor
- * a crash affects the node.
+ * Starts the HTTP and etcd gateways. Each gateway runs in a separate process, so that a busy or
+ * crashing gateway does not affect the node.
  */
 function startGateways(config: NodeConfig, log: Logger): readonly GatewayProcess[] {
   const { http, etcd, id, listen, dataFolder: data, secretFile } = config;

@@ -113,8 +113,8 @@ function errorJson(details: OperatorErrorDetails, suggestions: readonly string[]
 }
 
 /**
- * Returns whether the request can safely be retried. If its outcome is unknown, the retry must use
- * the same request ID.
+ * Returns whether the failed request can safely be retried. If the request's outcome is unknown,
+ * the retry must use the same request ID.
  */
 const isRetryable = ({ exitCode }: OperatorErrorDetails): boolean =>
   exitCode === exitCodes.unreachable ||
@@ -179,8 +179,8 @@ const inheritedFlags = [
 ] as const;
 
 /**
- * Returns the flags that a suggested command needs to select the same cluster. `--data` is omitted
- * if it has its default value.
+ * Returns the flags that a suggested command needs to select the same cluster as the failed
+ * command. `--data` is omitted if it has its default value.
  */
 function clusterFlags(command: string, target: TargetFlags): readonly string[] {
   const names = inheritedFlags.find(([pattern]) => pattern.test(command))?.[1] ?? [];

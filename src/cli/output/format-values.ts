@@ -27,8 +27,8 @@ import { keyToSexp } from "../../store/operations/sexpr.ts";
 export const jsonToSexp = (value: unknown): Sexp => toSexp(value, { isOwn: true });
 
 /**
- * Wraps JSON that was stored by an application. In s-expression output, its field names are left
- * unchanged, and a field named `b64` is not treated as bytes.
+ * Wraps JSON that was stored by an application. S-expression output leaves the field names of such
+ * JSON unchanged and does not treat a field named `b64` as bytes.
  */
 export class UserJson {
   readonly #value: unknown;

@@ -10,8 +10,8 @@ import type { Colors } from "./output.ts";
 type Row = readonly [left: string, right: string];
 
 /**
- * The colors and line width for help text. Without a terminal, `columns` is infinite, so that
- * `grep` finds a flag and its description on the same line.
+ * The colors and line width for help text. If the output is not a terminal, `columns` is infinite.
+ * Each flag then stays on the same line as its description, so `grep` prints both.
  */
 type Layout = { readonly colors: Colors; readonly columns: number };
 
@@ -81,8 +81,8 @@ function section(
 }
 
 /**
- * Wraps an example command with backslash continuations, so that it is still valid in a shell. It
- * never breaks inside quotes or between a flag and its value.
+ * Wraps an example command with backslash continuations, so that the command is still valid in a
+ * shell. A line never ends inside quotes or between a flag and its value.
  */
 function wrapCommand(text: string, columns: number): string[] {
   if (indent.length + text.length <= columns || !text.includes("rusty-boat ")) return [text];

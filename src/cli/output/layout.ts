@@ -30,8 +30,8 @@ export function wrapWords(words: readonly string[], columns: number): string[] {
 }
 
 /**
- * Matches one word for the purpose of wrapping. A whole command is treated as a single word so that
- * it can be copied and pasted.
+ * Matches one word for the purpose of line wrapping. A whole command counts as a single word, so
+ * that the user can copy and paste the command without line breaks.
  */
 const wordPattern = /`[^`]*`\S*|rusty-boat (?:client|cluster|inspect|node)\b.*|\S+/g;
 

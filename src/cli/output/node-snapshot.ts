@@ -126,9 +126,10 @@ export function changedFields(before: SexpList, after: SexpList): readonly Sexp[
   const ended = before.items
     .flatMap((field) => headSymbol(field) ?? [])
     .filter((name) => !names.includes(name) && !mainFields.includes(name));
-  // Conditions such as `(disk full)` are not reported as cleared for an unreachable node, because
-  // their fields are missing only for lack of a response. `(no unreachable)` is never reported
-  // either, because the node's whole state is printed when it comes back.
+  // When a condition such as `(disk full)` disappears from a node's status, we report the condition
+  // as cleared. There are two exceptions. If the node is unreachable, its conditions are missing
+  // only because the node did not respond. And `(no unreachable)` would be redundant, because a
+  // node's whole state is printed when the node comes back.
   const conditions = isAbsent(after) ? [] : ended.filter((name) => name !== "unreachable");
   return conditions.length === 0 ? changed : [...changed, tagged("no", ...conditions.map(symbol))];
 }

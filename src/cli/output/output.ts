@@ -1,7 +1,9 @@
 /**
- * `Output` prints results to stdout in the requested format. If the process reading stdout has
- * exited, as with `| head -1`, it throws `BrokenPipe` and the program exits without an error.
- * `Messages` prints everything else to stderr.
+ * `Output` prints results to stdout in the requested format, and `Messages` prints everything else
+ * to stderr.
+ *
+ * The process that reads stdout may exit early, as in `| head -1`. `Output` then throws
+ * `BrokenPipe`, and the program exits without an error.
  */
 
 import { styleText } from "node:util";
@@ -52,8 +54,8 @@ export const formatData = (data: unknown, format: "json" | "sexpr"): string =>
 
 /**
  * Writes the bytes immediately and rejects on any error. `write` and `flush` must be called in the
- * same event loop iteration. Otherwise Bun's writer would later flush the buffered bytes on its
- * own, and swallow any error from that write.
+ * same event loop iteration. Otherwise, Bun's writer would later flush the buffered bytes on its
+ * own and swallow any resulting error.
  */
 async function writeAndFlush(sink: OutputSink, bytes: Uint8Array | string): Promise<void> {
   const write = async () => (bytes.length === 0 ? undefined : sink.write(bytes));
@@ -122,8 +124,8 @@ export class Output {
   }
 
   /**
-   * Writes exactly these bytes, waiting if the reader is slow. The output may be buffered, so call
-   * `flush` to send it immediately.
+   * Writes exactly these bytes, waiting if the reader is slow. The bytes may be buffered, so call
+   * `flush` to send them immediately.
    */
   async write(bytes: string | Uint8Array): Promise<void> {
     const encoded = typeof bytes === "string" ? encodeUtf8(bytes) : bytes;
@@ -161,8 +163,9 @@ const outputError = (error: unknown): OperatorError =>
   });
 
 /**
- * Prints hints, progress and errors to stderr. If stderr cannot be written, for example because its
- * reader has exited or the disk is full, the messages are dropped and the command continues.
+ * Prints hints, progress and errors to stderr. A write to stderr can fail, for example because the
+ * reading process has exited or the disk is full. In that case, the message is dropped and the
+ * command continues.
  */
 export class Messages {
   readonly isTerminal: boolean;
@@ -199,7 +202,7 @@ const colorCodes = new RegExp(`(${"\x1b"}\\[(?:1|2|22|31|32|33|35|36|39)m)`);
 
 /**
  * Escapes terminal control characters, except for our own color codes. Commands are expected to
- * escape user data themselves, and this is a safety net for anything that they miss.
+ * escape user data themselves. This function is a safety net for anything that a command misses.
  */
 export const toPrintable = (text: string, colors: Colors): string =>
   colors === noColors

@@ -82,8 +82,8 @@ export function indentSexp(
 export type StdoutOptions = IndentOptions & { readonly colors?: Colors };
 
 /**
- * Formats an s-expression for stdout. It is pretty-printed for text output on a terminal. For a
- * pipe, a file or `--sexpr`, it is a single line without colors.
+ * Formats an s-expression for stdout. Text output on a terminal is pretty-printed. For a pipe, a
+ * file or `--sexpr`, the result is a single line without colors.
  */
 export function formatForStdout(
   value: Sexp,
@@ -96,8 +96,8 @@ export function formatForStdout(
 }
 
 /**
- * Formats a value on one line, truncating its strings until it fits. Strings are never cut below
- * `atomColumnsMin`, so the line may still be too wide.
+ * Formats a value on one line, truncating the value's strings until the line fits. Strings are
+ * never cut below `atomColumnsMin`, so the line may still be too wide.
  */
 export function fitSexp(value: Sexp, { columns, colors }: Screen, itemsMax: number): SexpLine {
   const lineWith = (atomColumnsMax: number): SexpLine =>
@@ -156,8 +156,8 @@ function formatQuoted(value: Quoted, columnsMax: number): string {
     const whole = formatSexp(value);
     if (Bun.stringWidth(whole) <= columnsMax) return whole;
   }
-  // The loop searches for the longest prefix that fits. Its length cannot be computed directly,
-  // because escapes and wide characters take up several columns each.
+  // Escapes and wide characters take up several columns each, so we cannot compute directly how
+  // much of the string fits. Instead, the loop searches for the longest prefix that fits.
   for (let count = Math.min(length - 1, columnsMax - '""…'.length); ; count--) {
     const text = `${formatSexp(startOf(value, count))}…`;
     if (count <= 1 || Bun.stringWidth(text) <= columnsMax) return text;

@@ -50,8 +50,8 @@ export class LineRunner {
   constructor(context: CommandContext, client: ClientContext) {
     this.#context = context;
     this.#client = client;
-    // The flags that the prompt was started with are passed to each command as environment
-    // variables, so that flags typed on a line override them.
+    // Each command inherits the flags that the prompt was started with. We pass those flags as
+    // environment variables, so that a flag typed on the current line takes precedence.
     const flags = [...context.line.commandLineFlags];
     this.#environment = {
       ...context.environment,

@@ -140,8 +140,8 @@ export const benchCommand = command({
 });
 
 /**
- * Returns a request to send before the measurement starts. Sending it locates the leader, and makes
- * the command fail early if the cluster is unreachable.
+ * Returns a request to send before the measurement starts. The request lets the client find the
+ * leader in advance. It also makes the command fail early if the cluster is unreachable.
  */
 const probeRequest = (mix: WorkloadMix) =>
   ({

@@ -49,8 +49,8 @@ export type ClientContext = {
    */
   readonly members?: CommandConnection["members"];
   /**
-   * Opens standard input. Null if standard input is unavailable because the prompt is reading its
-   * commands from it.
+   * Opens standard input. This field is null if the interactive prompt is already using standard
+   * input to read commands.
    */
   readonly stdin: (() => AsyncIterable<Uint8Array>) | null;
   /**
@@ -63,8 +63,8 @@ export type ClientContext = {
 };
 
 /**
- * Prints a warning whenever the cluster's store is replaced, for example by a restore. Used by
- * long-running commands, which keep running with the new store.
+ * Prints a warning whenever the cluster's store is replaced, for example by a restore. Long-running
+ * commands call this function because they keep running with the new store.
  */
 export function warnOfNewStores({ cluster }: CommandConnection, messages: Messages): void {
   cluster.onStoreReplaced(() => {

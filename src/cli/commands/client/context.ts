@@ -1,7 +1,7 @@
 /**
  * The context in which the `client` commands run. On the command line, each command opens its own
- * connection and stops when it receives a signal. At the interactive prompt, all commands share one
- * connection. Tests pass in a fake cluster.
+ * connection and stops on a signal. At the interactive prompt, all commands share one connection.
+ * Tests pass in a fake cluster.
  */
 
 import type { StorePin } from "../../../client/known-store.ts";

@@ -1,6 +1,7 @@
 /**
- * Lets read-only commands work during a restore. A store with an unfinished restore normally makes
- * its clients wait. These commands show the keys anyway, and warn that some may be missing.
+ * Lets read-only commands work during a restore. A store normally makes its clients wait until the
+ * restore has finished. However, read-only commands show the keys right away and warn that some
+ * keys may be missing.
  */
 import { explainRestore } from "../../../client/restore-mark.ts";
 import type { Outcome } from "../../../connection/connection.ts";

@@ -162,8 +162,8 @@ export const importArgs = {
 } as const;
 
 /**
- * `client import`: writes the keys in batches, with one log entry per batch. A failed import can
- * safely be run again, because writing the same value to a key a second time changes only the key's
+ * `client import`: writes the keys in batches, with one log entry per batch. It is safe to run a
+ * failed import again. Writing the same value to a key a second time changes only the key's
  * revision.
  */
 export const importCommand = command({
@@ -199,7 +199,8 @@ class ImportPass {
 
   /**
    * The revision of the exported store, according to the input. An implausibly high revision may be
-   * corrupt, so this returns 0 for such a revision unless the export's checksum has been verified.
+   * the result of corruption. This getter returns 0 for such a revision unless the export's
+   * checksum has been verified.
    */
   get knownRevision(): number {
     const { knownRevision } = this.parser;
@@ -371,8 +372,8 @@ async function importAll(
       ...details,
       message: `the import is incomplete: ${details.message}`,
       reason: `${details.reason}; ${progress()}, possibly more`,
-      // If the input is a pipe, the suggested command reads standard input (`-`) instead, because a
-      // path such as `/dev/fd/63` is valid only in this process.
+      // The path of a pipe, such as `/dev/fd/63`, is valid only in this process. If the input is a
+      // pipe, the suggested command therefore reads standard input (`-`) instead.
       suggestions: [
         { command: "client import", args: [isRegularFile(file) ? file : "-"] },
         ...details.suggestions,

@@ -25,8 +25,9 @@ export class KeyLines {
   readonly #output: Output;
   readonly #foldsQueues: boolean;
   /**
-   * The queue whose keys are being collapsed into one line, and the number of its keys seen so far.
-   * This state is kept between calls because a queue's keys can span several pages.
+   * The queue whose keys are being collapsed into one line, and the number of keys seen so far in
+   * that queue. A queue's keys can span several pages, so this state has to persist between calls
+   * to `format`.
    */
   #queue: { readonly name: string; keys: number } | null = null;
 

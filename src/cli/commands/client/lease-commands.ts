@@ -16,8 +16,8 @@ const grantCommand = command({
   description: "Create a lease that expires after TTL unless it is renewed.",
   args: {
     ttl: argument("Time to live, like 30s", duration),
-    // This flag is named `--lease` because a flag named `--id` would be set by RUSTY_BOAT_ID, which
-    // holds the node ID in a node's environment.
+    // If this flag were named `--id`, the RUSTY_BOAT_ID environment variable would set it. However,
+    // that variable already holds the node ID in a node's environment.
     lease: option("Lease id (default: generate one)", leaseId),
     ...writeArgs,
   },

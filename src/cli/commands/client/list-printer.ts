@@ -75,9 +75,9 @@ export class ListPrinter implements Disposable {
   #textAroundItems(page: ListResult): { readonly before: string; readonly after: string } {
     const text = formatData(this.#dataOf({ ...page, items: [] }), this.#format);
     const { opening } = syntaxes[this.#format];
-    // `opening` marks the start of the items array, but the same text could also occur in the key
-    // prefix, which is printed earlier. No string fields follow the items, so the last match is
-    // always the right one.
+    // `opening` marks the start of the items array. However, the same text could also occur inside
+    // the key prefix, a string field that comes before the items. No string fields follow the
+    // items, so the last match is always the start of the array.
     const at = text.lastIndexOf(opening) + opening.length;
     return { before: text.slice(0, at), after: text.slice(at) };
   }

@@ -2,10 +2,10 @@
  * Generates the load for a benchmark, using a number of clients that each have one request in
  * flight.
  *
- * In a closed loop, a client sends its next request as soon as it receives a response. With a fixed
- * rate (open loop), requests are due at fixed times and wait for a free client. Latency is then
- * measured from the due time, so it includes the time spent waiting during a stall. This avoids
- * coordinated omission.
+ * In a closed loop, each client sends its next request as soon as the previous response arrives.
+ * With a fixed rate (open loop), requests are due at fixed times and wait for a free client.
+ * Latency is then measured from the due time, so the result includes any time that a request spent
+ * waiting during a stall. Measuring latency this way avoids coordinated omission.
  *
  * A request from the measurement period counts toward the results even if its response arrives
  * after the period has ended.
@@ -220,7 +220,7 @@ export class LoadGenerator {
   #createMeasurements(): Measurements {
     const { end, rate } = this.#plan;
     // A run with a fixed number of requests ends at the last response. A run with a fixed duration
-    // ends at the planned time, or at the last response if that is later.
+    // ends at the planned time or at the last response, whichever is later.
     const plannedEnd = end.kind === "after-ms" ? this.#endAt : this.#lastResponseAt;
     const endedAt = Math.max(plannedEnd, this.#lastResponseAt);
     return {

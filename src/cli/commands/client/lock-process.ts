@@ -74,9 +74,9 @@ export function runWithLock(
       runner.stop();
       removeListeners();
       if (result.kind !== "unanswered") return resolve({ result, isReleased, startError });
-      // The error message reports the state of each node, but only a failed request provides those
-      // states. Forcing the pending request to time out makes it fail, which fills in
-      // `enqueueFailure`.
+      // The error message needs the state of each node, but the client reports those states only
+      // when a request fails. We therefore force the pending lock request to time out. The
+      // resulting failure is stored in `enqueueFailure`.
       cluster.client.timeOutAll();
       resolve({ result: { ...result, result: enqueueFailure }, isReleased, startError });
     },
@@ -91,8 +91,9 @@ export function runWithLock(
     name,
     () => {
       command.onSignal(name, systemClock.now());
-      // The connection has its own handler for this signal, which times out all pending requests.
-      // `step` must run after that handler, or the requests sent by `step` would be timed out too.
+      // The connection has its own handler for this signal, and that handler times out all pending
+      // requests. If `step` ran first, the handler would also time out the requests that `step` had
+      // just sent. `step` is therefore deferred.
       queueMicrotask(step);
     },
   ]);
@@ -107,8 +108,8 @@ export function runWithLock(
     process.kill(process.pid, "SIGSTOP");
   };
   listeners.push(["SIGCONT", onContinue]);
-  // Suspension (Ctrl-Z) needs handling only if the child has its own process group. A child in our
-  // process group is suspended directly by the terminal.
+  // We need to handle suspension (Ctrl-Z) only if the child has its own process group. If the child
+  // is in our process group, the terminal suspends the child directly.
   if (group === "own-group") listeners.push(["SIGTSTP", onStop]);
   for (const [name, listener] of listeners) process.on(name, listener);
   const removeListeners = (): void => {

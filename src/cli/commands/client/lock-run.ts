@@ -67,8 +67,8 @@ export async function runUnderLock(
   if (context.client === undefined) warnOfNewStores(connection, context.messages);
   const group = context.isStdinTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
-  // If the prompt is reading its commands from standard input, the child must not inherit that
-  // stream, or it would consume the commands.
+  // If the interactive prompt is reading commands from standard input, the child process must not
+  // inherit that stream. Otherwise, the child would consume the prompt's commands.
   const childStdin = !context.isStdinTerminal && client.stdin === null ? "ignore" : "inherit";
   let printError: unknown = null;
   const runOptions: LockRunOptions = {
@@ -132,9 +132,9 @@ const lockEnvironment = ({ name }: LockName, { token, key }: HeldLock): Record<s
 });
 
 /**
- * Stands in for the child process when `elect` has no command. It announces that this process is
- * the leader, then "runs" until a signal arrives. It exits immediately if the announcement cannot
- * be printed.
+ * Stands in for the child process when `elect` has no command. The stand-in announces that this
+ * process is the leader and then "runs" until a signal arrives. If the announcement cannot be
+ * printed, the stand-in exits immediately.
  */
 function holdLeadership(
   { output }: CommandContext,
@@ -161,8 +161,8 @@ function holdLeadership(
 }
 
 /**
- * The result kinds for which the message that the lock "could not be released" is omitted. These
- * results are already reported as errors, so the message would be redundant.
+ * The kinds of result that are already reported as errors. For these results, the command omits the
+ * redundant message that the lock "could not be released".
  */
 const resultsWithOwnError: readonly string[] = ["lost", "unanswered", "refused"];
 

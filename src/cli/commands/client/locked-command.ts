@@ -1,11 +1,11 @@
 /**
- * Supervises a command that runs under a lock (see client/locks/lock-holder.ts): starts it,
- * forwards signals to it, and stops it if the lock is lost. This code is deterministic, because
- * lock-process.ts supplies the time and performs all process operations.
+ * Supervises a command that runs under a lock (see client/locks/lock-holder.ts). This module starts
+ * the command, forwards signals, and stops the command if the lock is lost. The module is
+ * deterministic, because lock-process.ts supplies the time and performs all process operations.
  *
- * If the lock's lease cannot be renewed, the lock is considered lost after two thirds of the TTL,
- * and the command receives SIGTERM. SIGKILL follows after five sixths of the TTL. Both signals are
- * sent before another client can acquire the lock (see client/locks/lease-renewer.ts).
+ * If the lock's lease cannot be renewed, the lock is considered lost after two thirds of the TTL.
+ * The command receives SIGTERM at that point, and SIGKILL after five sixths of the TTL. Both
+ * signals are sent before another client can acquire the lock (see client/locks/lease-renewer.ts).
  */
 import { must } from "../../../base/assert.ts";
 import { addMs, type Millis, minTime, noDeadline } from "../../../base/ids.ts";
@@ -105,8 +105,9 @@ export class LockedCommand {
       this.#killAt = noDeadline;
       this.#effects.signal("SIGKILL");
     }
-    // Forwarded signals are sent last. If the lock was lost while this process was suspended, the
-    // command must receive SIGTERM or SIGKILL before SIGCONT lets it continue.
+    // The lock may have been lost while this process was suspended. The command must then receive
+    // SIGTERM or SIGKILL before a forwarded SIGCONT resumes it. Forwarded signals are therefore
+    // sent last.
     for (const signal of this.#forwarded.splice(0)) this.#effects.signal(signal);
   }
 

@@ -100,8 +100,8 @@ type Effect = {
   readonly data: object;
   /**
    * Set if the description is based on the store's reply rather than on the operation that was
-   * sent. This matters for a retry. The store answers a retry with its reply to the original
-   * request, and the original request may have contained a different operation.
+   * sent. The difference matters for a retry. The store answers a retry by repeating the reply to
+   * the original request, and the original request may have contained a different operation.
    */
   readonly isKnownFromReply?: true;
 };

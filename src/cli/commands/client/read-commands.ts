@@ -181,8 +181,8 @@ export const listOperation = (args: {
 export type ListRequest = ReadOptions & OrderedPageOptions & { readonly operation: ListOperation };
 
 /**
- * One page of a list. `revision` is the revision shared by all pages, or null if each page has its
- * own. `ageMs` is the staleness of a stale read.
+ * One page of a list. `revision` is the revision at which all pages were read, or null if each page
+ * was read at its own revision. For a stale read, `ageMs` is how far out of date the page may be.
  */
 type ListPage = Pick<ListResult, "items" | "hasMore" | "revision" | "ageMs" | "partial">;
 

@@ -163,7 +163,8 @@ function notAcceptedError(
 
 /**
  * Returns a suggestion for dealing with nodes that are down. For a cluster on this machine, the
- * suggestion is to restart one of those nodes. For any other cluster, it is to run `client status`.
+ * suggestion is to restart one of those nodes. For any other cluster, the suggestion is to run
+ * `client status`.
  */
 function suggestRestart(connection: CommandConnection, nodes: readonly NodeReport[]): Suggestion {
   const firstThat = (kind: "refused" | "silent"): NodeReport | undefined =>

@@ -48,7 +48,7 @@ async function readRevision({
 /**
  * Sends the request and waits for the reply. Throws an `OperatorError` if the request was rejected
  * or its outcome is unknown. Throws `Interrupted` if a signal such as Ctrl-C aborted the request
- * before it had any effect.
+ * and the request had no effect.
  */
 export async function execute(
   scope: OperationScope,

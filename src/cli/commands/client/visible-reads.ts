@@ -1,7 +1,7 @@
 /**
- * Lets a client list a key range even if its credential (a named key) may read only part of the
- * range. The client's permissions are fetched only after a list request has been denied, so clients
- * with full access send no extra request.
+ * Lets a client list a key range even if the client's credential (a named key) grants access to
+ * only part of the range. This module fetches the client's permissions only after a list request
+ * has been denied, so a client with full access sends no extra request.
  */
 import { OperatorError } from "../../../base/error.ts";
 import { readSelf } from "../../../connection/named-keys.ts";
@@ -61,9 +61,9 @@ export class VisibleReads {
       results.push(result);
       return result.reply;
     }, this.#readable)(operation);
-    // The list or count was split into one request per readable range. All of those requests read
-    // at the revision of the first response, so the first response's staleness also applies to the
-    // combined reply.
+    // The list or count was split into one request per readable range, and every request read at
+    // the revision of the first response. The combined reply is therefore exactly as stale as the
+    // first response.
     return { ...results[0]!, reply };
   };
 

@@ -253,8 +253,8 @@ export const incrCommand = command({
   },
   run(call) {
     const { key, by = 1 } = call.args;
-    // `incr` ignores RUSTY_BOAT_TTL. Scripts set that variable for `put` or `lock`, and do not
-    // expect it to make their counters expire.
+    // `incr` ignores RUSTY_BOAT_TTL. A script that sets this variable for `put` or `lock` would not
+    // expect its counters to expire as well.
     const ttlMs = call.context.line.commandLineFlags.has("ttl") ? call.args.ttl : undefined;
     pickExclusive(call, ["--ttl", "--expires-at"]);
     const expiry = ttlMs === undefined ? { expiresAt: call.args["expires-at"] } : { ttlMs };
@@ -385,8 +385,8 @@ const repliesWithoutChange: readonly Reply["kind"][] = [
  * `client outcome ID`: determines what happened to a request that received no response.
  *
  * The command sends a no-op with the same request ID. If the original request was applied, the
- * cluster returns its cached reply. Otherwise the no-op uses up the ID, so the original request can
- * never be applied later. Either way, the result is final.
+ * cluster returns the cached reply to that request. Otherwise the no-op uses up the ID, so the
+ * original request can never be applied later. Either way, the result is final.
  *
  * The command also reports "not applied" if the ID was never used, or if the original request was
  * itself a no-op.

@@ -90,9 +90,9 @@ export const backupCommand = command({
           return runBackup(scope, args);
         });
       } catch (error) {
-        // With `--follow`, the command keeps trying to connect to an unreachable cluster. The
-        // failure may be temporary, because a containerized node's host name resolves only while
-        // the node is running.
+        // With `--follow`, the command keeps trying to connect to an unreachable cluster, because
+        // the failure may be temporary. For example, a containerized node's host name resolves only
+        // while the node is running.
         const isAway =
           error instanceof OperatorError && error.details.exitCode === exitCodes.unreachable;
         if (isConnected || args.follow !== true || !isAway) throw error;

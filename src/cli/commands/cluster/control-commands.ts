@@ -1,7 +1,7 @@
 /**
  * The commands that are carried out by a running supervisor (the `cluster up` process): `kill`,
- * `stop`, `restart`, `pause`, `resume`, `partition`, `heal` and `down`. Each one sends a single
- * request over the control channel.
+ * `stop`, `restart`, `pause`, `resume`, `partition`, `heal` and `down`. Each command sends a single
+ * request over the supervisor's control channel.
  */
 import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";

@@ -67,7 +67,8 @@ function formatResult(folder: string, result: ConversionResult): readonly string
 
 /**
  * Returns the exit code for a data folder in which no log was found. If the folder does not exist
- * at all, the code indicates an environment error, as it does for any missing file.
+ * at all, the result is the exit code for an environment error. Any other missing file produces the
+ * same code.
  */
 export const exitCodeWithoutLog = (folder: string): ExitCode =>
   existsSync(folder) ? exitCodes.negative : exitCodes.environment;

@@ -1,6 +1,6 @@
 /**
  * The interactive terminal view of `cluster up`. Events are printed as ordinary lines that stay in
- * the scrollback. Below them is a table of the nodes, which is redrawn in place.
+ * the scrollback. A table of the nodes appears below the events and is redrawn in place.
  */
 
 import { formatAddress } from "../../../base/address.ts";

@@ -22,8 +22,8 @@ export interface EventView {
 }
 
 /**
- * Writes events to the output one at a time, in order. If a write fails, for example because the
- * disk is full, the event is dropped so that the failure does not bring down the nodes.
+ * Writes events to the output in order, one at a time. A write can fail, for example because the
+ * disk is full. The writer then drops the event, so that the failure does not bring down the nodes.
  */
 export class EventWriter {
   readonly #closed = Promise.withResolvers<"closed">();

@@ -62,8 +62,8 @@ export const gatewayCommand = command({
       const { http: listen } = args;
       const tls = readHttpCertificate(args);
       const { nodes, datagramBytesMax, machine } = await resolveEndpoint(target);
-      // If an embedded node has no secret, there is no access key with which the user could sign in
-      // to the web UI. The gateway generates a sign-in token instead.
+      // An embedded node without a secret has no access keys, so the user would have no way to sign
+      // in to the web UI. In that case, the gateway generates a sign-in token.
       const ownToken =
         target.embeddedLog !== undefined && target.secretFile === null
           ? randomBytes(24).toString("base64url")
@@ -126,8 +126,9 @@ export const etcdCommand = command({
         nodes: endpoint.nodes,
         timeoutMs: observeMs,
       });
-      // This process shares the machine with a node, so its memory limit is half of the available
-      // memory. A lower limit would make it spend more time on garbage collection.
+      // This process shares the machine with a node, so we limit the process to half of the
+      // available memory. With a lower limit, the process would spend more time on garbage
+      // collection.
       garbageCollector.setMemoryMax(memoryLimitBytes() / 2);
       // The etcd server is loaded lazily because the HTTP server's process does not need it.
       const { EtcdServer } = await import("../../../gateway/etcd/server.ts");
@@ -243,8 +244,9 @@ type ListeningServer = {
 const reportMs = 500;
 
 /**
- * Keeps a server running, reloading its certificates when the files change and reporting to the
- * parent process. Shuts the server down gracefully on a signal or when the parent exits.
+ * Keeps a server running until a signal arrives or the parent process exits, and then shuts the
+ * server down gracefully. In the meantime, this function reports to the parent process and reloads
+ * the certificates whenever their files change.
  */
 async function serveUntilStopped(
   server: ListeningServer,
@@ -271,9 +273,10 @@ async function serveUntilStopped(
   if (!hasParent || process.connected)
     await Promise.race([signals.next(), ...(hasParent ? [parentEnded] : [])]);
   clearInterval(timer);
-  // A standalone gateway exits immediately on a second signal. A gateway with a parent process
-  // ignores a second signal, because it may be a duplicate. For example, a service manager may
-  // signal both processes, and the parent then forwards its own signal to the gateway.
+  // A standalone gateway exits immediately on a second signal. However, a gateway with a parent
+  // process ignores a second signal, which may just be a duplicate of the first. For example, a
+  // service manager may signal both processes, and the parent then forwards its own signal to the
+  // gateway.
   if (!hasParent) void signals.next().then((name) => process.exit(signalExitCode(name)));
   await server.drain();
   signals.close();

@@ -147,9 +147,8 @@ async function warnOfPrefixes(
 }
 
 /**
- * Describes a likely mistake in a prefix, or returns null if the prefix looks fine. Prefixes
- * containing invalid UTF-8 are skipped, because the user must have entered them as bytes on
- * purpose.
+ * Describes a likely mistake in a prefix, or returns null if the prefix looks fine. A prefix that
+ * contains invalid UTF-8 is not checked, because the user must have entered those bytes on purpose.
  */
 const findMistake = (prefix: string): string | null =>
   findPrefixMistake(decodeUtf8(fromBinaryString(prefix)) ?? "");
@@ -158,8 +157,8 @@ const printKey = ({ context }: OperationScope, name: string, secret: string): Pr
   context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
 
 /**
- * The initial timeout for asking the nodes which cluster secrets they accept. It can be short
- * because a response from any one node is enough.
+ * The initial timeout for asking the nodes which cluster secrets they accept. The timeout can be
+ * short because a response from any one node is enough.
  */
 const firstAttemptMs = 500;
 
@@ -248,8 +247,8 @@ const prefixesOf = (grants: readonly Grant[], isRead: boolean): readonly string[
 const formatPrefixes = (some: readonly string[]): string => some.map(formatPrefix).join(" ") || "-";
 
 /**
- * Formats a prefix for the key list, quoting it if it would be ambiguous. In that list, an unquoted
- * `*` means all keys, `-` means none, and spaces separate prefixes.
+ * Formats a prefix for the key list, adding quotes if the bare prefix would be ambiguous. In that
+ * list, an unquoted `*` means all keys, `-` means no keys, and spaces separate prefixes.
  */
 function formatPrefix(prefix: string): string {
   if (prefix === "") return "*";

@@ -1,7 +1,8 @@
 /**
  * The commands for membership changes and leadership transfer: `add`, `replace`, `remove`,
- * `promote` and `transfer`. Their requests go directly to the nodes. If there is a supervisor, it
- * starts the processes for new nodes and stops the processes of removed ones.
+ * `promote` and `transfer`. These commands send their requests directly to the nodes. If the
+ * cluster has a supervisor, the supervisor starts the processes of new nodes and stops the
+ * processes of removed nodes.
  */
 import { resolve } from "node:path";
 import { must } from "../../../base/assert.ts";
@@ -110,9 +111,9 @@ export const removeCommand = command({
     const call = startChange(input);
     const { args } = call;
     const { node } = args;
-    // The membership check is skipped if the supervisor manages the node. After an interrupted
-    // `remove` or `replace`, the node may have left the cluster while its process is still running,
-    // and this command must be able to stop it.
+    // An interrupted `remove` or `replace` can leave a node's process running after the node has
+    // left the cluster. This command must still be able to stop that process. We therefore skip the
+    // membership check if the supervisor manages the node.
     const { isLocalCluster, nodes } = await resolveTarget(args);
     if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(call, node);
     await requestChange(call, { kind: "change", changes: [{ kind: "remove", id: node }] });
@@ -270,9 +271,9 @@ async function waitForMember(
 }
 
 /**
- * Returns whether the newly started node reports itself as a member. It is not enough to find the
- * node's ID in the leader's member list. An existing member may already have that ID, in which case
- * the cluster rejects the new node.
+ * Returns whether the newly started node reports itself as a member. Finding the node's ID in the
+ * leader's member list would not be enough. The ID could belong to an existing member, in which
+ * case the cluster rejects the new node.
  */
 const isAdmitted = ({ nodes }: ClusterStatus, node: NodeId): boolean =>
   nodes.some(({ id, pid, status }) => {
@@ -322,8 +323,9 @@ const waitForStableMembership = (call: MemberCall): Promise<ClusterStatus> =>
   pollStatusUntil(call, ({ members }) => members !== null && !members.isChanging);
 
 /**
- * Waits until the cluster has a leader. Call this before sending a change, so that a missing leader
- * causes a definite failure rather than an unknown outcome.
+ * Waits until the cluster has a leader. Call this function before sending a change. If there is no
+ * leader, the command then fails with the change definitely not applied, rather than with an
+ * unknown outcome.
  */
 async function waitForLeader({ args, patience, silenceMs }: MemberCall): Promise<ClusterStatus> {
   let step = patience.limitedTo(silenceMs);
@@ -350,8 +352,8 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
   const { args, context, patience } = call;
   const target = await resolveTarget(args);
   const { clusterId, keys } = target;
-  // The request is sent to all nodes that were discovered, not just to those that the user
-  // specified. The user may have specified only the node that is about to be removed.
+  // The user may have specified only the node that is about to be removed. We therefore send the
+  // request to all discovered nodes, not just to the specified nodes.
   const { nodes, leader } = await waitForLeader(call);
   const leaderFirst = nodes.toSorted((a, b) => Number(b.id === leader) - Number(a.id === leader));
   let reported: AdminPendingReason | null = null;
@@ -408,8 +410,8 @@ function timeoutError(
 }
 
 /**
- * Throws if the node is not a member of the cluster. The cluster treats removing a non-member as
- * already done, so a mistyped ID would otherwise look like a success.
+ * Throws if the node is not a member of the cluster. The cluster reports success when asked to
+ * remove a non-member. Without this check, a mistyped node ID would therefore go unnoticed.
  */
 async function checkIsMember(call: MemberCall, node: NodeId): Promise<void> {
   await waitForLeader(call);
@@ -426,9 +428,9 @@ async function checkIsMember(call: MemberCall, node: NodeId): Promise<void> {
 }
 
 /**
- * Asks the supervisor, if there is one, to stop the removed node's process. `--nodes` may have
- * selected a cluster that the supervisor does not manage. In that case, a local node with the same
- * ID is unrelated and is left running.
+ * If a supervisor is running, asks it to stop the removed node's process. However, `--nodes` may
+ * have selected a cluster that the supervisor does not manage. In that case, a local node with the
+ * same ID is unrelated and keeps running.
  */
 async function removeFromSupervisor(call: MemberCall, node: NodeId): Promise<void> {
   const { args, patience } = call;

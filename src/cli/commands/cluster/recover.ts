@@ -1,8 +1,8 @@
 /**
  * `cluster recover`: creates a new cluster from one node's log after a majority of the nodes has
- * been lost. The new cluster gets a different ID, so nodes from the old cluster cannot interfere
- * with it. Writes that reached only the lost nodes cannot be recovered. `--dry-run` reports which
- * entries are affected.
+ * been lost. The new cluster has a different ID, so the old cluster's nodes cannot interfere with
+ * the new nodes. Writes that reached only the lost nodes cannot be recovered. `--dry-run` reports
+ * which log entries are affected.
  */
 
 import { formatAddress } from "../../../base/address.ts";
@@ -52,8 +52,8 @@ export const recoverCommand = command({
     "dry-run": flag("Print which logs are readable and which writes may be lost"),
     out: option("Data folder for the new cluster", filePath("folder")),
     from: option("Node whose log to use; --dry-run recommends one", nodeName),
-    // This flag is named `--size` because a flag named `--nodes` would be set by RUSTY_BOAT_NODES,
-    // which holds node addresses for clients.
+    // If this flag were named `--nodes`, the RUSTY_BOAT_NODES environment variable would set it.
+    // However, that variable already holds the node addresses for clients.
     size: option(
       "Number of nodes in the new cluster (default: same as before)",
       countIn({ min: 1, max: nodeLimits.nodesMax, example: 3 }),
@@ -190,7 +190,8 @@ type PlannedJournal = ReturnType<typeof planRecoveredJournal>;
 
 /**
  * Appends log entries that advance the store's revision and lease ID counters. The lost nodes may
- * have issued revisions and lease IDs beyond the end of this journal, and those must not be reused.
+ * have issued revisions and lease IDs beyond the end of this journal. The recovered cluster must
+ * not issue the same numbers again.
  */
 function withJump(
   journal: PlannedJournal,

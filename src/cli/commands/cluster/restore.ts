@@ -28,8 +28,9 @@ import { atRevision } from "../client/read-commands.ts";
 import { storeType, targetType } from "./backup.ts";
 
 /**
- * Parses `--at` into a restore point. It accepts a revision, a time, or the name of a backup file,
- * which stands for the last revision in that file. The default is the latest point.
+ * Parses the value of `--at` into a restore point. The value can be a revision, a time, or the name
+ * of a backup file. A file name stands for the last revision in that file. The default is the
+ * latest point in the backup.
  */
 export function parseRestorePoint(word: string | undefined): RestorePoint {
   if (word === undefined) return { kind: "latest" };

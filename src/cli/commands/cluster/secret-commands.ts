@@ -2,9 +2,10 @@
  * `client-secret` derives client keys from the cluster secret. `rotate-secret` replaces that secret
  * while the cluster is running.
  *
- * Nodes reload their secret file when it changes. A rotation first writes both the new and the old
- * secret to the file. Once every node accepts the new secret, it removes the old secret. If the
- * command is interrupted, the next run inspects the file and the nodes to decide where to resume.
+ * Nodes reload the secret file whenever the file changes. `rotate-secret` first writes both the new
+ * and the old secret to the file. Once every node accepts the new secret, the command removes the
+ * old secret. If the command is interrupted, the next run inspects the file and the nodes to decide
+ * where to resume.
  */
 
 import { resolve } from "node:path";
@@ -144,8 +145,8 @@ const pipedSecretError = (path: string): OperatorError =>
   });
 
 /**
- * The timeout for listing the named keys, as a multiple of the timeout for one status query. It is
- * longer because listing the keys takes more round trips.
+ * The timeout for listing the named keys, as a multiple of the timeout for one status query.
+ * Listing the keys is allowed more time because it takes more round trips.
  */
 const listAttempts = 2.5;
 
@@ -217,9 +218,9 @@ export const secretFileOf = async (args: TargetFlags): Promise<string> =>
 const idOf = (secret: Secret): string => keysOf(secret).of("peer").map(formatKeyId).join();
 
 /**
- * Returns whether the nodes still accept an older secret in addition to the newest one. This can
- * happen if an earlier `rotate-secret` was interrupted after it removed the old secret from the
- * secret file.
+ * Returns whether the nodes still accept an older secret in addition to the newest secret. The
+ * nodes can be in that state if an earlier `rotate-secret` was interrupted after removing the old
+ * secret from the secret file.
  */
 async function isOldSecretAccepted(rotation: Rotation, newest: Secret): Promise<boolean> {
   const { nodes } = await queryAnyNode(rotation);

@@ -65,8 +65,8 @@ export const showCommand = command({
     if (args.follow !== true)
       return selected().some(isRunning) ? exitCodes.ok : exitCodes.unreachable;
     const signal = await pollUntilSignal(pollMs, async () => {
-      // Each poll queries all members discovered so far. This way the output can still show the
-      // cluster if the node that was contacted first goes down.
+      // Each poll queries all members discovered so far. The command can then keep showing the
+      // cluster even if the node that it first contacted goes down.
       status = await ask(status.nodes.map(({ id, address, pid }) => ({ id, address, pid })));
       if (args.node === "leader") node = status.leader ?? node;
       await printer.print(selected());

@@ -91,8 +91,7 @@ export const statusCommand = command({
 
 /**
  * Throws a permission error if no node returned a status and at least one node rejected the
- * client's key. Reporting the nodes as unreachable would be misleading, because retrying would not
- * help.
+ * client's key. Reporting the nodes as unreachable would wrongly suggest that a retry could help.
  */
 export function throwIfDenied({ nodes }: ClusterStatus): void {
   const denied = nodes.find(hasDenied);

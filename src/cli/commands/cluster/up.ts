@@ -186,8 +186,8 @@ function checkConfigs(plan: ClusterPlan, args: UpFlags): void {
 
 /**
  * Plans the cluster from the flags. Planning fails if the data folder's contents do not match the
- * flags. If it fails while another process is using the folder, this function throws a "folder in
- * use" error instead, because the planning error would give misleading advice.
+ * flags. However, the advice in that error would be misleading if another process is using the
+ * folder. In that case, this function throws a "folder in use" error instead.
  */
 async function planUnlessInUse(args: UpFlags): Promise<ClusterPlan> {
   const options = parseUpFlags(args);
@@ -277,11 +277,12 @@ const scriptVariable = "npm_lifecycle_script";
 const parentCheckMs = 200;
 
 /**
- * If this process was launched by `npm start`, watches the parent shell and calls `onEnded` when
- * that shell exits. Returns a function that stops watching.
+ * If `npm start` launched this process, watches the parent shell and calls `onEnded` when that
+ * shell exits. Returns a function that stops watching.
  *
- * npm forwards SIGTERM only to the shell, so this process would otherwise keep running. The start
- * script cannot use `exec` to replace the shell, because Windows shells do not support `exec`.
+ * npm forwards SIGTERM only to the shell. If we did not watch the shell, this process would keep
+ * running after the signal. The start script cannot use `exec` to replace the shell, because
+ * Windows shells do not support `exec`.
  */
 function watchStartScript(onEnded: () => void): () => void {
   if (process.env[scriptVariable] !== packageJson.scripts.start) return () => {};
@@ -302,8 +303,8 @@ function httpAddressFor(http: Address | "off" | undefined, basePort: number): Ad
 }
 
 /**
- * Shuts down all nodes gracefully, or kills them if a second signal arrives. Returns that signal,
- * or null if there was none.
+ * Shuts down all nodes gracefully. If a second signal arrives during the shutdown, this function
+ * kills the nodes and returns that signal. Otherwise it returns null.
  */
 async function stopCluster(cluster: LocalCluster, signals: Signals): Promise<SignalName | null> {
   const secondSignal = signals.next();
@@ -358,9 +359,9 @@ async function startDetached(
 }
 
 /**
- * Creates an empty log file for the supervisor and returns its path. The data folder is locked
- * first. If another supervisor is running, locking throws before that supervisor's log can be
- * truncated.
+ * Creates an empty log file for the supervisor and returns the file's path. If another supervisor
+ * were running, creating the file would truncate that supervisor's log. This function therefore
+ * first locks the data folder, which throws if the folder is in use.
  */
 async function createSupervisorLog(plan: ClusterPlan): Promise<string> {
   using claim = await claimFor(plan);

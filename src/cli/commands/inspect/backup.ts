@@ -18,16 +18,16 @@ import type { InspectPlan } from "./plan.ts";
 export const isBackupPath = (path: string): boolean => /\.(full|changes|access)$/.test(path);
 
 /**
- * Filters backup files down to those of a single store, because mixing several stores would give a
- * wrong key history. Files whose names are not recognized are kept.
+ * Selects the backup files that belong to a single store. Mixing the files of several stores would
+ * give a wrong key history. Files with unrecognized names stay in the result.
  */
 export async function pathsOfStore(
   paths: readonly string[],
   store: StoreId | undefined,
 ): Promise<readonly string[]> {
   const folders = [...new Set(paths.map((path) => dirname(path)))];
-  // Some backup files have no store ID, and their store has to be inferred from the other files in
-  // the folder. That is why the whole folder is listed, not just `paths`.
+  // If a backup file has no store ID, we have to infer its store from the other files in the
+  // folder. That is why we list the whole folder, not just `paths`.
   const listings = folders.map((folder) =>
     folderStorage(folder)
       .list({})

@@ -37,8 +37,8 @@ type HeldEntry = {
   /** The entry's outcome, or null if it is not known yet. */
   outcome: EntryOutcome | null;
   /**
-   * Whether the entry has already been printed as uncommitted. If so, it is printed again once its
-   * outcome is known.
+   * Whether the entry has already been printed as uncommitted. Such an entry is printed again once
+   * its outcome is known.
    */
   isAnnounced: boolean;
 };
@@ -100,9 +100,9 @@ export class BriefPrinter {
       if (held !== undefined) held.outcome = outcome;
       this.#undecided.delete(entry);
     }
-    // Printing stops at the first entry whose outcome is still unknown. A line that announces a new
-    // term is also held back while it is the last line. The next record may be the node's vote,
-    // which is printed on that same line.
+    // Printing stops at the first entry whose outcome is still unknown. The node's vote is printed
+    // on the same line as its term, and the vote may arrive in the next record. A term line is
+    // therefore also held back until another line follows.
     const count = this.#held.findIndex((line, at) =>
       line.kind === "entry"
         ? line.outcome === null
@@ -231,11 +231,11 @@ type EntryParts = {
 };
 
 /**
- * Lays out an entry on one line if possible, abbreviating its command as needed. Otherwise the
- * command is indented on the following lines.
+ * Lays out an entry on one line if possible, abbreviating the entry's command as needed. If the
+ * entry still does not fit, the command is indented on the following lines.
  *
  * A transaction, lock action or queue action is spread over several lines rather than abbreviated
- * to fit on one. Routine housekeeping entries can always be abbreviated.
+ * to fit on a single line. Routine housekeeping entries can always be abbreviated.
  */
 function layOutEntry(
   { start, command, end, comment, purpose, isRoutine }: EntryParts,

@@ -1,8 +1,8 @@
 /**
- * `inspect --diff`: finds the first entry at which two nodes' logs differ. Raft rules out two kinds
- * of difference, which are reported as a conflict (exit code 1):
+ * `inspect --diff`: finds the first index at which two nodes' logs differ. Raft rules out the
+ * following two kinds of difference, so the command reports them as a conflict (exit code 1):
  *
- * - Both nodes consider their entry committed.
+ * - The entries differ, yet each node considers its own entry committed.
  * - The entries have the same index and term but different content.
  *
  * Any other difference is just an uncommitted tail.

@@ -1,6 +1,7 @@
 /**
- * Works out the wall-clock time of log entries. An entry stores only cluster time, and the most
- * recent "time" command in the same term gives the offset between the two clocks.
+ * Works out the wall-clock time of log entries. An entry stores only cluster time. The offset
+ * between cluster time and wall-clock time comes from the most recent "time" command in the entry's
+ * term.
  */
 
 import { dirname } from "node:path";
@@ -27,8 +28,8 @@ type ClockOffset = { readonly term: number; readonly index: number; readonly uni
 const timeCommandStart = encodeCommand({ kind: "time", unixMs: 0, doubtMs: 0 }).subarray(0, 2);
 
 /**
- * The number of bytes to read from the start of a snapshot to find the store's clock, which is
- * saved in one of the first small blocks.
+ * The number of bytes to read from the start of a snapshot to find the store's clock. The snapshot
+ * saves the clock in one of its first small blocks.
  */
 const snapshotStartBytes = 1 << 14;
 
@@ -41,8 +42,8 @@ export class EntryTimes {
   }
 
   /**
-   * Returns an entry's wall-clock time in Unix milliseconds, or null if it cannot be determined
-   * from the files. Must be called for every entry, in log order.
+   * Returns an entry's wall-clock time in Unix milliseconds, or null if the files do not reveal
+   * that time. Call this method for every entry, in log order.
    */
   next({ kind, body, term, index, time }: Entry): number | null {
     const isTime = kind === "command" && bytesEqual(body.subarray(0, 2), timeCommandStart);
@@ -63,9 +64,9 @@ export function* withTimes(records: Iterable<LogRecord>, times: EntryTimes): Gen
 }
 
 /**
- * Reads the offset between cluster time and Unix time from the node's newest snapshot. The snapshot
- * is found by listing the folder. The log also records the snapshot's name, but only near its end,
- * so getting the name from there would mean reading the whole log first.
+ * Reads the offset between cluster time and Unix time from the node's newest snapshot. The log
+ * records the snapshot's name, but only near the end. To avoid reading the whole log first, this
+ * function finds the snapshot by listing the folder.
  */
 function readSnapshotClockOffset(log: LogFiles): ClockOffset | null {
   const header = firstHeaderOf(log);

@@ -62,7 +62,8 @@ export const notJournalError = (path: string, size: number): OperatorError =>
 
 /**
  * Creates the error for a file that holds only the bytes that a node cut off the end of its log.
- * Such a file cannot be read on its own, so the error suggests joining it with the rest of the log.
+ * Such a file cannot be read on its own, so the error suggests joining the file with the rest of
+ * the log.
  */
 export const truncatedTailError = (
   path: string,

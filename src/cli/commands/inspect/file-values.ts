@@ -1,10 +1,10 @@
 /**
- * Lets the store that `inspect` replays keep its values on disk, so that memory use depends only on
- * the keys.
+ * `inspect` replays log entries into a store. This module keeps that store's values on disk, so
+ * that memory use depends only on the keys.
  *
- * Before a chunk of data is applied to the store, the caller reports the chunk's file position with
- * `setOrigin`. A value that lies within the chunk is then stored as a file position, and is read
- * back from the file when needed.
+ * Before applying a chunk of data to the store, the caller reports the chunk's file position with
+ * `setOrigin`. For a value within the chunk, the store then keeps only a file position. The value
+ * is read back from the file when needed.
  */
 import type { ByteRange } from "../../../base/bytes.ts";
 import type { ByteSource } from "../../../storage/record-reader.ts";
@@ -17,8 +17,8 @@ import type { ExternalValues } from "../../../store/keys/version-layout.ts";
 type Origin = { readonly bytes: Uint8Array; readonly handle: number };
 
 /**
- * A registered byte source, such as a file. `begin` is the offset of its first byte, counted as if
- * all registered sources were concatenated. Such an offset is called a handle.
+ * A registered byte source, such as a file. A handle is a byte offset into all registered sources,
+ * as if they were concatenated. `begin` is the handle of this source's first byte.
  */
 type PlacedSource = { readonly source: ByteSource; readonly begin: number };
 
@@ -32,14 +32,15 @@ export class FileValues implements ExternalValues {
   readonly #sources: PlacedSource[] = [];
   #applied: Origin | null = null;
   /**
-   * The most recently read value and its position. An update may write back the value that it has
-   * just read, and can then reuse the position instead of copying the value into memory.
+   * The most recently read value and its file position. An update often reads a value and may then
+   * write the same bytes back. `add` can then reuse the position instead of copying the value into
+   * memory.
    */
   #lastRead: Origin | null = null;
 
   /**
-   * Records that the chunk `bytes` is located at `offset` in `source`. If a value passed to `add`
-   * lies within this chunk, it is stored as a file position instead of being copied.
+   * Records that the chunk `bytes` is located at `offset` in `source`. If a value within this chunk
+   * is later passed to `add`, `add` stores the value's file position instead of a copy.
    */
   setOrigin(source: ByteSource, offset: number, bytes: Uint8Array): void {
     this.#applied = { bytes, handle: this.#place(source) + offset };
@@ -61,8 +62,8 @@ export class FileValues implements ExternalValues {
   }
 
   /**
-   * Registers a source and returns the handle of its first byte. Consecutive calls with the same
-   * source register it only once.
+   * Registers a source and returns the handle of the source's first byte. If consecutive calls pass
+   * the same source, only the first call registers it.
    */
   #place(source: ByteSource): number {
     const last = this.#sources.at(-1);

@@ -139,8 +139,8 @@ function commandParameters(command: StoreCommand | null): object {
 }
 
 /**
- * Returns the name of a command or operation as it appears in text output. Returns "unreadable" if
- * `command` is null, which means that this release could not decode it.
+ * Returns the name that text output uses for a command or operation. A null `command` means that
+ * this release could not decode the command, and the result is then "unreadable".
  */
 export function operationOf(command: StoreCommand | null): string {
   return command?.kind === "request" ? command.operation.kind : (command?.kind ?? "unreadable");

@@ -201,12 +201,12 @@ function chooseView(call: CommandInput<typeof inspectArgs>): ListView {
 }
 
 /**
- * Decides whether to read only the given files, or the whole log that they belong to. Just the
- * given files are read when listing records with no filter other than `--kind`. All other modes
- * read the whole log.
+ * Decides whether to read only the given files or the whole log that they belong to. `inspect`
+ * reads only the given files when it lists records with no filter other than `--kind`. All other
+ * modes read the whole log.
  *
- * The brief view of several files always reads whole logs. A pattern such as `node*.log` also
- * matches closed segments, and those segments must not be shown as separate logs.
+ * However, the brief view of several files always reads whole logs. A pattern such as `node*.log`
+ * also matches closed segments, which would otherwise be shown as separate logs.
  */
 function searchScopeOf(plan: InspectPlan, paths: readonly string[]): SearchScope {
   if (plan.kind !== "list" && plan.kind !== "follow") return "log";

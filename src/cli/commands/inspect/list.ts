@@ -1,6 +1,6 @@
 /**
  * Prints the records of files or whole logs, or the history of a key, one record per line. With
- * `--follow`, it also prints new records as they are written.
+ * `--follow`, the command also prints new records as the node writes them.
  */
 
 import { type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
@@ -52,7 +52,7 @@ export type ListPlan = { readonly view: ListView; readonly options: ListOptions 
 type LogPrinter = {
   /**
    * Starts printing a new log. `replay` holds the store's state before the first entry and is used
-   * to compute each entry's reply. If it is null, no replies are shown.
+   * to compute each entry's reply. If `replay` is null, no replies are shown.
    */
   startLog(log: LogFiles, replay: Replay | null): void;
   add(record: LogRecord): Promise<void>;
@@ -249,9 +249,9 @@ export async function followLog(
 }
 
 /**
- * Reads new records for `inspect --follow`, even across segment rotations. After a rotation, it
- * reads the previously active file to its end, then any later closed segments, and then the new
- * active file.
+ * Reads new records for `inspect --follow`, even across segment rotations. After a rotation, the
+ * follower first finishes the previously active file. It then reads any later closed segments,
+ * followed by the new active file.
  */
 class LogFollower {
   readonly #path: string;
@@ -268,17 +268,17 @@ class LogFollower {
   }
 
   /**
-   * Closes the active file if this object opened it after a rotation. The caller is responsible for
-   * closing the file that it passed to the constructor.
+   * Closes the active file, but only if this object opened the file itself after a rotation. The
+   * file that was passed to the constructor must be closed by the caller.
    */
   close(): void {
     if (this.#active !== this.#first) this.#active.close();
   }
 
   *newRecords(): Generator<LogRecord> {
-    // The path's inode is looked up before the open file is read. If the inode has changed, the log
-    // has been rotated and the open file is already complete, so the read below cannot miss any of
-    // its records.
+    // We look up the path's inode before reading the open file. If the inode has changed, the node
+    // has already rotated the log and finished writing the open file. The read below therefore
+    // cannot miss any records in that file.
     const inode = statOrNull(this.#path)?.ino;
     yield* this.#read(createLogFile(this.#path, this.#active.source()), this.#reader.end.position);
     if (inode === this.#active.inode || statOrNull(this.#path) === null) return;

@@ -1,6 +1,6 @@
 /**
- * Finds a node's log files and opens them read-only. The node may keep writing to them and may
- * rotate the log at any time. Only the bytes that existed when a file was opened are read.
+ * Finds a node's log files and opens them read-only. The node may keep writing to the files and may
+ * rotate the log at any time. A reader sees only the bytes that existed when each file was opened.
  */
 import { existsSync, readdirSync, type Stats, statSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
@@ -40,8 +40,8 @@ export type LogFiles = {
   readonly node: NodeId | null;
   readonly files: readonly LogFile[];
   /**
-   * The active segment, which a running node may still append to. It is always the last of the
-   * files. Null if the files do not include it.
+   * The active segment, meaning the file that a running node may still append to. The active
+   * segment is always last in `files`. This field is null if `files` has no active segment.
    */
   readonly active: OpenFile | null;
   /**
@@ -74,8 +74,9 @@ export function openLogs(paths: readonly string[], scope: SearchScope): readonly
 
 function openLog(path: string, scope: SearchScope): LogFiles {
   const node = nodeOfFile(path);
-  // The synced end position is read before the segments are opened. In the opposite order, a
-  // running node could append and sync more data in between, and the log would appear truncated.
+  // We read the log's synced end position before opening the segments. If we opened the segments
+  // first, a running node could append and sync more data between the two steps. The log would then
+  // appear truncated.
   const durableEnd =
     node === null || scope === "file" ? null : recordedEnd(folderFiles(dirname(path)), node);
   const { active, closed } =
@@ -98,9 +99,9 @@ const earlierSegments = (path: string, scope: SearchScope): readonly string[] =>
   scope === "file" ? [] : closedPaths(path).filter((other) => isBefore(other, path));
 
 /**
- * Opens the active file and lists the closed segments before it, as a consistent set. Retries if
- * the node rotates the log in the meantime, because the active file's name then refers to a
- * different file.
+ * Opens the active file and lists the closed segments that precede it. If the node rotates the log
+ * between those two steps, the active file's name refers to a different file afterward. This
+ * function then retries, so that the result is always consistent.
  */
 export function openSegments(
   path: string,
@@ -133,11 +134,12 @@ function openActiveFile(path: string): OpenFile {
 const attemptsMax = 10;
 
 /**
- * Finds the file that a path refers to, or returns null if there is none.
+ * Finds the file that a path refers to, or returns null if the file does not exist.
  *
- * During a rotation, or after a crash in the middle of one, the new active file still has a
- * temporary name. The file always exists under either its temporary or its final name. The two
- * names cannot be checked atomically, so the search is retried.
+ * During a log rotation, the new active file has a temporary name. A crash in the middle of a
+ * rotation leaves the file under that name. The file always exists under one of its two names, but
+ * the node could rename the file between our checks of the two names. This function therefore
+ * retries the search.
  */
 function findFile(path: string): { readonly path: string; readonly stat: Stats } | null {
   const node = nodeOfFile(path);
@@ -167,8 +169,8 @@ export const createLogFile = (path: string, source: ByteSource): LogFile => ({
 });
 
 /**
- * Returns a `LogFile` for a closed segment. The file is reopened for every read, because a log can
- * have more segments than a process may keep open. This is safe because a closed segment never
+ * Returns a `LogFile` for a closed segment. A log can have more segments than a process may keep
+ * open, so the file is reopened for every read. Reopening is safe because a closed segment never
  * changes.
  */
 export function closedLogFile(path: string): LogFile {
@@ -271,9 +273,9 @@ function checkPath(path: string): void {
 }
 
 /**
- * Creates the error for a missing file. If a node's active file is missing but its closed segments
- * exist, the log is damaged. In that case, the error is the one that the node would report at
- * startup.
+ * Creates the error for a missing file. If a node's active file is missing while closed segments
+ * exist, the log is damaged. In that case, this function returns the same error that the node would
+ * report at startup.
  */
 function missingFileError(path: string): OperatorError {
   const folder = dirname(path);
@@ -299,8 +301,8 @@ const magic = fromBinaryString("RUSTBOAT");
 
 /**
  * Throws if a file does not start with the log's magic number. This check is used only for files
- * with unrecognized names. If a file is named like a log, a missing magic number is reported as
- * damage when the file is scanned.
+ * with unrecognized names. For a file that is named like a log, the scan reports a missing magic
+ * number as damage instead.
  */
 function checkMagic({ path, source }: LogFile): void {
   if (!bytesEqual(source.read(frameBytes, magic.length), magic))

@@ -2,9 +2,10 @@
  * Reads a log's records, determines the outcome of each entry, and replays the entries into a
  * store.
  *
- * The log is scanned with the same code that a node uses at startup, so both find the same end and
- * the same damage. `LogStream` yields records during the scan, while `readRecords` reads them after
- * `scanLog` has finished. In both cases, memory use is independent of the log's size.
+ * This module scans the log with the same code that a node uses at startup. `inspect` and the node
+ * therefore agree on where the log ends and where it is damaged. `LogStream` yields records during
+ * the scan, whereas `readRecords` reads records after `scanLog` has finished. In both cases, memory
+ * use is independent of the log's size.
  */
 
 import { dirname, join } from "node:path";
@@ -229,8 +230,8 @@ export type LogRecord = {
   readonly source: ByteSource;
   readonly located: LocatedRecord;
   /**
-   * The index range of the earlier entries that this entry overwrites. `from` is this entry's own
-   * index. Null if the record overwrites nothing.
+   * The range of log indexes that this record overwrites, or null if the record overwrites nothing.
+   * `from` is the index of the record's own entry.
    */
   readonly replaces: { readonly from: LogIndex; readonly to: LogIndex } | null;
 };
@@ -298,9 +299,9 @@ export type LoggedEntry = {
 };
 
 /**
- * Determines whether each log entry was committed or replaced. An entry stays pending until one of
- * two things happens: a later entry replaces it, or the commit index in a later batch header
- * reaches it.
+ * Determines whether each log entry was committed or replaced. An entry is replaced when a later
+ * record overwrites its index. An entry is committed when the commit index in a later batch header
+ * reaches the entry. Until either happens, the entry is pending.
  */
 export class EntryTracker {
   /**
@@ -327,8 +328,9 @@ export class EntryTracker {
       case "snapshot": {
         const { index } = journalRecord.id.last;
         if (journalRecord.log === "kept") return this.#advanceCommit(index);
-        // This snapshot replaces the log written so far, so the pending entries are dropped. The
-        // snapshot already includes either those entries or the entries that replaced them.
+        // This snapshot replaces the log written so far, so we drop the pending entries. Each
+        // pending entry is either included in the snapshot or was overwritten by an entry that the
+        // snapshot includes.
         this.#commitIndex = index;
         this.#pending = [];
         return [];
@@ -469,8 +471,8 @@ export class Replay {
 
   /**
    * Applies the next entry to the store. `record` is the journal record that contains the entry. If
-   * it is given, the store can refer to values by their file position instead of keeping them in
-   * memory.
+   * `record` is given, the store can keep the file position of each value instead of holding the
+   * value in memory.
    */
   apply(entry: Entry, record?: LogRecord): ReplayResult {
     if (entry.index <= this.applied) return { kind: "unchanged" };

@@ -45,7 +45,8 @@ class LogColumn {
   readonly #ahead = new Map<number, LoggedEntry[]>();
   /**
    * The next index at which the log has a final entry, meaning an entry that was never replaced.
-   * Any replaced entries at that index come earlier in the file, so they have already been read.
+   * Any replaced entries at that index precede the final entry in the file, so those entries have
+   * already been read.
    */
   #next: number = Infinity;
   /** The last index passed to `take`. */

@@ -1,6 +1,6 @@
 /**
- * Implements `inspect` for snapshot files such as `node1.000000000160000.snap`. It lists the file's
- * blocks, verifies it, or prints its summary or state.
+ * Implements `inspect` for snapshot files such as `node1.000000000160000.snap`. The command can
+ * list the file's blocks, verify the file, print a summary, or print the saved state.
  */
 
 import { unreachable } from "../../../base/assert.ts";

@@ -1,7 +1,7 @@
 /**
- * `inspect --at`: prints the store's state after a given entry, consisting of its keys in byte
- * order, its sessions and its leases. The output contains nothing node-specific, so the states of
- * two nodes can be compared with `diff`. The text format is the s-expression with one item per
+ * `inspect --at`: prints the store's state after a given entry. The state consists of the keys in
+ * byte order, the sessions and the leases. The output contains nothing node-specific, so the states
+ * of two nodes can be compared with `diff`. The text format is an s-expression with one item per
  * line.
  */
 

@@ -99,8 +99,8 @@ function countRecords(scan: LogScan, start: Replay | null) {
       votedFor: votes.get(term) ?? null,
     }));
   const { replay } = tracker;
-  // `store` describes the state after the last entry known to be committed. It is null if that
-  // state cannot be computed because entries are missing.
+  // `store` describes the state after the last entry known to be committed. If missing entries make
+  // that state impossible to compute, `store` is null.
   const store = replay && { index: replay.applied, ...countsOf(replay.store) };
   return { kinds, terms, replaced, bytes, store };
 }

@@ -1,7 +1,7 @@
 /**
- * `inspect --verify`: checks whether a node could start from the given files, and reports the same
- * errors that the node would. It also checks that every command can be decoded, whereas a node
- * finds out only when it applies the command.
+ * `inspect --verify`: checks whether a node could start from the given files and reports the same
+ * errors that the node would. The check also decodes every command in the log. In contrast, a node
+ * notices an undecodable command only when applying it.
  */
 import { basename, dirname } from "node:path";
 import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
@@ -61,8 +61,8 @@ export async function verifyLogs(
 }
 
 /**
- * Returns whether the files must form a complete log. This is required if they include a node's
- * active file. A closed segment or a renamed copy can be verified on its own.
+ * Returns whether the files must form a complete log. Files that include a node's active file must
+ * be complete. However, a closed segment or a renamed copy can be verified on its own.
  */
 const isComplete = (log: LogFiles): boolean => log.node !== null && log.active !== null;
 

@@ -21,8 +21,8 @@ import { clientArgs } from "../context.ts";
 import { name, printDone, withKeyCalls } from "./queue-calls.ts";
 
 /**
- * Returns whether a value is a number too large for JavaScript to represent exactly. Rounding it
- * would silently change an ID or amount in the job's data.
+ * Returns whether a value is a number too large for JavaScript to represent exactly. If such a
+ * number were accepted, rounding could silently change an ID or amount in the job's data.
  */
 const isRounded = (value: unknown): boolean =>
   typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;

@@ -80,8 +80,8 @@ export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): 
   });
 
 /**
- * Formats jobs as a table. The time column shows when the job finished. For an unfinished job, it
- * shows the start time, or the due time if the job has not started.
+ * Formats jobs as a table. The time column shows when each job finished. For an unfinished job, the
+ * column shows the start time instead. If the job has not started, the column shows the due time.
  */
 export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
   table(

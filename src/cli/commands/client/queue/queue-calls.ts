@@ -1,6 +1,6 @@
 /**
- * Helpers shared by the `client queue` commands. They call the library, convert its errors to
- * command-line errors, and check that a queue exists.
+ * Helpers shared by the `client queue` commands. The helpers call the queue library, convert
+ * library errors to command-line errors, and check that a queue exists.
  */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
 import type { Requests } from "../../../../library/calls.ts";
