@@ -32,9 +32,8 @@ export class FileValues implements ExternalValues {
   readonly #sources: PlacedSource[] = [];
   #applied: Origin | null = null;
   /**
-   * The most recently read value and its file position. An update often reads a value and may then
-   * write the same bytes back. `add` can then reuse the position instead of copying the value into
-   * memory.
+   * The most recently read value and its file position. If an update reads a value and writes the
+   * same bytes back, `add` reuses this position instead of copying the value into memory.
    */
   #lastRead: Origin | null = null;
 

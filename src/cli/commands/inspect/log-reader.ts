@@ -328,9 +328,8 @@ export class EntryTracker {
       case "snapshot": {
         const { index } = journalRecord.id.last;
         if (journalRecord.log === "kept") return this.#advanceCommit(index);
-        // This snapshot replaces the log written so far, so we drop the pending entries. Each
-        // pending entry is either included in the snapshot or was overwritten by an entry that the
-        // snapshot includes.
+        // This snapshot replaces the log written so far, so we drop the pending entries. The
+        // snapshot already includes either the pending entries or their replacements.
         this.#commitIndex = index;
         this.#pending = [];
         return [];
