@@ -1,4 +1,6 @@
-/** Connects the locks of client/ to a simulated client. */
+/**
+ * Adapts a simulated client to the `ClusterAccess` interface that the lock code in client/ uses.
+ */
 import type { Clock } from "../../src/base/clock.ts";
 import { createLockServices } from "../../src/client/locks/lock-client.ts";
 import {
@@ -20,7 +22,7 @@ export const accessOf = (client: SimClient, clock: Clock): ClusterAccess => ({
   watch: (options, listener) => client.watch(options, listener).close,
 });
 
-/** Acquires a lock, and waits for it without a limit. Returns a function that releases it. */
+/** Acquires a lock, waiting indefinitely if necessary. Returns a function that releases it. */
 export function holdLock(
   access: ClusterAccess,
   options: Pick<LockHolderOptions, "prefix" | "value" | "ttlMs" | "random">,

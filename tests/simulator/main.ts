@@ -1,5 +1,6 @@
 /**
- * `bun run verify simulate`: divides the seeds among worker processes and sums up their results.
+ * The `bun run verify simulate` command, which distributes the seeds across worker processes and
+ * aggregates their results.
  */
 
 import { pathToFileURL } from "node:url";
@@ -39,10 +40,10 @@ Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
   },
 });
 
-/** Number of failures that are minimized; each needs up to 80 runs. */
+/** The maximum number of failures that each worker minimizes. Minimizing takes up to 80 runs. */
 const shrunkMax = 3;
 const progressMs = 5000;
-/** Number of runs that one process of TLC checks. */
+/** The number of runs that each invocation of the TLC model checker checks. */
 const tracesPerCheck = 20;
 
 /** The result of one seed, which a worker prints as a line of JSON. */
@@ -52,7 +53,7 @@ type SeedResult = {
   readonly simulatedMs: number;
   readonly coverage: readonly (readonly [string, number])[];
   readonly extraChecks: readonly string[];
-  /** The report of a failure, or null. */
+  /** The failure report, or null if the seed passed. */
   readonly failure: string | null;
 };
 
@@ -80,19 +81,22 @@ function parseOptions() {
     ...{ from, to, trace, coverage, steps, without: new Set(kinds) },
     checksSpec: flags["check-spec"],
     workers: Math.max(1, flags.workers),
-    /** In a worker process: its index. It runs every `workers`th seed. */
+    /** This worker's index, or null in the parent process. A worker runs every `workers`th seed. */
     workerIndex: flags["worker-index"] ?? null,
   };
 }
 
-/** Returns the command that repeats this run. */
+/** Returns the shell command that reproduces a run. */
 function replayCommand(run: Pick<MinimalFailure, "seed" | "steps" | "without">): string {
   const steps = run.steps === stepsDefault ? "" : ` --steps ${run.steps}`;
   const without = run.without.size === 0 ? "" : ` --without ${[...run.without].join(",")}`;
   return `bun run simulate --seed ${run.seed}${steps}${without} --trace`;
 }
 
-/** The page that shows this run (scripts/build/pages.ts). `main` builds it. */
+/**
+ * Returns a link that replays a run in the simulator's web UI (scripts/build/pages.ts). `main`
+ * builds that page if a seed fails.
+ */
 function replayLink({ seed, steps, without }: Pick<MinimalFailure, "seed" | "steps" | "without">) {
   const left = without.size === 0 ? "" : `&without=${[...without].join(",")}`;
   return `${pathToFileURL(simulatorPage)}#replay=${seed}&steps=${steps}${left}`;
@@ -215,7 +219,7 @@ function printCoverage(coverage: Coverage): void {
   }
 }
 
-/** A worker runs this many seeds in about a minute. */
+/** The number of seeds per worker up to which a run counts as short. They take about a minute. */
 const shortRunSeedsMax = 100;
 
 async function runWorkers(options: Options, summary: Summary): Promise<void> {
@@ -238,7 +242,10 @@ async function runWorkers(options: Options, summary: Summary): Promise<void> {
   await Promise.all(running);
 }
 
-/** Runs the seeds in this process, and checks the recorded steps of several runs at once. */
+/**
+ * Runs the seeds in this process, and checks their recorded steps against the TLA+ specification in
+ * batches.
+ */
 async function runWithSpecification(options: Options, summary: Summary): Promise<void> {
   const tlc = await prepareTlc();
   if (tlc.kind === "unavailable") print(`the specification is not checked: ${tlc.reason}`);

@@ -1,7 +1,8 @@
 /**
- * Draws the configuration of a run from its seed: cluster, clients and fault rates. Swarm testing:
- * most kinds of fault are absent from most runs, because a permanent fault hides the behaviour
- * without it.
+ * Generates a run's configuration from its seed: the cluster, the clients and the fault rates.
+ *
+ * This is swarm testing. Most kinds of fault are disabled in most runs, because a fault that is
+ * always present would hide behavior that occurs only without it.
  */
 
 import { logIndex, millis, term } from "../../src/base/ids.ts";
@@ -19,8 +20,8 @@ import { bernoulli, pickWeighted, randomFraction } from "./chance.ts";
 import type { NetworkFaultRates } from "./faults/network-faults.ts";
 
 /**
- * Faults that are injected repeatedly at random times (faults/injector.ts). For each kind: the
- * probability that a seed has it, and its maximum rate.
+ * The faults that are injected repeatedly at random times (faults/injector.ts). Each entry holds
+ * the probability that a seed enables the fault, and the fault's maximum rate.
  */
 const scheduledFaults = {
   partition: [0.5, 6],
@@ -62,8 +63,8 @@ export type ScheduledFaultKind = keyof typeof scheduledFaults;
 export const scheduledFaultKinds = Object.keys(scheduledFaults) as readonly ScheduledFaultKind[];
 
 /**
- * If membership changes, only workload/membership.ts knows which servers may be lost. So the disk
- * faults lose no data in these runs.
+ * The disk faults that lose data. They are disabled in runs with membership changes, where only
+ * workload/membership.ts knows which servers can safely be lost.
  */
 const excludedWithMembershipChanges: ReadonlySet<string> = new Set([
   "bit-rot",
@@ -72,8 +73,8 @@ const excludedWithMembershipChanges: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Random streams whose name differs from the kind of fault. The name seeds the stream: changing it
- * would change the run of every seed.
+ * The names of the random streams that are not named after their kind of fault. A stream is seeded
+ * from its name, so renaming one would change the run for every seed.
  */
 export const faultStreamNames: Partial<Record<ScheduledFaultKind, string>> = {
   "crash-point": "boundary-cut",
@@ -83,7 +84,10 @@ export const faultStreamNames: Partial<Record<ScheduledFaultKind, string>> = {
   membership: "members",
 };
 
-/** The rate of each kind of network fault; `overflow` is a limit of the servers' inboxes. */
+/**
+ * Maps each kind of network fault to its field in `NetworkFaultRates`. `overflow` is not listed
+ * because it is a size limit on the servers' inboxes.
+ */
 const rateOfNetworkFault = {
   loss: "lossMax",
   duplicate: "duplicate",
@@ -108,29 +112,30 @@ export type SimulationPlan = ReturnType<typeof drawPlan>;
 
 export type PlanOptions = {
   readonly steps?: number;
-  /** Kinds of fault to leave out. */
+  /** The kinds of fault to disable. */
   readonly without?: ReadonlySet<FaultKind>;
 };
 
 export const stepsDefault = 2000;
 
 /**
- * Rate of a stopped clock: practically zero, one minute of simulated time is a few milliseconds.
+ * The rate of a frozen clock. It is practically zero: the clock advances a few milliseconds per
+ * simulated minute.
  */
 export const frozenClockRate = 2 ** -14;
 export const clockRates = { min: 0.5, max: 2 } as const;
 
-/** Upper limit of the simulated time that passes while a server's clock advances by one unit. */
+/** Returns the most simulated time that can pass while a server's clock advances by one unit. */
 export function maxClockSlowdown({ faultRates }: SimulationPlan): number {
   if (faultRates["clock-freeze"] > 0) return 1 / frozenClockRate;
   return faultRates["clock-rate"] > 0 ? 1 / clockRates.min : 1;
 }
 
-/** Whether any clock runs fast or slow, jumps, or stops. */
+/** Returns true if clocks in this run may go fast or slow, jump, or freeze. */
 export const hasClockFaults = ({ faultRates }: SimulationPlan): boolean =>
   faultRates["clock-rate"] > 0 || faultRates["clock-jump"] > 0 || faultRates["clock-freeze"] > 0;
 
-/** Members and spares. */
+/** The maximum number of servers, including spares. */
 const serversMax = 9;
 
 const timings: readonly RaftTiming[] = [
@@ -142,8 +147,11 @@ const timings: readonly RaftTiming[] = [
 ];
 
 /**
- * The draws depend on their order. Draws that were added later have a random stream of their own,
- * so that the others of a seed stay the same. Leaving out a kind of fault changes no other draw.
+ * Generates the plan for a seed.
+ *
+ * The values depend on the order in which they are generated. A new setting should use its own
+ * random stream, so that a seed's existing settings stay the same. Disabling a kind of fault does
+ * not affect any other value.
  */
 export function drawPlan(seed: number, options: PlanOptions = {}) {
   const random = seededRandom(seed);
@@ -160,19 +168,19 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     preVote: random.below(4) !== 0,
     hasSecret: random.below(8) === 0,
     segmentBytesMax: pick(random, [4096, 4096, 16_384, 1 << 20]),
-    // An election must end before the next candidate times out; otherwise no leader is ever
-    // elected.
+    // Syncs must be fast enough for an election to finish before the next candidate times out.
+    // Otherwise, no leader would ever be elected.
     syncMs: pick(random, [0, 1, 5, (timing.electionMsMax - timing.electionMsMin) / 5]),
   };
   const clients = between(random, { min: 1, max: 5 });
   const workload = {
     clients,
-    /** Requests that a client has in flight at once. */
+    /** The number of concurrent requests per client. */
     requestsInFlight: pick(random, [1, 1, 2, 4, 8]),
     thinkTimeMsMean: pick(random, [1, 10, 50, 200]),
     requestTimeoutMs: pick(random, [500, 2000, 5000]),
     keys: between(random, { min: 1, max: 8 }),
-    /** Weights of the requests. */
+    /** The relative frequency of each kind of request. */
     mix: {
       put: 2 + random.below(6),
       cas: random.below(6),
@@ -186,7 +194,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
       txn: random.below(5),
       anywhere: 1 + random.below(6),
     },
-    /** Fraction of the values that are larger than a datagram, and their maximum size. */
+    /** The fraction of values that may be larger than a datagram, up to `largeValueBytesMax`. */
     largeValueFraction: random.below(3) === 0 ? randomFraction(random) * 0.2 : 0,
     largeValueBytesMax: Math.min(3 * datagramBytesMax, 100_000),
     storeLimits: drawStoreLimits(random, clients, timing),
@@ -202,7 +210,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
   return {
     seed,
     servers,
-    /** Further servers, which may be added as members. */
+    /** The number of spare servers, which can be added as members. */
     spares: faultRates.membership === 0 ? 0 : Math.min(spares, serversMax - servers),
     /** Number of server steps during which faults are injected. */
     steps: options.steps ?? stepsDefault,
@@ -221,35 +229,38 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
       ? null
       : drawBottleneck(seededRandom(seed + 2 ** 43), datagramBytesMax),
     hasOldClients: seededRandom(seed + 2 ** 42).below(4) === 0,
-    /** Whether idle servers have fewer turns, as real nodes do. */
+    /** Whether idle servers wake up less often, as real nodes do. */
     idles: seededRandom(seed + 2 ** 26).below(2) === 0,
     checksCatchUp: true,
-    /** Whether the kernels refuse a probe of a closed port. */
+    /** Whether the simulated kernels report a closed port in response to a probe. */
     reportsClosedPorts:
       faultRates["forged-refusal"] > 0 || seededRandom(seed + 2 ** 27).below(3) === 0,
-    /** Occurrences per ten election timeouts; 0: never. */
+    /** How often each fault occurs per ten election timeouts. 0 disables the fault. */
     faultRates,
-    /** The servers that start with a release of the first feature level. */
+    /** The servers that start on an old release, which supports only the first feature level. */
     oldServers: faultRates.upgrade === 0 ? [] : drawOldServers(seededRandom(seed + 2 ** 39)),
     /**
-     * The runs do not reach the limits that differ between the levels. In some runs another one
-     * differs, so that the change is tested.
+     * Overrides for the store limits after the feature level is raised. Runs never reach the limits
+     * that really differ between levels, so some runs change another limit to test the transition.
      */
     raisedLimits: workload.storeLimits === storeLimits ? {} : { historyChangesMax: 30 },
     /**
-     * With 1, a command that changes several keys is applied in slices, and reaches watchers in
-     * parts.
+     * If 1, a command that changes several keys is applied in slices and reaches watchers in
+     * several parts.
      */
     sliceKeys: seededRandom(seed + 2 ** 44).below(2) === 0 ? 1 : undefined,
-    /** The memory of each server; empty if there is no quota. */
+    /** Each server's memory and disk capacity. Empty if the run has no quota. */
     capacities: drawCapacities(seededRandom(seed + 2 ** 40), faultRates["disk-fill"] > 0),
     snapshots: drawSnapshots(seed, workload.largeValueFraction > 0),
-    /** What servers do if their journal is damaged. */
+    /** Whether a server with a damaged journal refuses to start or tries to repair it. */
     damagedJournalPolicy: pick(seededRandom(seed + 2 ** 34), ["refuse", "repair"] as const),
   };
 }
 
-/** A quota has room for a few keys, or for nearly all that the clients write. */
+/**
+ * Generates the servers' capacities. The resulting quota may fit only a few keys, or nearly
+ * everything that the clients write.
+ */
 function drawCapacities(random: Random, isRequired: boolean): readonly Capacity[] {
   if (!bernoulli(random, 0.2) && !isRequired) return [];
   const bytesMin = pick(random, [300, 800, 2500]);
@@ -259,7 +270,10 @@ function drawCapacities(random: Random, isRequired: boolean): readonly Capacity[
   });
 }
 
-/** A queue holds at least one datagram. */
+/**
+ * Generates the link limits for a third of the runs. A link's queue always fits at least one
+ * datagram.
+ */
 function drawBottleneck(random: Random, datagramBytes: number): Bottleneck | null {
   if (random.below(3) !== 0) return null;
   return {
@@ -276,8 +290,8 @@ function drawOldServers(random: Random): readonly number[] {
 }
 
 /**
- * A simulated store costs about 5 ms to write, and a command 1 to 30 µs to replay. So these rules
- * take a snapshot every few commands.
+ * Generates a rule for cost-based snapshots. Writing a simulated store costs about 5 ms and
+ * replaying a command costs 1 to 30 µs, so these values can trigger a snapshot every few commands.
  */
 function drawCostRule(random: Random): CostRule {
   return {
@@ -304,28 +318,29 @@ function drawSnapshots(seed: number, hasLargeValues: boolean): Partial<SnapshotS
   const costs = seededRandom(seed + 2 ** 36 + 23);
   return {
     costRule: bernoulli(costs, 0.4) ? drawCostRule(costs) : null,
-    // With these limits, the log in memory often begins after the snapshot.
+    // With these limits, the in-memory log often starts after the snapshot's last entry.
     ...(bernoulli(memory, 0.25)
       ? { everyBytes: pick(memory, [2000, 20_000]), keptBytesMax: pick(memory, [300, 1500]) }
       : {}),
     ...(bernoulli(memory, 0.5) ? { secondStateBytesMax: 0 } : {}),
-    // Large values would wait for seconds while writes are slowed.
+    // Runs with large values are excluded, because write throttling would delay those values for
+    // seconds.
     ...(bernoulli(memory, 0.3) && !hasLargeValues
       ? { backlogBytesMax: pick(memory, [4000, 40_000]) }
       : {}),
     everyEntries,
     keptEntriesMax: pick(random, [0, 1, 4, 15]),
     blockBytes: pick(random, [1, 60, 1000, 1 << 15]),
-    // So small that the store usually changes before the last slice is written.
+    // Most of these slices are small enough that the store changes before the last one is written.
     sliceBytes: pick(seededRandom(seed + 2 ** 35), [1, 100, 1000, 1 << 16]),
-    // A large store in small chunks would not be transferred before the run ends.
+    // With small chunks, the transfer of a large store would not finish before the run ends.
     chunkBytes: hasLargeValues ? 1 << 16 : pick(random, [40, 150, 600, 1 << 16]),
   };
 }
 
 /**
- * Half of the clusters begin near a limit of 32-bit integers, so that a run passes it, or far
- * above.
+ * Picks the initial log index, term and cluster time. In half of the runs, they start either just
+ * below a 32-bit limit, so that the run crosses it, or far above these limits.
  */
 function drawStart(random: Random): LogStart {
   if (random.below(2) === 0) return newLog;
@@ -335,10 +350,12 @@ function drawStart(random: Random): LogStart {
 }
 
 /**
- * Some seeds have limits so low that sessions expire and versions are compacted all the time. They
- * allow at least one session per client; otherwise clients would evict each other's sessions
- * forever. The window is wide enough for a restarted client, which does not know what its
- * predecessor has acknowledged.
+ * Generates the store limits. For some seeds, they are so low that sessions expire and versions are
+ * compacted constantly.
+ *
+ * The limits allow at least one session per client, or clients would evict each other's sessions
+ * forever. The session window is wide enough for a restarted client, which does not know what the
+ * previous process acknowledged.
  */
 function drawStoreLimits(random: Random, clients: number, timing: RaftTiming): StoreLimits {
   const tight = {
@@ -360,18 +377,20 @@ function drawLeasePlan(random: Random) {
   const hasLocks = bernoulli(random, 0.5);
   const lockClients = between(random, { min: 2, max: 5 });
   return {
-    /** Percentage of the client requests that concern leases. */
+    /** The percentage of client requests that involve leases. */
     percent: hasLeases ? percent : 0,
-    /** Maximum TTL. */
     ttlMsMax: pick(random, [400, 2000, 10_000]),
-    /** Number of locks, and of clients that compete for them. */
+    /** The number of locks. `lockClients` is the number of clients that compete for them. */
     locks: pick(random, [1, 1, 2]),
     lockClients: hasLocks ? lockClients : 0,
     lockTtlMs: pick(random, [800, 1500, 3000]),
   };
 }
 
-/** Always draws, so that leaving out one kind of fault does not change the others. */
+/**
+ * Returns a random amount up to `max` with the probability `presence`, and otherwise 0. It always
+ * consumes the same random numbers, so omitting one kind of fault does not affect the others.
+ */
 function drawAmount(random: Random, presence: number, max: number): number {
   const isPresent = bernoulli(random, presence);
   const drawn = randomFraction(random) * max;

@@ -1,7 +1,7 @@
 /**
- * Runs one seed: a phase with faults, then the liveness phase. Some seeds are run twice, to verify
- * that a run is reproducible; for some, the client history is also checked for linearizability
- * without looking at the log.
+ * Runs one seed, first with faults and then through the liveness phase. Some seeds are run twice to
+ * verify that runs are reproducible. For some seeds, the client history is also checked for
+ * linearizability, independently of the log.
  */
 
 import { AssertionError } from "../../src/base/assert.ts";
@@ -30,14 +30,14 @@ export type SimulationPhase = "safety" | "liveness";
 
 export type SimulationFailure = {
   readonly invariant: Invariant;
-  /** The violated invariant, and how it was violated. */
+  /** The text of the violated invariant. `description` says how it was violated. */
   readonly invariantText: string;
   readonly description: string;
   readonly phase: SimulationPhase;
   readonly step: number;
   readonly at: Millis;
   readonly lastEvents: readonly string[];
-  /** Stack trace of an unexpected error. */
+  /** The stack trace if the failure is an unexpected exception, and otherwise empty. */
   readonly stack: string;
 };
 
@@ -54,13 +54,13 @@ export type SimulationResult = {
 
 export type RunOptions = PlanOptions & {
   readonly onLine?: (line: string) => void;
-  /** Whether the run ends after the phase with faults. */
+  /** If true, the run ends after the fault phase. */
   readonly skipsLiveness?: boolean;
-  /** Called before the servers start. Tests of the checkers introduce a bug with it. */
+  /** Called before the servers start. Tests for the checkers use this hook to introduce a bug. */
   readonly observe?: (world: StoreWorld) => void;
 };
 
-/** Ends the fault phase even if the servers make hardly any steps. */
+/** The time limit for the fault phase, in case the servers take very few steps. */
 const simulatedMsMax = 600_000;
 
 export function runSeed(seed: number, options: RunOptions = {}): SimulationResult {
@@ -83,7 +83,7 @@ export function runSeed(seed: number, options: RunOptions = {}): SimulationResul
   };
 }
 
-/** Runs a world of any state machine: the phase with faults, then the liveness phase. */
+/** Runs the fault phase and then the liveness phase. Works with any state machine. */
 export function runPhases(
   world: World,
   workload: SimulatedClients,
@@ -126,7 +126,10 @@ function toFailure(
   };
 }
 
-/** Adds the counters that are only known at the end. The checkers count the others themselves. */
+/**
+ * Adds the coverage counts that are known only at the end of a run. The checkers update the other
+ * counters as they go.
+ */
 function collectCoverage(world: World, { watches }: Workload): void {
   const { coverage } = world;
   for (const server of world.servers) coverage.add("overflowed", server.overflowed);
@@ -144,7 +147,7 @@ function collectCoverage(world: World, { watches }: Workload): void {
   if (world.plan.start.index > 0) coverage.add("large-numbers");
 }
 
-/** Each extra check runs for one seed in this many. */
+/** How often each extra check runs. An interval of N means every Nth seed. */
 const extraCheckIntervals = { twice: 100, linearizability: 10 } as const;
 type ExtraCheck = keyof typeof extraCheckIntervals;
 
@@ -186,7 +189,7 @@ function checkLinearizable({ requests }: SimulationResult): void {
 export type MinimalFailure = {
   readonly seed: number;
   readonly steps: number;
-  /** The kinds of fault that were left out, and the remaining ones. */
+  /** The kinds of fault that were disabled. `kinds` lists the remaining ones. */
   readonly without: ReadonlySet<FaultKind>;
   readonly kinds: readonly FaultKind[];
   readonly failure: SimulationFailure;
@@ -196,8 +199,8 @@ export type MinimalFailure = {
 const runsMax = 80;
 
 /**
- * Minimizes a failing run: reduces the steps and leaves out every kind of fault that is not needed
- * for the failure.
+ * Minimizes a failing run by reducing the number of steps and disabling every kind of fault that is
+ * not needed to cause a failure.
  */
 export function shrink(
   seed: number,
@@ -225,6 +228,9 @@ export function shrink(
   return { seed, ...best, kinds, runs };
 }
 
-/** A safety violation needs no steps after the one in which it occurs. */
+/**
+ * Returns the number of steps needed to reproduce a failure. For a safety violation, the run can
+ * stop after the failing step.
+ */
 const stepsFor = (failure: SimulationFailure, steps: number): number =>
   failure.phase === "safety" ? Math.min(steps, failure.step + 1) : steps;

@@ -1,6 +1,6 @@
 /**
- * A simulated world whose servers run the store. The oracle checks the responses that its clients
- * get.
+ * A simulated world whose servers run the key-value store. An oracle checks every response that the
+ * clients receive.
  */
 
 import { Oracle } from "./checkers/oracle.ts";

@@ -1,6 +1,7 @@
 /**
- * Trace of a run: keeps the last events as s-expressions for failure reports, and a hash over all
- * events to compare two runs of a seed. Events are formatted only when they are printed.
+ * The trace of a run. It keeps the most recent events as s-expressions for failure reports, and a
+ * hash of all events for comparing two runs of the same seed. Events are formatted only when they
+ * are printed.
  */
 import type { Millis, NodeId } from "../../src/base/ids.ts";
 import { formatSexp, list, type SexpList, symbol, tagged } from "../../src/base/sexpr.ts";
@@ -18,7 +19,7 @@ export class Trace {
   readonly #events: TraceEvent[] = [];
   #hashState = 0x811c9dc5;
 
-  /** Hash over all events so far. Equal for equal runs. */
+  /** A hash of all events so far. Identical runs have the same hash. */
   get hash(): number {
     return this.#hashState >>> 0;
   }
@@ -36,7 +37,7 @@ export class Trace {
     this.onLine?.(formatEvent(event));
   }
 
-  /** The last events, oldest first. */
+  /** Returns the most recent events as text, oldest first. */
   lines(): readonly string[] {
     return this.#events.map(formatEvent);
   }

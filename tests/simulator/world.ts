@@ -1,7 +1,7 @@
 /**
- * The simulated world of one seed: the cluster, the checkers that run around every step, the trace
- * and the coverage counters. Starts and stops servers; each restart is checked against what was on
- * the disk before.
+ * The simulated world for one seed. It consists of the cluster, the checkers that run before and
+ * after every step, the trace and the coverage counters. It also starts and stops servers, and
+ * checks each restart against what was on the server's disk before.
  */
 
 import { must } from "../../src/base/assert.ts";
@@ -29,12 +29,18 @@ import { FaultyDelivery } from "./faults/network-faults.ts";
 import type { SimulationPlan } from "./plan.ts";
 import { receivedToSexp, sentToSexp, Trace } from "./trace.ts";
 
-/** Reason why a server is not running. */
+/** The reason why a server is not running, or is no longer running under its original identity. */
 type DownReason =
   | "down"
-  /** Permanently down: its disk is corrupted and will not be repaired. */
+  /**
+   * The server is down permanently, for example because its disk is corrupted and will not be
+   * repaired.
+   */
   | "refused"
-  /** Its directory was wiped. It runs with a new incarnation, which the other servers reject. */
+  /**
+   * The server's directory was wiped. It runs with a new incarnation, which the other servers
+   * reject.
+   */
   | "wiped";
 
 type StartOutcome =
@@ -43,7 +49,7 @@ type StartOutcome =
   | { readonly kind: "power-cut" }
   | { readonly kind: "refused"; readonly code: string };
 
-/** Log events of the servers that the coverage report counts. */
+/** Maps the events that servers log to the coverage counters that they increment. */
 const countedEvents: { readonly [Code in NodeEventCode]?: CoverageName } = {
   "quorum-lost": "quorum-lost",
   "disk-stalled": "stalled-leaders",
@@ -55,7 +61,7 @@ const countedEvents: { readonly [Code in NodeEventCode]?: CoverageName } = {
 
 /** The state machine that the servers run, and its reference model. */
 export type Subject<Model extends MachineModel> = {
-  /** Default: the store. */
+  /** The state machine to run. Defaults to the key-value store. */
   readonly definition?: MachineDefinition;
   readonly createModel: (coverage: Coverage) => Model;
 };
@@ -73,9 +79,9 @@ export class World<Model extends MachineModel = MachineModel> {
   readonly downReasons = new Map<NodeId, DownReason>();
   /** Number of server steps so far. */
   steps = 0;
-  /** Those that a timer has started, not a datagram or the disk. */
+  /** The number of steps that were triggered by a timer rather than a datagram or the disk. */
   timerSteps = 0;
-  /** Servers that run but are still repairing their journals. */
+  /** Servers that are running but still repairing their journals. */
   readonly #repairing = new Set<NodeId>();
   readonly keys: RoleKeys;
   readonly servers: readonly SimServer[];
@@ -84,7 +90,7 @@ export class World<Model extends MachineModel = MachineModel> {
     this.plan = plan;
     const bytes = encodeUtf8("a secret of the seed");
     this.keys = plan.hasSecret ? keysOf({ kind: "peer", bytes }) : wellKnownKeys;
-    // The plan contains the settings of the servers.
+    // The plan's fields double as the server settings.
     const settings = { ...plan, ...machine, keys: this.keys };
     this.cluster = new SimCluster({ ...plan, seed: plan.seed * 2 + 1, host: "10.0.0.1", settings });
     this.servers = [...this.cluster.servers.values()];
@@ -107,14 +113,14 @@ export class World<Model extends MachineModel = MachineModel> {
     return this.cluster.clock.now();
   }
 
-  /** Calls `callback` after this time, rounded up to milliseconds. */
+  /** Calls `callback` after `ms` of simulated time, rounded up to a whole millisecond. */
   after(ms: number, callback: () => void): void {
     this.cluster.clock.after(Math.ceil(ms), callback);
   }
 
   /**
-   * Returns a separate random stream for each purpose, so that the draws of one kind of fault do
-   * not affect the others.
+   * Returns a random stream derived from the seed and `purpose`. Separate streams keep the random
+   * choices for one kind of fault from affecting the others.
    */
   randomStream(purpose: string): Random {
     let hash = this.plan.seed;
@@ -126,7 +132,10 @@ export class World<Model extends MachineModel = MachineModel> {
     return servers.map(({ id }) => this.cluster.addressName(id));
   }
 
-  /** How many more servers may be lost, or have an unreliable disk, without losing a quorum. */
+  /**
+   * Returns how many more servers can be lost or have an unreliable disk before the cluster loses
+   * its quorum.
+   */
   tolerableLosses(): number {
     let lost = 0;
     for (const reason of this.downReasons.values()) if (reason !== "down") lost += 1;
@@ -137,14 +146,14 @@ export class World<Model extends MachineModel = MachineModel> {
     return this.servers.slice(0, this.plan.servers).map(({ id }) => id);
   }
 
-  /** Whether the server will never run again with its old identity. */
+  /** Returns true if the server will never run again under its old identity. */
   isLostPermanently(id: NodeId): boolean {
     return (this.downReasons.get(id) ?? "down") !== "down";
   }
 
   /**
-   * Whether every initial member that is not lost has stored the incarnation of every other one. A
-   * server may be lost permanently only after that (replica/identity-handshake.ts).
+   * Returns true if every surviving initial member has stored the incarnations of all the others.
+   * Only after that may a server be lost permanently (replica/identity-handshake.ts).
    */
   haveAllPeersConfirmed(): boolean {
     const { initialMembers } = this;
@@ -156,7 +165,7 @@ export class World<Model extends MachineModel = MachineModel> {
     return initialMembers.every(knows);
   }
 
-  /** Servers whose disks have lost nothing that was durable. */
+  /** Returns the servers whose disks have not lost any durable data. */
   reliableServers(): readonly NodeId[] {
     return this.servers
       .map(({ id }) => id)
@@ -206,8 +215,8 @@ export class World<Model extends MachineModel = MachineModel> {
   }
 
   /**
-   * Starts the server with an empty directory. Its old DurableState stays, because the server
-   * acknowledged those entries.
+   * Starts a server whose directory has been wiped. Its old `DurableState` is kept, because the
+   * server had acknowledged those entries.
    */
   startWiped(server: SimServer): void {
     this.downReasons.set(server.id, "wiped");
@@ -230,12 +239,16 @@ export class World<Model extends MachineModel = MachineModel> {
     server.kill();
   }
 
-  /** The server will be started again, without its pause. */
+  /**
+   * Records that a server has stopped, and clears any pause so that it runs normally after a
+   * restart.
+   */
   #onStopped(server: SimServer, reason: string): void {
     this.recordEvent(reason, `n${server.id}`);
     server.resume();
     if (!this.downReasons.has(server.id)) this.downReasons.set(server.id, "down");
-    // While a journal is being repaired, the state before the repair stays the reference.
+    // If the server stops during a journal repair, its next start is still checked against the
+    // state from before the repair.
     if (this.#repairing.delete(server.id)) return;
     this.collectCounters(server);
     const durableState = this.durableStates.get(server.id);
@@ -251,7 +264,7 @@ export class World<Model extends MachineModel = MachineModel> {
     return this.downReasons.get(server.id) !== "wiped";
   }
 
-  /** Adds the counters of a server process when it ends. */
+  /** Adds a server process's counters to the coverage. Called when the process or the run ends. */
   collectCounters(server: SimServer): void {
     for (const [name, count] of server.replica?.counters.sorted() ?? []) {
       this.coverage.addIfKnown(name, count);
@@ -293,9 +306,11 @@ export class World<Model extends MachineModel = MachineModel> {
         else this.#checkWiped(server);
       },
       onNodeEvent: ({ code, text }) => {
-        // No fault changes the memory of a server, so such a message is a bug of its sender.
+        // No injected fault corrupts a server's Raft state in memory, so a rejected message
+        // indicates a bug in the sender.
         if (code === "message-refused") throw new Violation("I12", text);
-        // The faults never lose the only copies of a committed entry, so this is a false alarm.
+        // Injected faults never destroy every copy of a committed entry, so this event is a false
+        // alarm.
         if (code === "commits-lost") throw new Violation("I22", text);
         const counter = countedEvents[code];
         if (counter !== undefined) this.coverage.add(counter);
@@ -323,7 +338,10 @@ export class World<Model extends MachineModel = MachineModel> {
     });
   }
 
-  /** A wiped server may follow, but it must not lead or commit other entries. */
+  /**
+   * Checks a wiped server. It may act as a follower, but must not become leader or commit entries
+   * that differ from the committed log.
+   */
   #checkWiped(server: SimServer): void {
     const { replica } = server;
     if (replica === null) return;
@@ -342,7 +360,10 @@ function coverageForStop(code: string): CoverageName {
   return code === "disk-full" || code === "store-diverged" ? code : "sync-errors";
 }
 
-/** Wrong reads end with the start, because the checkers read the same disk afterwards. */
+/**
+ * Starts the server and then disables injected misreads, because the checkers read the same disk
+ * afterward.
+ */
 function startWithMisreads(server: SimServer): ReturnType<SimServer["start"]> {
   try {
     return server.start();

@@ -43,7 +43,7 @@ export type NetworkFaultRates = {
    */
   readonly clog: number;
   readonly clogMsMean: number;
-  /** Probability that an IP fragment is lost. A datagram has one fragment per 1400 bytes. */
+  /** The probability that an IP fragment is lost. A datagram has one fragment per 1400 bytes. */
   readonly fragmentLoss: number;
   readonly corrupt: number;
 };

@@ -1,12 +1,14 @@
 /**
- * Searches an order of one key's operations in which each has the observed outcome (Wing & Gong).
- * The search goes from return to return and linearizes operations as late as possible (Lowe,
- * just-in-time linearization): only when an operation returns must it take effect, and only then
- * are other operations placed before it. This covers every order.
+ * Searches for an ordering of one key's operations in which each has its observed outcome (Wing &
+ * Gong).
  *
- * The problem is NP-complete, and the best strategy depends on the history. So two strategies run
- * in turn with growing limits: depth first, which finds an order quickly, and breadth first with
- * similar states merged, which refutes quickly.
+ * The search moves from one return event to the next and linearizes operations as late as possible
+ * (Lowe's just-in-time linearization). An operation is forced to take effect only when it returns,
+ * and other operations are placed before it only at that point. This still covers every ordering.
+ *
+ * The problem is NP-complete, and the best strategy depends on the history, so two strategies
+ * alternate with growing limits. Depth-first search finds a valid ordering quickly. Breadth-first
+ * search, which merges similar states, quickly proves that no such ordering exists.
  */
 import { assert, must } from "../../../src/base/assert.ts";
 import {
@@ -23,57 +25,69 @@ import {
 
 const illegalStep = -1;
 
-/** Operations with the same effect and outcome in every state. States are numbered. */
+/**
+ * A class of operations that have the same effect and outcome in every register state. States are
+ * represented by numbers.
+ */
 type OperationClass = {
   readonly action: RegisterAction;
   readonly kind: OperationTraits["kind"];
   readonly requiredState: number | null;
   readonly resultState: number | null;
-  /** The next state, by state. */
+  /** A cache that maps each register state to the state after the operation. */
   readonly transitions: Map<number, number>;
-  /** The returns from which on its first, second, … operation that never returned can be used. */
+  /**
+   * For each operation of this class that never returned, the index of the first return at which it
+   * can be used. Sorted in ascending order.
+   */
   readonly pendingFrom: number[];
 };
 
-/** An operation that returned. Operations are numbered by the order of their returns. */
+/** An operation that returned. These operations are numbered in the order of their returns. */
 type CompletedOperation = {
   readonly type: OperationClass;
-  /** The first return after its call. */
+  /** The index of the first return after this operation's call. */
   readonly calledAt: number;
-  /** Bit in a search state while the operation is open; used again after its return. */
+  /**
+   * The operation's bit position in a `SearchState` while it is open. The slot is reused after the
+   * operation returns.
+   */
   readonly slot: number;
 };
 
 /**
- * The search state between two returns: the register, and what was decided about each open
- * operation.
+ * The state of the search between two returns. It consists of the register's state and the status
+ * of each open operation (one that has been called but has not returned yet):
  *
- * An open operation is in one of three cases. *Required*: it must still take effect before it
- * returns. *Used*: it took effect and changed the state. *Free*: at some point it could have taken
- * effect without changing the state, so it is either done or may still be used. Free is better than
- * the other two.
+ * - Required: The operation must still take effect before it returns.
+ * - Used: The operation has taken effect and changed the state.
+ * - Free: At some point, the operation could have taken effect without changing the state. It can
+ *   either count as done or be used later, so this status is better than the other two.
  */
 type SearchState = {
   readonly state: number;
-  /** One bit per slot. The bits of unused slots are 0 in both. */
+  /** `free` and `used` are bit sets with one bit per slot. An unoccupied slot is 0 in both. */
   readonly free: Int32Array;
   readonly used: Int32Array;
-  /** Number of used operations that never returned, by their class in `pendingClasses`. */
+  /**
+   * The number of never-returning operations that have been used, per class in `#pendingClasses`.
+   */
   readonly usedPending: Uint16Array;
 };
 
 type SearchResult = "linearizable" | "not-linearizable" | "undecided";
 
 /**
- * Limits of the first round, which grow by a factor in each further round. Steps are per operation.
+ * The limits for the first round of the search. Each further round multiplies them by `growth`.
+ * Step limits are per operation.
  */
 const searchEffort = { depthSteps: 4, breadthSteps: 30, operationsMin: 5_000, growth: 4 } as const;
-/** A new state is compared with this many of the latest ones in a depth-first search. */
+/** The number of recently visited states that the depth-first search compares a new state with. */
 const comparedMax = 24;
 
 /**
- * Whether the operations of one key are linearizable. Fails if that takes more than `roundsMax`
- * rounds of the search.
+ * Returns true if the operations on one key are linearizable. Throws if the search needs more than
+ * `roundsMax` rounds.
  */
 export function hasLinearization(
   records: readonly HistoryOperation[],
@@ -97,18 +111,18 @@ export class Search {
   readonly #stateNumbers = new Map<RegisterState, number>();
   readonly #classes = new Map<string, OperationClass>();
   /**
-   * Classes with operations that never returned and may change the state, ordered by the first
-   * call.
+   * The classes that contain operations that never returned and may change the state, ordered by
+   * the first such call.
    */
   readonly #pendingClasses: readonly OperationClass[];
-  /** Ordered by return. */
+  /** The operations that returned, in the order of their returns. */
   readonly #completed: CompletedOperation[] = [];
-  /** The operations that are open at each return. The returning one comes first. */
+  /** The operations that are open at each return. The operation that is returning comes first. */
   readonly #open: (readonly number[])[] = [];
   readonly #start: SearchState;
   /**
-   * The returns that require a state, and the returns before which an operation that produces it is
-   * called.
+   * For each register state, the returns whose operations require it. `#producerCalls` lists, for
+   * each of these states, the first return after each call that can produce it.
    */
   readonly #returnsRequiring = new Map<number, number[]>();
   readonly #producerCalls = new Map<number, number[]>();
@@ -141,7 +155,10 @@ export class Search {
     };
   }
 
-  /** Fast if the history is linearizable. Gives up after `stepsMax` states. */
+  /**
+   * Runs a depth-first search, which is fast if the history is linearizable. Gives up after
+   * `stepsMax` states.
+   */
   depthFirst(stepsMax: number): SearchResult {
     const newSet = () => new StateSet(comparedMax, "forget");
     const visited = this.#completed.map(() => [newSet(), newSet()] as const);
@@ -154,7 +171,8 @@ export class Search {
       steps += 1;
       if (steps > stepsMax) return "undecided";
       const { afterReturn, beforeReturn } = this.#expand(at, searchState, isEarly);
-      // The state pushed last is tried first: prefer completed returns, then low costs.
+      // The state that is pushed last is tried first. We prefer states that get past this return,
+      // and then states with a low cost.
       for (const next of this.#mostExpensiveFirst(at, beforeReturn))
         stack.push({ at, searchState: next, isEarly: true });
       for (const next of this.#mostExpensiveFirst(at + 1, afterReturn))
@@ -164,10 +182,12 @@ export class Search {
   }
 
   /**
-   * Walks through the history once and keeps all states that are possible at each return, at most
-   * `statesMax` per state of the register. If there are more, two are merged into one that can do
-   * everything that either can. This adds possibilities, so no state at all still proves that the
-   * history is not linearizable.
+   * Runs a breadth-first search, which walks through the history once and keeps all search states
+   * that are possible at each return.
+   *
+   * At most `statesMax` search states are kept per register state. Beyond that, two states are
+   * merged into one that allows everything that either of them allows. Merging only adds
+   * possibilities, so running out of states still proves that the history is not linearizable.
    */
   breadthFirst(statesMax: number, stepsMax: number): SearchResult {
     let frontier: readonly SearchState[] = [this.#openOperations(0, this.#start)];
@@ -195,7 +215,10 @@ export class Search {
     return isExact ? "linearizable" : "undecided";
   }
 
-  /** Returns the number of slots. */
+  /**
+   * Fills `#completed` and `#open`, and assigns a slot to each operation. Returns the number of
+   * slots.
+   */
   #addCompleted(returned: readonly HistoryOperation[], returns: readonly number[]): number {
     const calledAt = returned.map(({ called }) => lowerBound(returns, called));
     const called: number[][] = returned.map(() => []);
@@ -236,14 +259,14 @@ export class Search {
     }
   }
 
-  /** Whether the state can become the other one by appends, or is the same. */
+  /** Returns true if the state `from` equals `to` or can become `to` through appends. */
   #canBecome(from: number, to: number): boolean {
     if (from === to || !this.#hasAppends) return from === to;
     const [start, end] = [this.#states[from]!, this.#states[to]!];
     return typeof end === "string" && typeof start !== "symbol" && end.startsWith(start ?? "");
   }
 
-  /** Whether the operation can result in this state, with appends after it. */
+  /** Returns true if the operation can produce `state`, either directly or followed by appends. */
   #canProduce({ resultState }: OperationClass, state: number): boolean {
     return resultState !== null && this.#canBecome(resultState, state);
   }
@@ -274,7 +297,7 @@ export class Search {
     return this.#states.push(state) - 1;
   }
 
-  /** Returns the next state, or `illegalStep`. */
+  /** Returns the register state after an operation of this class, or `illegalStep`. */
   #next(type: OperationClass, state: number): number {
     const { kind, requiredState, resultState, transitions } = type;
     if (kind === "overwrites") return resultState!;
@@ -289,8 +312,9 @@ export class Search {
   }
 
   /**
-   * Returns the possible states at the next return, and the states before this return with one more
-   * operation applied. Leaves out states that cannot succeed.
+   * Returns the successors of a search state. `afterReturn` holds the possible states at the next
+   * return. `beforeReturn` holds the states that stay at this return and have one more operation
+   * applied. States that cannot succeed are omitted.
    */
   #expand(at: number, searchState: SearchState, isEarly: boolean) {
     const { type, slot } = this.#completed[at]!;
@@ -306,7 +330,7 @@ export class Search {
     if (placed !== null) this.#completeReturn(at, placed, afterReturn);
     const pendingClasses = this.#pendingAt(at, searchState);
     const isUseful = this.#usefulStates(at, searchState, pendingClasses);
-    // Of equivalent operations, the one that returns first is used first.
+    // Among equivalent operations, we use the one that returns earliest.
     const tried = new Set(isFree ? [] : [type]);
     const triedFree = new Set(isFree ? [type] : []);
     for (const operation of this.#open[at]!) {
@@ -331,8 +355,8 @@ export class Search {
   }
 
   /**
-   * Returns whether another operation can take effect in a state. Otherwise an operation that
-   * results in it can wait.
+   * Returns a predicate that tests whether another operation could take effect in a register state.
+   * If none could, an operation that produces this state can be postponed.
    */
   #usefulStates(
     at: number,
@@ -343,7 +367,8 @@ export class Search {
     const others: { readonly type: OperationClass; readonly isOptional: boolean }[] = [];
     const add = (type: OperationClass, isOptional: boolean): void => {
       if (type.kind === "overwrites" || (type.kind === "reads" && isOptional)) return;
-      // An operation that is legal in all states can take effect in every other state.
+      // A required update is legal in every state, so states other than its `requiredState` can be
+      // useful for it too.
       const isLegal = type.kind === "updates" && !isOptional;
       if (type.requiredState === null || isLegal) others.push({ type, isOptional });
       else required.add(type.requiredState);
@@ -363,8 +388,8 @@ export class Search {
   }
 
   /**
-   * Returns the classes with an unused operation that never returns and was called before this
-   * return.
+   * Returns the classes that still have an unused, never-returning operation that was called before
+   * the return `at`.
    */
   #pendingAt(at: number, { usedPending }: SearchState): readonly OperationClass[] {
     const found: OperationClass[] = [];
@@ -377,8 +402,9 @@ export class Search {
   }
 
   /**
-   * Applies an operation; without a slot, it is one that never returned. Returns null if that is
-   * illegal, useless or leaves a state that is still required.
+   * Applies an operation and returns the new search state. `slot` is null for an operation that
+   * never returned. Returns null if the step is illegal, achieves nothing, or discards a register
+   * state that is still required.
    */
   #place(
     at: number,
@@ -397,8 +423,9 @@ export class Search {
       setBit(used, slot);
       clearBit(free, slot);
     }
-    // Operations that would not change the new state become free. If the old state is overwritten,
-    // so does every operation that is legal in all states: it can take effect just before that.
+    // Operations that would not change the new state become free. After an overwrite, so does every
+    // operation that is legal in all states, because it could have taken effect just before the
+    // overwrite.
     let hasFreed = false;
     for (const operation of this.#open[at]!) {
       const other = this.#completed[operation]!;
@@ -421,14 +448,14 @@ export class Search {
     clearBit(free, slot);
     clearBit(used, slot);
     const next = this.#openOperations(at + 1, { ...searchState, free, used });
-    // An operation that returned without being used can no longer produce its state.
+    // Once an operation has returned, it can no longer produce its state for a later operation.
     if (type.resultState !== null && this.#isMissing(at + 1, next, type.resultState)) return;
     afterReturn.push(next);
   }
 
   /**
-   * Opens the operations called since the previous return. Modifies `searchState`, which must be
-   * new.
+   * Opens the operations that were called since the previous return. Modifies `searchState` in
+   * place, so it must be a fresh copy.
    */
   #openOperations(at: number, searchState: SearchState): SearchState {
     for (const operation of this.#open[at] ?? []) {
@@ -440,8 +467,9 @@ export class Search {
   }
 
   /**
-   * Whether an operation will require this state, for example a read of that value, although no
-   * open operation can produce it, and none that is called before the operation returns.
+   * Returns true if an operation will require `state` (for example, a read of that value) but
+   * nothing can produce it in time. The possible producers are the open operations, and the
+   * operations that are called before the requiring operation returns.
    */
   #isMissing(at: number, searchState: SearchState, state: number): boolean {
     if (this.#canBecome(searchState.state, state)) return false;
@@ -475,8 +503,9 @@ export class Search {
   }
 
   /**
-   * Estimates how much a state still has to do. Operations that require a state count most, and a
-   * used write could have been useful later.
+   * Estimates how much work remains in a search state. Outstanding operations that depend on the
+   * register's state weigh the most. A used write has a small cost, because it could have been
+   * useful later.
    */
   #cost(at: number, { free, used }: SearchState): number {
     let cost = 0;
@@ -491,20 +520,23 @@ export class Search {
   }
 }
 
-/** Search states at one return, none of which dominates another. */
+/** A set of search states at one return, in which no state dominates another. */
 class StateSet {
   hasOverflowed = false;
   readonly #statesMax: number;
   readonly #onFull: "forget" | "merge";
   readonly #byState = new Map<number, SearchState[]>();
 
-  /** At most `statesMax` states are kept per state of the register. */
+  /** Creates a set that keeps at most `statesMax` search states per register state. */
   constructor(statesMax: number, onFull: "forget" | "merge") {
     this.#statesMax = statesMax;
     this.#onFull = onFull;
   }
 
-  /** Returns the state that was added, or null if one that dominates it is known. */
+  /**
+   * Adds a state and returns it, possibly merged with an older one. Returns null if a state in the
+   * set already dominates it.
+   */
   add(searchState: SearchState): SearchState | null {
     const group = this.#byState.get(searchState.state) ?? [];
     if (group.some((known) => dominates(known, searchState))) return null;
@@ -525,8 +557,8 @@ class StateSet {
 }
 
 /**
- * Whether every continuation of `worse` is also possible for `better`. Both have the same register
- * and position.
+ * Returns true if every continuation from `worse` is also possible from `better`. Both must have
+ * the same register state and position in the history.
  */
 function dominates(better: SearchState, worse: SearchState): boolean {
   for (let word = 0; word < better.free.length; word++) {
@@ -535,14 +567,14 @@ function dominates(better: SearchState, worse: SearchState): boolean {
     if (((better.used[word]! ^ worse.used[word]!) & ~free) !== 0) return false;
   }
   if (better.usedPending === worse.usedPending) return true;
-  // Starts at the end, because the latest classes are the most likely to differ.
+  // We start at the end, because the latest classes are the most likely to differ.
   for (let index = better.usedPending.length - 1; index >= 0; index--) {
     if (better.usedPending[index]! > worse.usedPending[index]!) return false;
   }
   return true;
 }
 
-/** Returns the smallest state that dominates both. It may not be reachable. */
+/** Returns the weakest state that dominates both arguments. The result may not be reachable. */
 function mergeStates(one: SearchState, other: SearchState): SearchState {
   const free = one.free.map(
     (word, at) => word | other.free[at]! | (one.used[at]! ^ other.used[at]!),

@@ -1,7 +1,7 @@
 /**
- * Replaces the module "node:crypto" in the pages, where a cipher in JavaScript would slow down the
- * simulator. The simulated network has no attackers, only damaged and misdirected datagrams, so
- * checksums of the same size take the place of the cipher and of the hash functions.
+ * Replaces "node:crypto" in the simulator's browser build, where a cipher written in JavaScript
+ * would be too slow. The simulated network has no attackers, only corrupted and misdirected
+ * datagrams, so checksums of the same size can stand in for the cipher and the hash functions.
  */
 
 import { computeCrc32 } from "#crc32";
@@ -12,7 +12,7 @@ const tagBytes = 16;
 const checksumOf = (parts: readonly (Uint8Array | string)[]): number =>
   parts.reduce((sum: number, part) => computeCrc32(part, sum), 0);
 
-/** `length` bytes that depend on all parts. */
+/** Derives `length` bytes from a checksum of all `parts`. */
 function expand(length: number, ...parts: readonly (Uint8Array | string)[]): Uint8Array {
   const bytes = new Uint8Array(length + 3);
   const sum = checksumOf(parts);

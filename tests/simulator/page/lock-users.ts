@@ -1,6 +1,6 @@
 /**
- * Clients that compete for a lock through the real LockHolder, so that the page has locks and
- * leases to show.
+ * Simulated clients that compete for a lock using the real `LockHolder`, so that the web UI has
+ * locks and leases to show.
  */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { between, type Random } from "../../../src/base/random.ts";
@@ -29,7 +29,10 @@ export class LockUsers {
     }
   }
 
-  /** Enters the queue. Afterwards, the worker waits and enters it again. */
+  /**
+   * Queues a worker for the lock. After releasing or losing the lock, the worker waits a second and
+   * queues again.
+   */
   #queue(name: string, client: SimClient): void {
     const { clock } = this.#cluster;
     const prefix = queuePrefix({ kind: "lock", name: "nightly-report" });

@@ -1,6 +1,6 @@
 /**
- * Locks and elections of simulated clients: who holds them, who waits, and how long the lease of
- * the holder lasts.
+ * A panel that shows the simulated clients' locks and elections, with their holders, their waiters
+ * and the time left on each lease.
  */
 import { formatKey, formatMs, formatValue } from "../../../src/page/format.ts";
 import { useLoaded } from "../../../src/page/loading.ts";

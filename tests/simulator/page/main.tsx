@@ -1,5 +1,6 @@
 /**
- * simulator.html: the page on the simulator. The part of the address after # contains the scenario.
+ * The entry point of simulator.html, which runs the web UI on a simulated cluster. The URL fragment
+ * contains the scenario.
  */
 import { signal } from "@preact/signals";
 import { render } from "preact";
@@ -18,7 +19,7 @@ import { Locks } from "./locks.tsx";
 import { Replay } from "./replay.ts";
 import { defaultScenario, parseAction, type Scenario, Simulation } from "./simulation.ts";
 
-/** null: the page shows a recorded run of the tests. */
+/** The live simulation, or null while the web UI shows a recorded test run. */
 const simulation = signal<Simulation | null>(null);
 function show(opened: Simulation | Replay): void {
   simulation.value = opened instanceof Simulation ? opened : null;
@@ -32,7 +33,7 @@ function show(opened: Simulation | Replay): void {
 
 const start = (scenario: Scenario): void => show(new Simulation(scenario));
 
-/** Runs to learn from. Node 0 is the leader. */
+/** The example scenarios that the user can choose from. Node 0 stands for the current leader. */
 const examples: readonly { readonly name: string; readonly actions: readonly string[] }[] = [
   { name: "The leader dies", actions: ["3000 kill 0"] },
   { name: "The leader is cut off", actions: ["3000 partition 0", "7000 heal"] },

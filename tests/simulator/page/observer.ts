@@ -1,4 +1,6 @@
-/** Records the activity of a simulated cluster, as the feed of a real cluster does. */
+/**
+ * Records a simulated cluster's activity for the web UI, like the activity feed of a real cluster.
+ */
 import { NodeActivityReader } from "../../../src/client/status/cluster-activity.ts";
 import type { Recording } from "../../../src/page/model/recording.ts";
 import type { SimCluster } from "../../../src/simulator/cluster.ts";
@@ -20,7 +22,7 @@ export class ClusterObserver {
     this.#recording = recording;
   }
 
-  /** Asks every node that was not asked for this long. */
+  /** Polls every node that has not been polled within the last `intervalMs`. */
   observeAll(intervalMs: number): void {
     for (const server of this.#cluster.servers.values()) this.observe(server, intervalMs);
   }
@@ -39,7 +41,7 @@ export class ClusterObserver {
     for (let isComplete = false; !isComplete; ) {
       const { reader } = observed;
       const activity = replica.activity({ id: 0, ...reader.request });
-      // The replica knows only the time of its last turn.
+      // The replica knows only the time of its last turn, so we substitute the current time.
       const present = { ...activity, now: server.localClock.now() };
       const read = reader.read(present, { sentAt: at, receivedAt: at });
       if (read !== null) this.#recording.add({ ...message, activity: read });
@@ -57,7 +59,7 @@ export class ClusterObserver {
   }
 }
 
-/** Why the server would not answer, or null. */
+/** Returns the reason why the server would not respond, or null if it would. */
 function errorOf({ isPaused, isRunning, replica }: SimServer): string | null {
   if (isPaused) return "paused";
   if (!isRunning) return "stopped";

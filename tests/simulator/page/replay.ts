@@ -1,4 +1,4 @@
-/** A run of the simulator's tests (`bun run simulate`), recorded in the browser. */
+/** Identifies a simulator test run (`bun run simulate`) to reproduce and record in the browser. */
 
 import type { Millis } from "../../../src/base/ids.ts";
 import { Recording } from "../../../src/page/model/recording.ts";
@@ -17,7 +17,9 @@ export type ReplayOptions = {
   readonly without: ReadonlySet<FaultKind>;
 };
 
-/** What the trace tells about single datagrams and requests is in the recording already. */
+/**
+ * Matches trace lines about individual datagrams and requests, which the recording already covers.
+ */
 const hiddenLines = /^\(at \d+ \((receives|sends|logs|requests|holds|releases) /;
 
 export class Replay implements ClusterSource {
@@ -48,7 +50,7 @@ export class Replay implements ClusterSource {
     this.#world = world;
     const observer = new ClusterObserver(world.cluster, this.recording);
     for (const server of world.servers) {
-      // Before the checkers, so that the recording contains the step that fails.
+      // This hook runs before the checkers, so that the recording includes the failing step.
       server.hooks.unshift({
         afterStep: () => {
           observer.observe(server, 0);
@@ -68,7 +70,7 @@ export class Replay implements ClusterSource {
   readonly cutLinks = (): ReadonlySet<string> => new Set();
   readonly control = async (): Promise<string> => "a recorded run cannot be changed";
 
-  /** The store at the end of the run. */
+  /** Reads from the store as it was at the end of the run. */
   readonly read = async (operation: ReadOperation): Promise<Reply> => {
     const replicas = this.#world?.servers.flatMap(({ replica }) => replica ?? []) ?? [];
     const [newest] = replicas.toSorted((a, b) => b.applied - a.applied);

@@ -1,6 +1,6 @@
 /**
- * A cluster in the browser: the production replicas on the simulated network. A run depends only on
- * its scenario, so the address of the page contains the whole run.
+ * Runs a cluster in the browser, using the production replicas on a simulated network. A run
+ * depends only on its scenario, so the URL is enough to reproduce it.
  */
 
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -32,14 +32,14 @@ import { readStore } from "../../../src/store/store.ts";
 import { LockUsers } from "./lock-users.ts";
 import { ClusterObserver } from "./observer.ts";
 
-/** A control, or the number of writes per second from then on. */
+/** A control command from the web UI, or a change in the number of writes per second. */
 export type Action = Control | { readonly kind: "load"; readonly perSecond: number };
 export type TimedAction = { readonly at: number; readonly action: Action };
 
 export type Scenario = {
   readonly seed: number;
   readonly nodes: number;
-  /** How long a datagram takes, on average. */
+  /** The average delay of a datagram. */
   readonly delayMs: number;
   readonly actions: readonly TimedAction[];
 };
@@ -47,12 +47,15 @@ export type Scenario = {
 export const defaultScenario: Scenario = { seed: 1, nodes: 5, delayMs: 4, actions: [] };
 
 const syncMs = 3;
-/** How often the nodes are asked, in simulated time. */
+/** The interval at which the nodes are polled, in simulated time. */
 const observeMs = 50;
 const sliceMs = 10;
-/** Real time that the simulation may take for each frame of the page. */
+/** The wall-clock time that the simulation may use per animation frame. */
 const budgetMs = 30;
-/** Fewer heartbeats than in production, because they take most of the time of the simulation. */
+/**
+ * Heartbeats are less frequent than in production, because they dominate the cost of the
+ * simulation.
+ */
 const timing = { ...defaultRaftTiming, heartbeatMs: 100 };
 const keys = ["cart", "orders", "stock", "users", "sessions", "config", "queue", "prices"];
 const defaultWritesPerSecond = 2;
@@ -70,7 +73,7 @@ export class Simulation implements ClusterSource {
   readonly #client: SimClient;
   readonly #random: Random;
   readonly #cutHistory: { readonly at: number; readonly links: ReadonlySet<string> }[] = [];
-  /** Actions of the scenario that are still to come. */
+  /** The scenario's actions that have not been performed yet. */
   #pending: TimedAction[];
   writesPerSecond = defaultWritesPerSecond;
   #writeCount = 0;
@@ -95,8 +98,8 @@ export class Simulation implements ClusterSource {
   readonly now = (): number => this.#cluster.clock.now();
 
   /**
-   * Runs until this time, and performs the actions of the scenario. Ends earlier if `isLate`
-   * returns true, so that the page responds while many writes are simulated.
+   * Advances the simulation to `time`, performing the scenario's actions along the way. Stops early
+   * if `isLate` returns true, so that the web UI stays responsive under a heavy write load.
    */
   advanceTo(time: number, isLate: () => boolean = () => false): void {
     while (this.now() < time && !isLate()) {
@@ -144,8 +147,8 @@ export class Simulation implements ClusterSource {
   }
 
   /**
-   * In a scenario, node 0 is the leader at that time, or the one that is paused if it is to be
-   * resumed.
+   * Replaces node 0 in an action with the current leader. In a `resume` action, node 0 stands for
+   * the paused node instead.
    */
   #withLeader(action: Action): Action {
     const paused = [...this.#cluster.servers.values()].find(({ isPaused }) => isPaused);
@@ -183,7 +186,8 @@ export class Simulation implements ClusterSource {
     else if (kind === "restart" && !server.isRunning) server.start();
     else if (kind === "pause") server.pause();
     else if (kind === "transfer") leader?.push({ kind: "transfer-leadership", target: server.id });
-    // A process that was paused and then killed starts without the pause. SIGTERM resumes it.
+    // A process that is killed while paused must not be paused when it restarts. A graceful stop
+    // (SIGTERM) also resumes it.
     if (kind !== "pause" && kind !== "transfer" && server.isPaused) server.resume();
   }
 
@@ -216,7 +220,10 @@ export class Simulation implements ClusterSource {
     });
   }
 
-  /** `number` identifies the load: when it changes, the old schedule ends. */
+  /**
+   * Schedules the next background write. `number` identifies the current load setting, so that the
+   * old schedule stops when the load changes.
+   */
   #scheduleWrite(number: number): void {
     if (this.writesPerSecond === 0) return;
     const waitMs = between(this.#random, { min: 500, max: 1500 }) / this.writesPerSecond;
@@ -233,7 +240,10 @@ export class Simulation implements ClusterSource {
     return this.#cluster.leadersByTerm().find(({ isPaused }) => !isPaused) ?? null;
   }
 
-  /** Without a leader, the node that has applied most answers. */
+  /**
+   * Reads from the leader's store or, if there is no leader, from the node with the highest applied
+   * index.
+   */
   readonly read = async (operation: ReadOperation): Promise<Reply> => {
     const running = [...this.#cluster.servers.values()].flatMap(({ replica }) => replica ?? []);
     const replica = this.#leader()?.replica ?? running.toSorted((a, b) => b.applied - a.applied)[0];
@@ -277,7 +287,10 @@ function formatAction(action: Action): string {
   }
 }
 
-/** Returns null for an unknown action, so that a mistyped address does not stop the page. */
+/**
+ * Parses a timed action from the URL. Returns null for an unknown action, so that a typo in the URL
+ * does not break the web UI.
+ */
 export function parseAction(text: string): TimedAction | null {
   const [time = "", kind = "", first = "", second = ""] = text.split(" ");
   const at = Number(time);

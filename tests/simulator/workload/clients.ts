@@ -1,29 +1,34 @@
 /**
- * The clients of a simulated world, as the faults and the liveness phase see them. workload.ts has
- * those of the store.
+ * The interface through which the fault injector and the liveness phase control the simulated
+ * clients. workload.ts implements it for the key-value store.
  */
 import type { Random } from "../../../src/base/random.ts";
 
 export type SimulatedClients = {
   start(): void;
-  /** Starts no new requests. Requests with an unknown outcome are retried until it is known. */
+  /**
+   * Stops starting new requests. A request with an unknown outcome is retried until its outcome is
+   * known.
+   */
   finish(timeoutMs: number): void;
   /** Number of requests whose outcome is not known yet. */
   readonly unansweredCount: number;
   addressNames(): readonly string[];
-  /** Whether every client knows one of these nodes. */
+  /** Returns true if every client knows the address of at least one of `nodes`. */
   canReach(nodes: readonly string[]): boolean;
   restartClient(random: Random): void;
   /**
-   * Every client writes and reads once more. When all are answered, the returned function names one
-   * that has failed, or returns null.
+   * Makes every client write and read once more. Call the returned function after all requests have
+   * been answered. It describes a failed request, or returns null if none failed.
    */
   requestFromAll(): () => string | null;
   /**
-   * What the clients still wait for besides responses, such as the events of a watch; null if
-   * nothing.
+   * Describes anything other than a response that the clients are still waiting for, such as watch
+   * events. Returns null if there is nothing.
    */
   progressProblem(): string | null;
-  /** Called at the end of a run. Throws a Violation if the results do not fit the committed log. */
+  /**
+   * Called at the end of a run. Throws a `Violation` if the results contradict the committed log.
+   */
   checkEnd(): void;
 };

@@ -1,7 +1,7 @@
 /**
- * Clients that compete for locks through the real LockClient, woken by watches. A holder uses the
- * protected resource from time to time, then releases the lock. A client may sleep while it holds
- * the lock and continue afterwards without checking the clock: fencing tokens must catch that.
+ * Simulated clients that compete for locks using the real `LockClient`, and are woken by watches. A
+ * lock holder periodically uses the protected resource and then releases the lock. A holder may
+ * also fall asleep and later continue without checking the clock, which fencing tokens must catch.
  */
 
 import { must } from "../../../src/base/assert.ts";
@@ -33,16 +33,18 @@ type LockUser = {
   readonly resource: ProtectedResource;
   readonly client: SimClient;
   readonly services: LockServices;
-  /** The request that created its queue entry. */
+  /** The request that created the client's entry in the lock's queue. */
   queueRequest: RequestRecord | null;
   lockClient: LockClient;
-  /** The fencing token that the client uses. */
+  /** The client's fencing token, or null if it is not using the lock. */
   token: number | null;
   hasWaited: boolean;
-  /** The client releases the lock at this time, or earlier if it loses it. */
+  /** The time at which the client will release the lock, unless it loses the lock first. */
   releaseAt: Millis;
   isAwake: boolean;
-  /** What has arrived or become due while it sleeps. */
+  /**
+   * Callbacks for the results, events and timers that were held back while the client was asleep.
+   */
   readonly delayed: (() => void)[];
   cancelTimer: () => void;
 };
@@ -69,7 +71,7 @@ export class LockWorkload {
     for (const user of this.#users) this.#step(user);
   }
 
-  /** Releases all locks; no client acquires one again. */
+  /** Releases all locks and stops the clients from acquiring them again. */
   finish(): void {
     this.#running = false;
     for (const user of this.#users) this.#giveUp(user);
@@ -117,8 +119,8 @@ export class LockWorkload {
   }
 
   /**
-   * The oracle sees each request. A user that sleeps gets no timers, results or events until it
-   * wakes.
+   * Wraps a client's cluster access so that the oracle sees every request, and so that a sleeping
+   * user receives no timers, results or events until it wakes up.
    */
   #accessFor(client: SimClient, userOf: () => LockUser): ClusterAccess {
     const world = this.#world;
@@ -127,7 +129,10 @@ export class LockWorkload {
       if (userOf().isAwake) callback();
       else userOf().delayed.push(callback);
     };
-    /** Starts a source of callbacks. None of them runs after the returned function was called. */
+    /**
+     * Starts a source of callbacks and returns a function that cancels it, including any callbacks
+     * that are being held back.
+     */
     const cancellable = (start: (run: typeof whenAwake) => () => void): (() => void) => {
       let isCancelled = false;
       const cancel = start((callback) => whenAwake(() => isCancelled || callback()));
@@ -164,7 +169,10 @@ export class LockWorkload {
     };
   }
 
-  /** Sends the requests of the lock client, applies its state and schedules the next step. */
+  /**
+   * Sends the lock client's pending requests, reacts to its current state and schedules the next
+   * step.
+   */
   #step(user: LockUser): void {
     if (!user.isAwake) return;
     const { now, cluster } = this.#world;
@@ -188,7 +196,7 @@ export class LockWorkload {
     });
   }
 
-  /** A retry with the same request id is the same request. */
+  /** Returns the oracle's record for a request. A retry reuses the original request's record. */
   #requestFor(user: LockUser, { operation, consistency, retryOf }: Request): RequestRecord {
     if (retryOf !== null && user.queueRequest !== null) {
       user.queueRequest.outcome = "open";
@@ -232,7 +240,7 @@ export class LockWorkload {
     });
   }
 
-  /** Some clients leave the queue before their turn. */
+  /** Makes the client give up after a random delay if it is still waiting for the lock. */
   #leaveQueueLater(user: LockUser): void {
     const world = this.#world;
     const { lockClient } = user;
@@ -241,7 +249,9 @@ export class LockWorkload {
     });
   }
 
-  /** The change at the revision of the token must be the queue entry of this client. */
+  /**
+   * Checks that the fencing token is the revision at which this client's queue entry was written.
+   */
   #checkToken({ owner, resource }: LockUser, token: number): void {
     const [entry] = this.#world.storeModel.changesIn("", { from: token, to: token });
     if (entry?.value != null && bytesEqual(entry.value, encodeUtf8(owner))) return;
@@ -249,7 +259,7 @@ export class LockWorkload {
     throw new Violation("I27", `${what}, which is not its own queue entry`);
   }
 
-  /** Releases the lock, or leaves its queue. */
+  /** Releases the lock, or leaves the queue if the client is still waiting. */
   #giveUp(user: LockUser): void {
     user.lockClient.release(this.#world.now);
     this.#step(user);
@@ -275,7 +285,8 @@ export class LockWorkload {
   }
 
   /**
-   * Called directly after a step, so the lock client has just checked that it still holds the lock.
+   * Uses the protected resource, and then may fall asleep or release the lock. This runs right
+   * after `#step`, so the lock client has just verified that it still holds the lock.
    */
   #useLock(user: LockUser): void {
     if (user.token === null) return;
@@ -288,16 +299,18 @@ export class LockWorkload {
 }
 
 /**
- * Checks a lock from the view of the resource that it protects, which rejects every token below the
- * highest one it has seen. While all clocks are exact, a client that relies on a lock is never
- * rejected, and no two clients rely on it at once (I27). With clock faults, only the order of the
+ * Checks a lock from the viewpoint of the resource that it protects. The resource rejects any
+ * fencing token lower than the highest one it has seen.
+ *
+ * As long as all clocks are accurate, a client that believes it holds the lock is never rejected,
+ * and no two clients believe this at the same time (I27). With clock faults, only the order of the
  * tokens is guaranteed.
  */
 class ProtectedResource {
   readonly lock: string;
   readonly #coverage: Coverage;
   readonly #clocksAreExact: boolean;
-  /** Owners that rely on the lock, by token. */
+  /** The clients that believe they hold the lock, keyed by fencing token. */
   readonly #holders = new Map<number, string>();
   #highestToken = 0;
   #lastUser = "";
@@ -308,7 +321,7 @@ class ProtectedResource {
     this.#coverage = coverage;
   }
 
-  /** From now on, `owner` relies on the lock. */
+  /** Called when `owner` starts to rely on holding the lock. */
   onAcquired(owner: string, token: number): void {
     const other = this.#holders.get(token);
     if (other !== undefined) this.#fail(`${owner} and ${other} have the same token, ${token}`);
@@ -337,7 +350,9 @@ class ProtectedResource {
     this.#lastUser = owner;
   }
 
-  /** A holder continues after it slept; it may have lost the lock since. */
+  /**
+   * Called when a holder wakes up and uses the resource. It may have lost the lock while asleep.
+   */
   onWake(owner: string, token: number): void {
     if (token < this.#highestToken) this.#coverage.add("locks-fenced");
     else this.onUse(owner, token);

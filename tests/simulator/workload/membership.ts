@@ -1,9 +1,9 @@
 /**
- * Sends random membership changes over the faulty network: adds, promotes and removes servers
- * (leaders too), also several at once, and replaces lost ones.
+ * Requests random membership changes over the faulty network. It adds, promotes and removes servers
+ * (including leaders), sometimes several in one change, and replaces lost servers.
  *
- * The changes are drawn from the configuration of the leader. Responses are not trusted: the
- * checkers inspect the logs.
+ * The changes are generated from the leader's configuration. The checkers verify them by inspecting
+ * the logs rather than trusting the responses.
  */
 import type { Address } from "../../../src/base/address.ts";
 import { must } from "../../../src/base/assert.ts";
@@ -23,7 +23,6 @@ import type { World } from "../world.ts";
 
 const address: Address = { host: "10.0.0.1", port: 19_000 };
 
-/** Maximum number of voters. */
 const votersMax = 7;
 
 type MembershipChange = {
@@ -37,11 +36,12 @@ export class MembershipChanger {
   readonly #world: World;
   readonly #socket: ReturnType<typeof openSocket>;
   readonly #disks: DiskFaultInjector;
-  /** The change that is being requested. */
+  /** The change that is currently being requested, or null. */
   #change: MembershipChange | null = null;
   #requestCount = 0;
   /**
-   * Configurations for which a delayed duplicate of a change request could still start a change.
+   * The log indexes of the configurations from which a delayed duplicate request could still start
+   * a change.
    */
   readonly #changeableConfigurations = new Set<number>();
   #targetVoters: number;
@@ -175,9 +175,9 @@ export class MembershipChanger {
   }
 
   /**
-   * Loses a server permanently: its directory is wiped, or it never restarts. Only if all
-   * incarnations are confirmed, the remaining voters have a majority, and no pending change counts
-   * on this server.
+   * Makes a random server fail permanently, either by wiping its directory or by never restarting
+   * it. Does nothing unless all incarnations are confirmed, the remaining voters form a majority,
+   * and no pending change could depend on the server.
    */
   #loseServer(leader: RaftState, random: Random): void {
     const world = this.#world;
@@ -200,8 +200,8 @@ export class MembershipChanger {
   }
 
   /**
-   * If all initial members are wiped, they cannot know that there was a cluster, and form a new one
-   * (docs/verification.md, Not covered).
+   * Returns true if wiping this server would leave all initial members wiped. They could not tell
+   * that a cluster had existed, and would form a new one (docs/verification.md, "Not covered").
    */
   #couldFoundNewCluster({ id }: SimServer): boolean {
     const { initialMembers, downReasons } = this.#world;

@@ -1,5 +1,6 @@
 /**
- * Draws the requests of clients. It learns from replies, so that conditions and leases often match.
+ * Generates random client requests. The generator learns from replies, so that conditions often
+ * hold and lease IDs are often valid.
  */
 
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -34,25 +35,28 @@ export type DrawnRequest = {
   readonly ageMsMax?: number | null;
 };
 
-/** What one client has learned from its replies. */
+/** The information that one client has gathered from its replies. */
 export type ClientKnowledge = {
   /** The last known value and revision of each key. */
   readonly values: Map<string, { readonly value: Uint8Array; readonly revision: Revision }>;
-  /** The next page of its last list, at the same revision. */
+  /** The request for the next page of the client's last list, at the same revision, or null. */
   nextPage: DrawnRequest | null;
 };
 
 /**
- * Prefix of the keys for `incr`. Some writes put a non-integer there, so that `incr` is rejected.
- * The linearizability checker for single keys skips them.
+ * The prefix of the keys used for `incr`. Some writes store a non-integer there so that `incr` is
+ * rejected. The single-key linearizability checker skips these keys.
  */
 export const incrKeyPrefix = "tally-";
 const incrKeyCount = 3;
-/** At the limits of the supported integers, and not integers at all. */
+/** Values that are near the limits of the supported integer range, or are not valid integers. */
 const edgeCaseIntegers = ["9007199254740990", "-9007199254740989", "many", "007", ""];
 
 const leasedKeyPrefix = "leased-";
-/** Few keys, so that each one is written again with other leases and without one. */
+/**
+ * The number of leased keys. It is small so that each key is overwritten with different leases and
+ * with no lease.
+ */
 const leasedKeyCount = 4;
 const knownLeasesMax = 12;
 const compareDepthMax = 3;
@@ -60,12 +64,14 @@ const compareDepthMax = 3;
 export class RequestGenerator {
   readonly #world: StoreWorld;
   readonly #random: Random;
-  /** Leases that the clients know, newest last. */
+  /** The leases that the clients have seen recently, newest last. */
   readonly #leases: LeaseId[] = [];
   #valueCount = 0;
-  /** Decides which requests need feature level 2. */
+  /** The random stream that decides which requests use operations from feature level 2. */
   readonly #updateRandom: Random;
-  /** Decides which ones use what the store has for etcd's API. */
+  /**
+   * The random stream that decides which requests use the store features that support the etcd API.
+   */
   readonly #etcdRandom: Random;
 
   constructor(world: StoreWorld, random: Random) {
@@ -145,7 +151,10 @@ export class RequestGenerator {
     }
   }
 
-  /** A jump can also aim below the current revision, or beyond 32 bits. */
+  /**
+   * Generates a no-op, a `keep-history` request or a revision jump. A jump's target can be below
+   * the current revision or exceed 32 bits.
+   */
   #noopOrJump(): Operation {
     const random = this.#updateRandom;
     if (this.#etcdRandom.below(3) === 0)
@@ -155,7 +164,10 @@ export class RequestGenerator {
     return { kind: "jump", revision, compactsAlways: random.below(4) === 0 };
   }
 
-  /** Most reads show the current revision. */
+  /**
+   * Generates a read of one key. Most reads use the current revision, but some request an explicit
+   * revision or the key's history.
+   */
   #get(key: string): Operation {
     const drawn = this.#random.below(12);
     if (drawn === 0) return getOperation(key, this.#revision());
@@ -206,8 +218,8 @@ export class RequestGenerator {
   }
 
   /**
-   * One time in `odds`, if the run has leases. Few values, so that the keys of a transaction share
-   * a lease.
+   * Returns a TTL for one in `odds` calls if the run uses leases, and otherwise undefined. There
+   * are only two values, so that keys in the same transaction often share a lease.
    */
   #optionalTtl(odds: number): number | undefined {
     if (this.#world.plan.leases.percent === 0 || this.#updateRandom.below(odds) > 0)
@@ -224,7 +236,10 @@ export class RequestGenerator {
     return drawn === 1 ? { kind: "txn", ...parts, isUnbounded: true } : { kind: "txn", ...parts };
   }
 
-  /** A client without streams stands for an old release, from which the nodes hide tags. */
+  /**
+   * Sometimes generates a lease tag. Runs with old clients (those without streams) use no tags,
+   * because nodes hide tags from such clients.
+   */
   #leaseTag(): LeaseTag {
     if (this.#world.plan.hasOldClients || this.#etcdRandom.below(3) > 0) return {};
     return { leaseTag: pick(this.#etcdRandom, [1, 0x7fff, 0xffff]) };
@@ -249,7 +264,7 @@ export class RequestGenerator {
       case 6:
         return { ...listAllKeys, prefix: "key-", limit: 1 + random.below(4), includeValues: true };
       case 7:
-        // Not below "key-", because the register model does not support ranges.
+        // We avoid the "key-" prefix, because the register model does not support range deletes.
         return { kind: "delete-range", prefix: incrKeyPrefix, from: this.#incrKey(), to: "" };
       case 8: {
         const [lease, ttlMs] = [this.#lease(), this.#optionalTtl(2)];
@@ -343,7 +358,10 @@ export class RequestGenerator {
     }
   }
 
-  /** Clients send updates at every feature level; at the first one, they must be rejected. */
+  /**
+   * Sometimes turns a put into an update. Clients send updates at every feature level, and at the
+   * first level they must be rejected.
+   */
   #putOrUpdate(put: PutOperation): TxnOperation {
     const drawn = this.#updateRandom.below(8);
     if (drawn > 2) return put;
@@ -367,13 +385,13 @@ export class RequestGenerator {
     return this.#leases.length === 0 ? 1 : pick(this.#random, this.#leases);
   }
 
-  /** Mostly one of the last revisions; it can be in the future for the node that answers. */
+  /** Picks a recent revision. It may be a future revision for the node that answers. */
   #revision(): Revision {
     const { revision } = this.#world.storeModel;
     return toRevision(Math.max(1, revision + 1 - this.#random.below(20)));
   }
 
-  /** Every value is unique. */
+  /** Generates a value that is unique within the run. */
   #value(): Uint8Array {
     this.#valueCount += 1;
     const name = encodeUtf8(`value ${this.#valueCount}`);

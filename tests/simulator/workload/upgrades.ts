@@ -1,7 +1,7 @@
 /**
- * The operator of a cluster with mixed releases: upgrades servers, rolls them back, and asks for a
- * higher feature level, also when that is too early. A server that stops because its release is too
- * old gets the new one.
+ * Simulates the operator of a cluster with mixed releases. It upgrades servers, rolls them back,
+ * and requests a higher feature level, even before all servers support it. If a server stops
+ * because its release is too old, it is upgraded.
  */
 import type { Address } from "../../../src/base/address.ts";
 import type { FeatureLevel } from "../../../src/base/ids.ts";
@@ -15,7 +15,7 @@ import type { World } from "../world.ts";
 
 const address: Address = { host: "10.0.0.1", port: 19_001 };
 
-/** An upgrade request is repeated this often, at the interval of heartbeats. */
+/** The number of times that an upgrade request is sent, one heartbeat interval apart. */
 const attempts = 8;
 
 export class Upgrader {

@@ -1,8 +1,10 @@
 /**
- * Processes with several watches each. Their events must be exactly the changes in the committed
- * log: each change once, in order, and nothing else. A consumer stops at random changes, also
- * inside a transaction, and continues at its cursor, in the same process or in a new one. A mirror
- * lists its keys and follows them: it must equal the store at each revision.
+ * Simulated client processes that each run several watches. A watch must deliver exactly the
+ * changes in the committed log, once each and in order.
+ *
+ * A consumer stops at random changes, even in the middle of a transaction, and resumes from its
+ * cursor in the same process or a new one. A mirror lists its keys and then watches them, and must
+ * match the store at every revision.
  */
 
 import { must } from "../../../src/base/assert.ts";
@@ -41,15 +43,15 @@ type Consumer = {
   readonly owner: Process;
   readonly filter: KeyFilter;
   readonly readDelayMs: number;
-  /** null while a mirror lists its keys. */
+  /** The current watch, or null while a mirror is listing its keys. */
   watch: SimWatch | null;
-  /** Where its next watch begins. */
+  /** The position at which the consumer's next watch starts. */
   start: WatchStart;
-  /** The changes of the revision `start.from` that it has consumed. */
+  /** The changes from revision `start.from` that have already been consumed. */
   consumed: readonly KeyVersion[];
-  /** The watch was opened after the current revision, and nothing has arrived yet. */
+  /** True if the watch was opened at a future revision and has not received anything yet. */
   startsLater: boolean;
-  /** Of a mirror: its keys, and those of the model at the same revision. */
+  /** A mirror's own keys, and the model's keys at the same revision. Null for a plain watch. */
   readonly mirror: { readonly own: Keys; readonly model: Keys } | null;
 };
 
@@ -82,7 +84,7 @@ export class WatchWorkload {
     return this.#processes.map(({ client }) => client);
   }
 
-  /** Stops one process, and continues its watches in another one. */
+  /** Stops a random process and resumes its watches in a new one. */
   restartOne(random: Random): void {
     if (this.#processes.length === 0) return;
     const owner = pick(random, this.#processes);
@@ -94,7 +96,10 @@ export class WatchWorkload {
     for (const consumer of owner.consumers) if (consumer.watch !== null) this.#open(consumer);
   }
 
-  /** Describes a watch that has not received all committed changes, or null. */
+  /**
+   * Describes a watch that has not received all committed changes, or returns null if all have
+   * caught up.
+   */
   progressProblem(): string | null {
     const { revision } = this.#world.storeModel;
     const behind = this.#processes
@@ -172,15 +177,16 @@ export class WatchWorkload {
   }
 
   /**
-   * A watch whose next revision is compacted continues at the first available one. A mirror lists
-   * again.
+   * Handles a watch that has ended. If its next revision was compacted, a plain watch resumes at
+   * the first available revision, and a mirror lists its keys again.
    */
   #onEnded(consumer: Consumer, ended: WatchEnded): void {
     const { name, start } = consumer;
     if (ended.kind !== "compacted") {
       if (ended.kind === "replaced" && consumer.startsLater) return this.#open(consumer);
-      // A store without an id passes for another one once all nodes that the client has heard from
-      // have new data folders (docs/internals/protocol.md). That takes at least two nodes.
+      // A store without an ID looks like a different store once all nodes that the client has heard
+      // from have new data folders (docs/internals/protocol.md). This requires at least two wiped
+      // nodes.
       const isUnnamed =
         ended.kind === "replaced" && ended.by.kind === "other-store" && ended.by.id === noStore;
       if (isUnnamed && this.#world.coverage.get("disks-wiped") >= 2) return this.#open(consumer);
@@ -236,8 +242,8 @@ export class WatchWorkload {
   }
 
   /**
-   * Stops after one of the changes of a revision, and continues at its cursor. `earlier`: those
-   * that an earlier watch has reported.
+   * Stops the watch after a random change within one revision, and resumes from that change's
+   * cursor. `earlier` holds the changes from this revision that a previous watch delivered.
    */
   #stopIn(
     consumer: Consumer,
@@ -256,7 +262,8 @@ export class WatchWorkload {
   #checkMirror({ name, mirror }: Consumer, revision: Revision): void {
     const { own, model } = must(mirror, "it is a mirror");
     const keys = new Set([...own.keys(), ...model.keys()]);
-    // A renewal changes the expiry that a list shows, and is no change for a watch.
+    // We ignore timestamps, because a renewal changes the expiry time in a list but produces no
+    // watch event.
     const timeless = (version: KeyVersion | undefined) => version && withoutTimes(version);
     const wrong = [...keys].find(
       (key) => !valuesEqual(timeless(own.get(key)), timeless(model.get(key))),
@@ -313,7 +320,10 @@ function apply(keys: Keys, changes: readonly KeyVersion[]): void {
 
 const withoutCursor = ({ cursor: _, ...change }: CursorChange): KeyVersion => change;
 
-/** The model does not know the order of keys within one revision. */
+/**
+ * Orders changes by revision and then by key, because the model does not know the order of the keys
+ * within a revision.
+ */
 const byRevisionAndKey = (a: KeyVersion, b: KeyVersion): number =>
   a.revision - b.revision || (a.key < b.key ? -1 : a.key > b.key ? 1 : 0);
 

@@ -1,9 +1,11 @@
 /**
- * The clients that send random requests. Each has several slots; a slot waits, sends a request and
- * waits for its result. A request with an unknown outcome is retried with the same id.
+ * Simulated clients that send random requests. Each client has several slots, and each slot
+ * repeatedly pauses, sends a request and waits for the result. A request with an unknown outcome is
+ * retried with the same ID.
  *
- * Each client also increments a counter in a key of its own by compare-and-set. If a step fails, an
- * earlier one was applied twice or lost. This check does not need the log.
+ * Each client also uses compare-and-set to increment a counter in its own key. If an increment
+ * fails, an earlier one must have been lost or applied twice. This check does not depend on the
+ * log.
  */
 
 import { formatAddress } from "../../../src/base/address.ts";
@@ -61,7 +63,7 @@ export class Workload implements SimulatedClients {
   readonly #generator: RequestGenerator;
   readonly #locks: LockWorkload;
   #running = true;
-  /** Longer in the liveness phase. */
+  /** The timeout for each request. It is raised in the liveness phase. */
   #requestTimeoutMs: number;
 
   constructor(world: StoreWorld) {
@@ -112,8 +114,8 @@ export class Workload implements SimulatedClients {
   }
 
   /**
-   * Restarts a client at another address. The new process retries the requests with unknown
-   * outcomes.
+   * Restarts a random client at a new address. The new process retries any requests whose outcome
+   * is unknown.
    */
   restartClient(random: Random): void {
     if (random.below(3) === 0) this.watches.restartOne(random);
@@ -130,7 +132,7 @@ export class Workload implements SimulatedClients {
     );
     const requests = [...writes, ...this.#readAll(keys)];
     return () => {
-      // An expired session is an answer too; the oracle verifies that it is true.
+      // An expired session also counts as an answer. The oracle verifies that it really expired.
       const failed = requests.find(
         ({ outcome }) => outcome !== "committed" && outcome !== "outcome-expired",
       );
@@ -146,7 +148,7 @@ export class Workload implements SimulatedClients {
     this.#world.oracle.checkEnd();
   }
 
-  /** Every client reads every key that was ever written. */
+  /** Makes every client read every key that was ever written. */
   #readAll(keys: readonly string[]): readonly RequestRecord[] {
     return this.#clients.flatMap((client) =>
       keys.map((key) => {
@@ -232,7 +234,8 @@ export class Workload implements SimulatedClients {
     if (operation.kind !== "put" && operation.kind !== "cas") return;
     if (operation.key !== counterKey(client)) return;
     if (outcome === "outcome-expired") {
-      // The client cannot learn whether its increment was applied, so the committed log decides.
+      // The client cannot find out whether its increment was applied, so we look it up in the
+      // committed log.
       const model = this.#world.storeModel;
       const index = requestId === null ? null : model.effectIndexOf(requestId);
       if (index !== null && model.outcomeAt(index)?.execute.kind === "written") client.counter += 1;
