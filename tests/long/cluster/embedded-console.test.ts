@@ -30,7 +30,7 @@ test("`cluster gateway --data` prints a link with a key and serves the queue met
       printed += Buffer.from(part);
       if (/#key=\S+\n/.test(printed)) break;
     }
-    const [, address, key] = /web UI: (\S+)#key=(\S+)/.exec(printed) ?? [printed];
+    const [, address, key] = /the console: (\S+)#key=(\S+)/.exec(printed) ?? [printed];
     const session = await fetch(`${address}session`, {
       headers: { authorization: `Bearer ${key}` },
     });

@@ -94,7 +94,7 @@ test("a leader can be removed through its own address, without affecting a diffe
 });
 
 test.each([
-  ["a new store", [], "theirs is "],
+  ["a new store", [], "their store is "],
   ["another cluster", ["--cluster-id", "00000000cafe"], "cluster 00000000cafe answers"],
 ])("a watch fails if %s appears at the same address", async (_, flags, reason) => {
   const address = `127.0.0.1:${await freePorts()}`;

@@ -72,7 +72,7 @@ export function formatEvent(event: DisplayedEvent): string {
     case "page":
       return event.page;
     case "etcd":
-      return `the etcd API on ${event.address}`;
+      return `etcd's API on ${event.address}`;
     case "leader-lost":
       return `the cluster has no leader (term ${event.term})`;
     case "started":

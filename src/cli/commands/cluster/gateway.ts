@@ -96,8 +96,10 @@ export const gatewayCommand = command({
       );
       const { port } = gateway;
       const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}/`;
+      // Scripts read the addresses from these two lines, so their wording must not change.
       await context.messages.printLine(`serving ${url}`);
-      if (ownToken !== null) await context.messages.printLine(`web UI: ${url}#key=${ownToken}`);
+      if (ownToken !== null)
+        await context.messages.printLine(`the console: ${url}#key=${ownToken}`);
       await serveUntilStopped(gateway, context, { files: httpFiles(args), tls });
     }),
 });
@@ -150,7 +152,8 @@ export const etcdCommand = command({
       );
       const { port } = server;
       const url = `${tls === null ? "http" : "https"}://${formatAddress({ ...listen, port })}`;
-      await context.messages.printLine(`serving the etcd API on ${url}`);
+      // Scripts wait for this line and read the address from it, so its wording must not change.
+      await context.messages.printLine(`serving etcd's API on ${url}`);
       await warnIfEtcdIsOpen(context, args);
       await serveUntilStopped(server, context, { files: etcdFiles(args), tls });
       observer.close();
