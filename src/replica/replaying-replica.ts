@@ -1,7 +1,7 @@
 /**
- * Stands in for the replica while the server loads its snapshot and replays its log. It tells
- * clients why the server cannot serve them yet. It ignores messages from peers, so the other
- * servers still consider this server to be down.
+ * Stands in for the replica while the server loads its snapshot and replays its log. The stand-in
+ * tells clients why the server cannot serve them yet. Messages from peers are ignored, so the peers
+ * still consider this server to be down.
  */
 import type { Address } from "../base/address.ts";
 import type { Millis } from "../base/ids.ts";
@@ -74,8 +74,8 @@ export class ReplayingReplica {
       const times = { startedAt: this.#startedAt, now };
       transport.sendActivity(to, activityWithoutRaft(message.request, { ...times, status: text }));
     } else if (message.kind === "requests") {
-      // Respond with "not-leader", because clients of every release take this to mean that the
-      // request had no effect, and immediately try another node.
+      // Clients of every release take "not-leader" to mean that the request had no effect. This
+      // response therefore makes a client try another node immediately.
       const outcome = { kind: "not-leader", leader: null, address: null } as const;
       for (const { id } of message.requests) transport.respond(to, { id, outcome });
       // The "not-leader" response cannot say that the server is replaying its log, so send that
@@ -86,8 +86,9 @@ export class ReplayingReplica {
 }
 
 /**
- * Formats the status of a server that is replaying its log. It reports no log positions or members,
- * because they are not known yet and the segment header can be far out of date.
+ * Formats the status of a server that is replaying its log. The status omits the log positions and
+ * the members, because neither is known until the replay finishes. The values in the segment header
+ * are no substitute, since the header can be far out of date.
  */
 function describeReplay(header: SegmentHeader, settings: ReplicaTransportSettings): string {
   const { software } = formatShortStatus({

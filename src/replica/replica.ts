@@ -111,7 +111,7 @@ import {
 
 /**
  * An input to `Replica.handle`. Inputs and effects are plain data, so the simulator and the real
- * platform can use the same ones.
+ * platform can share these types.
  */
 export type ReplicaInput =
   | { readonly kind: "datagram"; readonly datagram: ReceivedDatagram }
@@ -133,9 +133,9 @@ export type ReplicaInput =
    */
   | { readonly kind: "port-refused"; readonly address: Address }
   /**
-   * Asks the server to take a snapshot before shutting down, to speed up its next start. Sent only
-   * if `snapshots.hasWorkBeforeStop` is true. The server keeps serving requests until
-   * `snapshots.isReadyToStop` becomes true.
+   * Asks the server to take a snapshot before shutting down, which speeds up the next start. This
+   * input is sent only if `snapshots.hasWorkBeforeStop` is true. The server keeps serving requests
+   * until `snapshots.isReadyToStop` becomes true.
    */
   | { readonly kind: "snapshot-before-stop" }
   /**
@@ -144,8 +144,9 @@ export type ReplicaInput =
    */
   | { readonly kind: "hand-over" }
   /**
-   * Raises the feature level to the highest one that this server supports. It has no effect unless
-   * the server is the only member, is the leader, and has applied the entries from earlier terms.
+   * Raises the feature level to the highest level that this server supports. This input has no
+   * effect unless the server is the only member, is the leader, and has applied the entries from
+   * earlier terms.
    */
   | { readonly kind: "raise-level" }
   /**
@@ -209,8 +210,9 @@ const reclaimMs = 1;
 const periodicSlackMs = 250;
 
 /**
- * Returns true if handling the message requires a fully loaded state machine. Such messages can be
- * dropped while the state machine is loading, because their senders retry or ask another server.
+ * Returns true if handling the message requires a fully loaded state machine. While the state
+ * machine is loading, the replica can safely drop such a message. The sender will retry or ask
+ * another server.
  */
 const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "service" ||
@@ -257,8 +259,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #step: typeof step;
   readonly counters = new Counters();
   /**
-   * Reports how close the server is to its limit on encrypted channels. This function is assigned
-   * after construction, because the channels live outside the replica and are created later.
+   * Reports how close the server is to its limit on encrypted channels. The channels live outside
+   * the replica and do not exist yet when the replica is constructed, so this function is assigned
+   * later.
    */
   channelUse: (now: Millis) => MeasuredUse | null = () => null;
   readonly #limitMonitor: LimitMonitor;
@@ -301,8 +304,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    */
   #isStopping = false;
   /**
-   * True while the disk is full. The server then ignores Raft messages, so the other servers treat
-   * it as down. They do not retain log entries for it or throttle writes on its behalf.
+   * True while the disk is full. This server then ignores Raft messages, so its peers treat it as
+   * down. The peers neither retain log entries nor throttle writes on this server's behalf.
    */
   #isDiskFull = false;
   readonly #events: NodeEvent[] = [];
@@ -533,8 +536,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       hasDiskRoom: () => this.#hasSpaceForSnapshot(),
       onInstalled: (upTo) => {
         clientService.pendingWrites.dropWrites(upTo);
-        // The service holds references to the old state machine, so replace the service to let that
-        // memory be freed. The service's clients reconnect as they would after a restart.
+        // The service holds references to the old state machine. Replacing the service allows the
+        // old state machine to be garbage collected. The service's clients reconnect as they would
+        // after a restart.
         if (applier.isLoading) this.#service = this.#createService();
       },
       onUnreadable: (file, failure) => {
@@ -722,12 +726,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * Returns true if applying committed entries can be put off until a later turn.
+   * Returns true if applying committed entries can be put off until a later replica turn.
    *
-   * A commit requires followers to fsync an entry, but not to apply it. A follower therefore writes
-   * and acknowledges entries first. It defers applying them until a turn has no inputs, or for at
-   * most `deferredTurnsMax` turns. The leader always applies entries immediately, because its
-   * clients are waiting for the results.
+   * For an entry to be committed, followers must fsync the entry but need not apply it. A follower
+   * therefore writes and acknowledges entries first. The follower applies the entries in the next
+   * turn that has no inputs, or after `deferredTurnsMax` turns at the latest. In contrast, the
+   * leader always applies entries immediately because clients are waiting for the results.
    */
   #canDeferApply(inputs: readonly ReplicaInput[]): boolean {
     if (this.state.role.kind === "leader" || this.#deferredTurns >= deferredTurnsMax) return false;
@@ -840,8 +844,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * Redirects a client away from this server after it has been removed from the cluster. The stop
-   * notice makes the client avoid this server and switch to the member named in the notice.
+   * Redirects a client that contacts this server after the server has been removed from the
+   * cluster. The server sends a stop notice, which tells the client to avoid this server and switch
+   * to the member named in the notice.
    */
   #redirect(from: Address, message: ClientMessage): void {
     const { informant } = this.#removal;
@@ -898,8 +903,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (!this.#plausibilityCheck.accepts(this.state, message))
       return this.counters.add("dropped-implausible");
     if (!this.#lostCommitCheck.accepts(message)) return;
-    // The server must not store or acknowledge a feature level that it does not support. Appends
-    // from earlier terms need no such check, because Raft rejects them.
+    // The server must not store or acknowledge entries that require an unsupported feature level.
+    // Append requests from earlier terms need no level check, because Raft rejects those requests
+    // anyway.
     const isAppend = message.kind === "append-request" && message.term >= this.state.term;
     if (isAppend && this.snapshots.backlog.refusesEntries && message.term === this.state.term)
       return this.counters.add("ignored-while-backlog-full");
@@ -967,8 +973,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#plannedStop.advance(now);
     let isPrepared = true;
     for (const fact of this.#facts) isPrepared = fact.prepareRequests(now) && isPrepared;
-    // The free disk space may have changed while the server was asleep, so update the information
-    // that it announces about itself, such as its capacity, before handling requests.
+    // The free disk space may have changed while the server was asleep. Before handling requests,
+    // the server therefore refreshes the information that it announces to its peers, such as its
+    // capacity.
     if (this.#idle.hasWoken) for (const fact of this.#facts) fact.advance(now);
     if (isPrepared) this.clientService.handleRequests(now);
     else this.clientService.holdRequests();
@@ -981,9 +988,10 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     this.#catchUp.advance(now);
-    // Propose per-member information (fact-keeper.ts) before timer commands such as lease
-    // expirations. That information can only be proposed while no timer command is in flight, so a
-    // steady stream of expirations would otherwise delay it indefinitely.
+    // Per-member information (fact-keeper.ts) can be proposed only while no timer command, such as
+    // a lease expiration, is in flight. If timer commands went first, a steady stream of
+    // expirations could delay that information indefinitely. The information is therefore proposed
+    // first.
     for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);
@@ -994,9 +1002,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * Passes a changed configuration's addresses and incarnations to the transport. This does not
-   * wait for the commit, because a configuration takes effect as soon as it is in the log
-   * (dissertation 4.1).
+   * Passes the members' addresses and incarnations to the transport when the configuration changes.
+   * A configuration takes effect as soon as it is in the log (dissertation 4.1), so this method
+   * does not wait for the configuration to be committed.
    */
   #applyConfiguration(): void {
     const { current } = this.state.membership;
@@ -1070,8 +1078,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (isLeader && this.#facts.some((fact) => fact.needsTurn)) return this.#now;
     if (applier.machine.pacing?.canReclaim() === true) return addMs(this.#now, reclaimMs);
     // Raft receives no ticks while the disk is stalled, so Raft's next deadline may be in the past.
-    // The replica then ignores that deadline, and wakes up once per heartbeat interval and when the
-    // fsync completes.
+    // The replica ignores that deadline during a stall. Instead, the replica wakes up once per
+    // heartbeat interval and when the pending fsync completes.
     const raft =
       this.#isWithdrawn || this.persister.isStalled(this.#now)
         ? addMs(this.#now, this.#settings.timing.heartbeatMs)

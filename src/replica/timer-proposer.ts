@@ -1,14 +1,15 @@
 /**
  * Proposes the state machine's time-driven commands, such as lease expirations. Every replica knows
- * when they are due, but only the leader proposes them.
+ * when these commands are due, but only the leader proposes them.
  *
- * A new leader first applies all entries from earlier terms, because one of them may have renewed a
- * lease. In each replica turn, the leader also checks its quorum and its disk before it proposes
+ * An entry from an earlier term may have renewed a lease, so a new leader first applies all such
+ * entries. In each replica turn, the leader also checks its quorum and its disk before it proposes
  * these commands. A leader that was suspended or has a stalled disk therefore steps down before it
  * can propose anything (P30).
  *
- * If the disk blocked the entire process, old heartbeat responses may convince a deposed leader
- * that it is still the leader. This is harmless, because its proposals will not be committed.
+ * However, a disk stall can block the entire process. Afterward, old heartbeat responses may
+ * convince a deposed leader that it is still in charge. That mistake is harmless, because a deposed
+ * leader's proposals will not be committed.
  */
 
 import type { Millis } from "../base/ids.ts";

@@ -1,7 +1,7 @@
 /**
- * Decodes incoming messages and encodes outgoing messages for peers and clients. It drops and
- * counts messages that are malformed, or that come from a peer whose incarnation has changed
- * because it lost its data.
+ * Decodes incoming messages and encodes outgoing messages for peers and clients. The transport
+ * drops and counts malformed messages. It does the same with messages from a peer that has lost its
+ * data and therefore has a new incarnation.
  */
 
 import type { Address } from "../base/address.ts";
@@ -317,9 +317,9 @@ export class ReplicaTransport {
   }
 
   /**
-   * Decodes a message from a peer whose incarnation has changed. Such a peer may only ask which
-   * incarnation we have on record for it. The response shows the peer why its other messages are
-   * being ignored (see identity-handshake.ts).
+   * Decodes a message from a peer whose incarnation has changed. The only message accepted from
+   * such a peer is a request for the incarnation that this server has on record. From the response,
+   * the peer learns why its other messages are being ignored (see identity-handshake.ts).
    */
   #decodeIdentityRequest(
     kind: DatagramKind,
@@ -369,7 +369,7 @@ export class ReplicaTransport {
     this.peers.addresses.advanceTo(now);
     const { from, sender, kind } = datagram;
     // A server that is repairing its journal has no state machine, so it cannot validate named
-    // keys. It ignores all messages from clients that use them.
+    // keys. The server therefore ignores all messages from clients that use a named key.
     if (!this.#servesClients && (sender.role === "named" || !kindsWhileRepairing.includes(kind))) {
       this.#counters.add("ignored-while-repairing");
       return nothing;
@@ -481,8 +481,8 @@ export class ReplicaTransport {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
-      // Encoding the reply to each `get` requires the client's supported features, so cache them
-      // instead of looking them up for every reply.
+      // Encoding the reply to a `get` requires knowing which features the client supports. Caching
+      // the features avoids a lookup for every reply.
       let known: PeerFeatures | null = null;
       const features = (): PeerFeatures => {
         known ??= this.clients.routeTo(to).features;
@@ -496,10 +496,10 @@ export class ReplicaTransport {
       );
       for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
     }
-    // Allocate a new Map instead of calling `clear()`, which would keep old responses in memory.
-    // After `clear()`, the runtime links the Map's old hash table to its new table, forming a
-    // chain. Once a table reaches the garbage collector's old generation, all later tables in the
-    // chain, and the responses in them, survive until the next full collection.
+    // Allocate a new Map, because calling `clear()` would keep old responses in memory. On each
+    // `clear()`, the runtime links the Map's old hash table to the new table, so the tables form a
+    // chain. Once one table reached the garbage collector's old generation, all later tables and
+    // their responses would survive until the next full collection.
     this.#responses = new Map();
   }
 
@@ -545,8 +545,8 @@ export class ReplicaTransport {
 
 /**
  * Returns a string that identifies a client in chunked transfers. `addressOfClientKey` converts the
- * string back into an address. This avoids an address lookup table, whose entries could be evicted
- * in the middle of a transfer.
+ * string back into an address, so no lookup table is needed. If a table were used, a client's entry
+ * could be evicted in the middle of a transfer.
  */
 const clientKey = ({ host, port, holder = "" }: Address): string => `${port} ${host} ${holder}`;
 

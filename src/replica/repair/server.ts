@@ -91,8 +91,8 @@ export class RepairServer {
     this.#options = options;
     this.#datagramBytes = options.transport.appendBytesMax - responseHeaderBytes;
     this.#chunkBytes = Math.max(this.#datagramBytes, options.chunkBytes);
-    // The transport splits up responses that are larger than a datagram and retransmits any lost
-    // pieces itself, so there is no need to resend them right away.
+    // The transport splits up any response that is larger than a datagram and retransmits lost
+    // pieces itself. This server therefore does not need to resend such a response right away.
     this.#resendMs = this.#chunkBytes > this.#datagramBytes ? fetchTiming.resendMs : 0;
   }
 
@@ -142,8 +142,8 @@ export class RepairServer {
   }
 
   /**
-   * Returns the requested snapshot if it is the current one, or an older one that a peer is still
-   * fetching. Otherwise returns null.
+   * Returns the requested snapshot if it is this server's current snapshot or an older snapshot
+   * that a peer is still fetching. Otherwise returns null.
    */
   #findSnapshot(wanted: SnapshotId): SnapshotFile | null {
     const newest = this.#options.currentSnapshot();
@@ -172,10 +172,11 @@ export class RepairServer {
 /**
  * Builds the answer to a peer's request for missing entries.
  *
- * The request's `knownEntries` describe entries that the peer still has after the gap. If this log
- * contains one of them, all earlier entries are identical too (§5.3), so this log can fill the gap.
- * If this server has instead committed a different entry at the same index, the answer reports a
- * conflict, because the peer's entry can never be committed.
+ * The request's `knownEntries` describe entries that the peer still has after the gap in its log.
+ * If the local log contains one of those entries, the two logs also agree on all earlier entries
+ * (§5.3). The local log can then fill the gap. However, this server may have committed a different
+ * entry at the same index. In that case the peer's entry can never be committed, and the answer
+ * reports a conflict.
  */
 export function repairAnswer(
   source: RepairSource,
@@ -190,8 +191,8 @@ export function repairAnswer(
     return { kind: "diverged" };
   }
   // This server is missing the entry just before the peer's gap, so it cannot verify that the two
-  // logs match up to that point. It must not send entries, because the peer would take them as
-  // proof of a match.
+  // logs match up to the gap. If this server sent entries anyway, the peer would take them as proof
+  // of a match.
   if (previousTerm === null && previous.index >= source.base.index) {
     return { kind: "unavailable", reason: "damaged" };
   }
@@ -202,8 +203,9 @@ export function repairAnswer(
 }
 
 /**
- * Compares this log with the entries that the requesting peer still has. Comparing the first entry
- * available in both logs is enough. If the logs differ there, they cannot share any later entry.
+ * Compares the local log with the entries that the requesting peer still has. It is enough to
+ * compare the first index at which both logs have an entry. If the logs differ at that index, they
+ * cannot share any later entry.
  */
 function compareKnownEntries(
   source: RepairSource,

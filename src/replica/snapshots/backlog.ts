@@ -33,25 +33,28 @@ export const backlogLimits = {
    */
   stepShares: [1 / 2, 3 / 4, 1],
   /**
-   * While the state is below its maximum size, the backlog may borrow this fraction of the unused
-   * memory, on top of `backlogBytesMax`. It cannot borrow all of that memory, because the writes
-   * that fill the backlog can also grow the state.
+   * While the state is below its maximum size, some of the memory set aside for the state is
+   * unused. The backlog may borrow this fraction of the unused memory, on top of `backlogBytesMax`.
+   * Borrowing all of the unused memory would be unsafe, because the writes that fill the backlog
+   * can also grow the state.
    */
   freeShare: 1 / 4,
   /**
    * Fraction of `backlogBytesMax` that is available while a snapshot is loading. Entries that
-   * arrive during the load are not packed, so they take up several times their encoded size.
+   * arrive during the load are not packed into compact blocks, so each entry takes up several times
+   * its encoded size in memory.
    */
   loadingShare: 1 / 4,
   /**
-   * Measuring the log's size is expensive. It is measured again only after this fraction of the
-   * backlog's capacity has been written, or every `measureMs` while writes are throttled.
+   * Measuring the log's size is expensive, so a new measurement is taken only after this fraction
+   * of the backlog's capacity has been written. While writes are throttled, the log is also
+   * measured every `measureMs`.
    */
   unmeasuredShare: 1 / 64,
   measureMs: 50,
   /**
-   * If a snapshot or a lagging follower makes no progress for this many election timeouts, writes
-   * are no longer throttled for it, because it may never finish.
+   * A snapshot or a lagging follower counts as stalled after this many election timeouts without
+   * progress. Stalled work may never finish, so writes are not throttled to wait for it.
    */
   stalledElectionTimeouts: 3,
 } as const;
@@ -107,9 +110,9 @@ export class Backlog {
   #step = 0;
   #roomBytes = Number.POSITIVE_INFINITY;
   /**
-   * Bytes of old key versions that count toward the backlog. These versions are retained for a
-   * snapshot in progress. They first use up the memory that is reserved for the state but still
-   * free, and only the excess is counted here.
+   * Bytes of old key versions that count toward the backlog. A snapshot in progress keeps old
+   * versions in memory. Those versions first use up any free memory that is set aside for the
+   * state, and this field counts only the excess.
    */
   #heldBytes = 0;
   #measured = { bytes: 0, base: 0, at: distantPast };
@@ -127,9 +130,8 @@ export class Backlog {
   }
 
   /**
-   * Size limit for log entries that are retained only in case they are needed later. The limit is
-   * half of the first throttling threshold, so these entries alone never cause writes to be
-   * throttled.
+   * Size limit for log entries that are retained only as a precaution. The limit is half of the
+   * first throttling threshold, so such entries alone never cause writes to be throttled.
    */
   get keptLogBytesMax(): number {
     return (backlogLimits.stepShares[0] * this.#roomBytes) / 2;
@@ -188,8 +190,9 @@ export class Backlog {
   // Methods used on the leader.
 
   /**
-   * Records a follower's progress. `mark` is a counter that increases as the follower advances.
-   * Pass null if the follower is waiting for this server, so that it is not considered stalled.
+   * Records a follower's progress. `mark` is a counter that increases as the follower advances. If
+   * the follower is waiting for this server, pass null to keep the follower from being counted as
+   * stalled.
    */
   observe(id: NodeId, mark: number | null): void {
     const { now } = this.#options.state;
@@ -262,9 +265,9 @@ export class Backlog {
   /**
    * Returns the throttling request to send to the leader, or null if no request is due.
    *
-   * A follower that is loading a snapshot requests step 0 (no throttling), because the entries that
-   * it has yet to receive take up memory on the leader, not on the follower. Such a request only
-   * tells the leader that the follower is still making progress.
+   * A follower that is loading a snapshot requests step 0 (no throttling). The entries that this
+   * follower has yet to receive take up only the leader's memory, so the follower needs no relief.
+   * Its request merely tells the leader that the load is still making progress.
    */
   drainRequest(): { readonly to: NodeId; readonly step: number } | null {
     const { state, applier } = this.#options;

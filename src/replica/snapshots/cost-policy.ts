@@ -1,7 +1,7 @@
 /**
  * Schedules snapshots by comparing the cost of replaying the log after a restart with the cost of
- * writing a snapshot. As a result, restart time depends on the size of the state rather than on how
- * many operations it has processed. The log size limits in `SnapshotSettings` still apply as well.
+ * writing a snapshot. As a result, restart time depends on the size of the state rather than on the
+ * number of operations processed. The log size limits in `SnapshotSettings` still apply as well.
  *
  * All costs are estimates in microseconds, supplied by the state machine. Nothing is actually
  * timed, so the decisions are deterministic.
@@ -32,8 +32,9 @@ export type CostRule = {
    * The number of log bytes that a single-node cluster keeps for `inspect` even though a snapshot
    * covers them. `soleSegment` is the journal segment size for such a cluster.
    *
-   * Startup reads every segment, even those that the snapshot covers. A single node has no
-   * followers that might need old segments, so it keeps very few.
+   * At startup, a node reads every segment, including the segments that the snapshot covers. Old
+   * segments therefore slow down the start. A single node has no followers that might need old
+   * segments, so the node keeps very few.
    */
   readonly soleKeptBytes: number;
   readonly soleSegment: SegmentLimit;
@@ -98,9 +99,10 @@ export class CostPolicy {
   /**
    * Returns the fraction of the snapshot in progress that should have been written by now.
    *
-   * Until the snapshot is complete, a restart has to replay the log from the previous snapshot, and
-   * each new entry adds to that cost. The snapshot is therefore paced to finish by the time the
-   * entries added since it began cost as much to replay as the snapshot costs to write.
+   * Until the new snapshot is complete, a restart has to replay the log from the previous snapshot.
+   * Every entry added in the meantime makes that replay more expensive. The new snapshot is
+   * therefore paced to finish by the time the added replay cost equals the cost of writing the
+   * snapshot.
    */
   dueShare(costs: MachineCosts): number {
     return (costs.appliedUs - this.#appliedUsAtSnapshot) / this.#snapshotUs;

@@ -86,8 +86,8 @@ type SnapshotManagerOptions = {
   readonly counters: Counters;
   /**
    * The snapshot file found at startup, if any. This option deliberately omits the state machine
-   * that was loaded from the file, so that the state machine can be freed when a received snapshot
-   * replaces it.
+   * that was loaded from the file. If the options referred to that state machine, it could not be
+   * freed after being replaced by a received snapshot.
    */
   readonly recovered: SnapshotFile | null;
   /** Size of the log entries that follow the recovered snapshot. */
@@ -218,7 +218,7 @@ export class SnapshotManager {
 
   /**
    * Requests a snapshot that covers `index` as soon as possible. Does nothing if the active
-   * snapshot already covers it, or if that entry has not been applied yet.
+   * snapshot already covers `index`, or if the entry at `index` has not been applied yet.
    */
   request(index: LogIndex): void {
     if (index > this.#requestedIndex && index <= this.#options.applier.applied)
@@ -280,8 +280,9 @@ export class SnapshotManager {
   }
 
   /**
-   * Called when the journal is durable up to `position`. If that includes the new snapshot's
-   * record, the snapshot becomes active and the data it replaces can be removed.
+   * Called when the journal is durable up to `position`. Once the new snapshot's journal record is
+   * durable, that snapshot becomes the active snapshot. The data that the snapshot replaces can
+   * then be removed.
    */
   onDurable(position: JournalPosition): void {
     const activation = this.#activation;
@@ -317,10 +318,10 @@ export class SnapshotManager {
 
   #onChunk(m: SnapshotRequest): readonly Message[] {
     const { snapshot } = m;
-    // Drop the chunk while a snapshot is being activated, and let the leader resend it later. The
-    // chunk may belong to the very snapshot that is being activated. In that case,
-    // `onSnapshotRequest` (raft/snapshot.ts) answers the resent chunk by reporting that the entries
-    // are already committed.
+    // While a snapshot is being activated, this server drops incoming chunks and relies on the
+    // leader to resend them. A dropped chunk may belong to the very snapshot that is being
+    // activated. In that case, `onSnapshotRequest` (raft/snapshot.ts) answers the resent chunk by
+    // reporting that the snapshot's entries are already committed.
     if (this.#activation !== null) return none;
     if (this.#incoming === null || !snapshotIdsEqual(this.#incoming.receiver.id, snapshot)) {
       if (m.offset > 0) return [this.#responseTo(m, 0)];
@@ -347,9 +348,10 @@ export class SnapshotManager {
 
   #startReceiver(id: SnapshotId): IncomingSnapshot {
     const { cluster, counters, settings } = this.#options;
-    // The old state is kept until the snapshot file is complete. This way it can still serve stale
-    // reads, and an abandoned transfer does no harm. If the snapshot is too large to fit in memory
-    // alongside the old state, it is only written to disk for now and is loaded later.
+    // The server keeps its old state until the snapshot file is complete. The server can thus still
+    // serve stale reads, and an abandoned transfer does no harm. If the snapshot is too large to
+    // fit in memory alongside the old state, the server only writes the chunks to disk and loads
+    // the file later.
     const restore: Restore<StateMachine | true> =
       id.bytes > settings.secondStateBytesMax ? skipSections : this.#options.restore;
     counters.add("snapshot-receives");
@@ -380,8 +382,8 @@ export class SnapshotManager {
    */
   activateCompleted(now: Millis): void {
     this.#cancelObsoleteReceiver();
-    // Start snapshot transfers before trimming the log, because a running transfer keeps the
-    // entries after its snapshot from being trimmed.
+    // A running snapshot transfer protects the entries after its snapshot from being trimmed.
+    // Transfers must therefore start before the log is trimmed.
     if (this.#waitingFollowers.size > 0) this.#serveWaitingFollowers();
     this.#limitLog(now);
     this.#finishLoading();
@@ -452,8 +454,8 @@ export class SnapshotManager {
 
   /**
    * Starts transfers to the followers that are waiting for a snapshot. If the active snapshot is
-   * too old to send, requests a new snapshot, provided that at least one of the waiting followers
-   * is responding.
+   * too old to send and at least one waiting follower is responding, this method requests a new
+   * snapshot instead.
    */
   #serveWaitingFollowers(): void {
     const { state } = this.#options;
@@ -495,8 +497,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Advances snapshot writing and cleanup, and returns the resulting disk operations. They are not
-   * urgent, so they run after the journal writes.
+   * Advances snapshot writing and cleanup. Returns the resulting disk operations, which are not
+   * urgent and therefore run after the journal writes.
    */
   advance(now: Millis): readonly DiskEffect[] {
     const effects = [...this.chunkReader.drainDiskEffects()];
@@ -532,8 +534,9 @@ export class SnapshotManager {
     if (now < this.#shrinkDetector.dueAt) return;
     this.#shrinkDetector.reset(bytes);
     this.request(this.#options.applier.applied);
-    // The state has shrunk by more than half, so cancel the snapshot in progress. That snapshot
-    // keeps the deleted data in memory, and would be replaced as soon as it finished.
+    // The state has shrunk by more than half since the snapshot in progress began, so cancel that
+    // snapshot. If the snapshot continued, it would keep the deleted data in memory, only to be
+    // replaced by a smaller snapshot right after finishing.
     if (this.#writer?.file.state === "open" && bytes < this.#writtenStateBytes / 2)
       this.#cancelWriter();
   }
@@ -584,9 +587,9 @@ export class SnapshotManager {
   }
 
   /**
-   * Returns `compactIndex`, lowered as needed so that the log retains entries for lagging followers
-   * (see `holdsLog` in backlog.ts). If a follower's entries are not retained, it has to start over
-   * from a newer snapshot.
+   * Returns `compactIndex`, lowered as needed so that the log retains the entries that lagging
+   * followers still need (see `holdsLog` in backlog.ts). Without those entries, a lagging follower
+   * has to start over from a newer snapshot.
    */
   #holdForFollowers(compactIndex: LogIndex, last: LogIndex): LogIndex {
     const { role, log } = this.#options.state;
@@ -708,9 +711,10 @@ export class SnapshotManager {
     }
     const snapshot = this.#findDeletableSnapshot(now);
     if (this.#removalSync !== null) return noEffects;
-    // A received snapshot replaces the in-memory log before its journal record is durable. Until
-    // that record is durable, a restart would still need the segments that follow the active
-    // snapshot.
+    // A received snapshot replaces the in-memory log before the snapshot's journal record is
+    // durable. Until that record is durable, a restart would still load the previous snapshot and
+    // need the segments after it. The log's base alone is therefore not a safe limit for removing
+    // segments.
     const obsoleteIndex = minIndex(state.log.base.index, currentFile.id.last.index);
     const segment = snapshot === null ? journal.takeObsoleteSegment(obsoleteIndex) : null;
     const file = snapshot ?? segment;
@@ -752,9 +756,9 @@ export class SnapshotManager {
   get #keptBeforeSnapshot(): { readonly entries: number; readonly bytes: number } {
     const { keptEntriesMax, keptBytesMax, costRule } = this.#options.settings;
     if (costRule === null) return { entries: keptEntriesMax, bytes: keptBytesMax };
-    // With a cost rule, snapshots are frequent, and compacting after each of them must not drop
-    // entries that a follower or a repair may need. So keep as much of the log as `#limitLog` does.
-    // A single-node cluster has no peers and keeps much less.
+    // A cost rule makes snapshots frequent, and the log is compacted after each snapshot. That
+    // compaction must not drop entries that a follower or a repair may need, so it keeps as much of
+    // the log as `#limitLog` does. However, a single-node cluster has no peers and keeps much less.
     const bytes = this.#isSoleMember ? costRule.soleKeptBytes : this.#keptLogBytes;
     return { entries: Number.POSITIVE_INFINITY, bytes };
   }

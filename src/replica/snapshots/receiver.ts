@@ -1,7 +1,7 @@
 /**
  * Receives a snapshot in chunks, either from the leader or from another server during a repair. The
- * state machine is built as the chunks arrive, so corruption is detected early and the snapshot can
- * be installed as soon as its file is durable.
+ * receiver builds the state machine as the chunks arrive, which reveals corruption early. The
+ * snapshot can then be installed as soon as its file is durable.
  */
 import type { FeatureLevel } from "../../base/ids.ts";
 import { firstLevel } from "../../machine/feature-level.ts";

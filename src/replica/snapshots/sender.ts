@@ -176,10 +176,10 @@ type Chunk = {
  * Sends a snapshot to one follower. Chunks are read from the file on demand, because a snapshot may
  * be larger than memory.
  *
- * A new chunk is sent only when an earlier one is acknowledged, so a slow follower is never
- * flooded. If the route preserves order, several chunks can be in flight at once. Otherwise they
- * are sent one at a time. Lost chunks are resent. If the follower is down, they are resent as soon
- * as it responds to a heartbeat.
+ * The sender waits for an acknowledgment before it sends a new chunk, so a slow follower is never
+ * flooded. If the route preserves order, several chunks can be in flight at once. On other routes,
+ * only one chunk is in flight at a time. The sender resends lost chunks. If the follower is down,
+ * resending starts as soon as the follower responds to a heartbeat.
  */
 export class SnapshotSender {
   readonly source: SnapshotFile;
@@ -236,8 +236,9 @@ export class SnapshotSender {
    * the follower's last response to any message.
    */
   nextDeadline(contactAt: Millis): Millis {
-    // A follower that has not responded to anything since the last chunk is presumably down. No
-    // timer is needed, because its next response will wake the leader.
+    // A follower that has not responded to anything since the last chunk is presumably down. The
+    // leader needs no resend timer for such a follower, because the follower's next response will
+    // wake the leader.
     if (this.#waitingSince === null || contactAt <= this.#waitingSince) return noDeadline;
     return addMs(this.#waitingSince, this.#resendMs);
   }

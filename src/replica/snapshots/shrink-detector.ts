@@ -1,7 +1,7 @@
 /**
  * Triggers a snapshot when the state has shrunk substantially. Deletes add little to the journal,
  * so they would not trigger a snapshot on their own. Until the next snapshot, the deleted data
- * still takes up disk space, and has to be loaded into memory at startup.
+ * still takes up disk space and has to be loaded into memory at startup.
  */
 import { addMs, type Millis, noDeadline } from "../../base/ids.ts";
 

@@ -69,9 +69,9 @@ export type SnapshotSettings = {
   /** Size of the chunks in which a snapshot is sent. */
   readonly chunkBytes: number;
   /**
-   * Largest received snapshot that is loaded during the transfer, alongside the old state. A larger
-   * snapshot is loaded from its file after the old state has been dropped, and the server cannot
-   * serve reads during that time.
+   * Size limit for a received snapshot that is loaded during the transfer, alongside the old state.
+   * For a larger snapshot, the server first drops the old state and then loads the snapshot from
+   * its file. The server cannot serve reads during that load.
    */
   readonly secondStateBytesMax: number;
 };
@@ -103,14 +103,15 @@ export const snapshotLimits = {
   /** Interval between slices while a snapshot is being written. */
   sliceMs: 2,
   /**
-   * Target ratio of snapshot bytes written to journal bytes written. A snapshot must finish quickly
-   * under heavy load, because until then the server has to retain all new log entries and the key
-   * versions that they replace. Slices grow up to `sliceBytesMax` to maintain this ratio.
+   * Target ratio of snapshot bytes written to journal bytes written. Until a snapshot finishes, the
+   * server has to retain all new log entries and every key version that those entries replace. A
+   * snapshot must therefore finish quickly under heavy load. To maintain this ratio, the snapshot
+   * is written in larger slices of up to `sliceBytesMax`.
    */
   bytesPerJournalByte: 16,
   /**
-   * Factor by which slices are enlarged when a snapshot must finish quickly. That is the case while
-   * the snapshot causes writes to be throttled, and while a shutdown is waiting for it.
+   * Factor by which the slices of a snapshot are enlarged when the snapshot is urgent. A snapshot
+   * is urgent while it causes write throttling or holds up a shutdown.
    */
   hurryFactor: 8,
   /**
@@ -119,8 +120,8 @@ export const snapshotLimits = {
    */
   logShareMax: 1 / 8,
   /**
-   * A snapshot file is synced every time this many bytes have been written. This keeps each fsync
-   * short, which matters because journal fsyncs on the same disk may have to wait for it.
+   * A snapshot file is synced every time this many bytes have been written. Journal fsyncs on the
+   * same disk may have to wait for a snapshot fsync, so each snapshot fsync must be short.
    */
   syncBytes: 1 << 20,
   /**

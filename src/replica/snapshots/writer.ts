@@ -1,7 +1,7 @@
 /**
- * Writes a snapshot of the state machine as it was when the writer was created. Each replica turn
- * writes only one slice, so that no turn blocks for long. The file has a temporary name until it is
- * complete and durable.
+ * Writes a snapshot of the state that the state machine had when this writer was created. Each
+ * replica turn writes only one slice, so that no turn blocks for long. The snapshot file has a
+ * temporary name until it is complete and durable.
  */
 
 import type { FeatureLevel } from "../../base/ids.ts";
@@ -67,9 +67,9 @@ export class SnapshotWriter {
   }
 
   /**
-   * Writes the next slice of the snapshot if it is due, and returns the disk operations. `dueBytes`
-   * is the number of bytes that should have been written by now. If the writer has fallen behind,
-   * it writes a larger slice.
+   * Writes the next slice of the snapshot if a slice is due. Returns the resulting disk operations.
+   * `dueBytes` is the number of bytes that should have been written by now. A writer that has
+   * fallen behind writes a larger slice.
    */
   advance(now: Millis, dueBytes = 0): readonly DiskEffect[] {
     if (now >= this.nextDeadline()) {
