@@ -26,8 +26,8 @@ export class SimClock implements Clock {
   readonly scheduleAt = (time: Millis, callback: () => void): (() => void) => {
     const at = time > this.#time ? time : this.#time;
     const alarm: Alarm = { at, callback };
-    // Alarms fire from the end of the array. Insert the new alarm before any others with the same
-    // time, so that it fires after them.
+    // Alarms fire from the end of the array. The new alarm must fire after existing alarms with the
+    // same time, so it is inserted in front of those alarms.
     if (at < Number.POSITIVE_INFINITY) this.#alarms.splice(this.#countAfter(at), 0, alarm);
     return () => {
       alarm.callback = null;

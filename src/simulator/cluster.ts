@@ -134,8 +134,8 @@ export class SimCluster {
   }
 
   /**
-   * Wipes every server's disk and restarts it, simulating a fresh installation with the same
-   * addresses and cluster ID.
+   * Wipes and restarts every server, simulating a fresh installation with the same addresses and
+   * cluster ID.
    */
   reinstall(): void {
     for (const server of this.servers.values()) {

@@ -80,8 +80,8 @@ export type MisreadPlan = (read: {
 export const misreadStyles = ["flipped-bit", "zeros", "short"] as const;
 
 /**
- * Returns a corrupted copy of the bytes from a read. Depending on `style`, it flips a bit at offset
- * `at`, zeroes everything from there on, or truncates there.
+ * Returns a corrupted copy of the bytes from a read. Depending on `style`, the copy has a flipped
+ * bit at offset `at`, contains only zeros from that offset on, or ends at that offset.
  */
 export function misread(
   style: (typeof misreadStyles)[number],
@@ -377,9 +377,10 @@ export class SimDisk implements Disk {
   }
 
   /**
-   * Copies the folder the way `tar` would. It lists the files once and then reads them one by one,
-   * ignoring any bytes appended after a file was opened. Files that have been removed in the
-   * meantime are skipped. Yields after each block, so that the caller can write in between.
+   * Copies the folder the way `tar` would, by listing the files once and then reading them one by
+   * one. The copy omits any bytes appended after a file was opened, as well as files removed since
+   * the listing. The generator yields after each block, so that the caller can write to the disk in
+   * between.
    */
   *copySlowly(blockBytes: number): Generator<void, SimDisk> {
     const copy = new SimDisk({ folder: this.folder, onSyncStarted: () => {} });
@@ -416,9 +417,9 @@ export class SimDisk implements Disk {
   }
 
   /**
-   * Looks up the fault to inject into an operation that writes data or directory entries. Returns
-   * the fault if it is a partial write, or null if there is no fault. Throws if the fault prevents
-   * the operation entirely.
+   * Looks up the fault to inject into an operation that writes data or directory entries. Returns a
+   * partial-write fault, or null if no fault is planned. Throws if the fault prevents the operation
+   * entirely.
    */
   #writeFault(kind: DiskOperation, file: string): (DiskFault & { kind: "partial-write" }) | null {
     const fault = this.#nextFault(kind, file);
@@ -480,9 +481,9 @@ type FileExtent = { readonly end: number; readonly size: number };
 let fileCount = 0n;
 
 /**
- * A file on the simulated disk. It tracks both the visible content, which readers see, and the
- * durable content, which survives a power cut. Files are only appended to and truncated, so the two
- * are identical up to some offset.
+ * A file on the simulated disk. It tracks both the visible content (what readers see) and the
+ * durable content (what survives a power cut). Files are only appended to and truncated, so the
+ * visible and durable contents are identical up to some offset.
  */
 export class SimFile {
   readonly inode: bigint;
@@ -499,7 +500,7 @@ export class SimFile {
   #dirtyFrom = 0;
   /**
    * The offset of the first byte that a failed sync did not write to disk. Readers still see the
-   * data from there on, but later syncs do not write it either.
+   * data from this offset on, but later syncs do not make that data durable.
    */
   #lostWriteFrom: number = Number.POSITIVE_INFINITY;
 
@@ -573,7 +574,7 @@ export class SimFile {
 
   /**
    * Simulates a failed sync after which the kernel marks the dirty bytes as clean ("fsyncgate"). No
-   * later sync writes them, but readers still see them until the power is cut.
+   * later sync writes those bytes, but they remain visible to readers until the power is cut.
    */
   failSync({ end }: FileExtent): void {
     this.#lostWriteFrom = Math.min(this.#lostWriteFrom, this.#dirtyFrom);
@@ -582,8 +583,8 @@ export class SimFile {
 
   /**
    * Rewrites the file from `offset` to the end, so that the next sync makes that part durable.
-   * `bytes` is expected to equal the current content. If it differs, it is written anyway, which
-   * corrupts the file.
+   * `bytes` is expected to equal the current content. If the caller passes different bytes, this
+   * method writes them anyway and thereby corrupts the file.
    */
   rewriteTail(offset: number, bytes: Uint8Array): void {
     assert(offset + bytes.length === this.size, "the bytes reach the end of the file");

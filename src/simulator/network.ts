@@ -113,9 +113,9 @@ export class SimNetwork {
    */
   readonly #refusalsFreeAt = new Map<string, number>();
   /**
-   * Counter that assigns each datagram a sequence number, so that `dropInFlight` can tell which
-   * datagrams were sent before it was called. Timestamps are not enough, because many events share
-   * the same simulated time.
+   * Counter that assigns each datagram a sequence number. `dropInFlight` uses these numbers to
+   * recognize the datagrams that were sent before the call. Timestamps would not be enough, because
+   * many events share the same simulated time.
    */
   #scheduledCount = 0;
   /**

@@ -277,7 +277,8 @@ export class SimServer {
       me: identity,
       keys: this.#settings.keys,
       // Each process gets its own random seed, so that no two processes generate the same
-      // encryption keys. As in production, this must hold even if the cluster is recreated.
+      // encryption keys. As in production, the keys must be unique even if the cluster is
+      // recreated.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
       // Releases that only support feature level 1 do not have streams.
@@ -401,8 +402,9 @@ export class SimServer {
   }
 
   /**
-   * Shuts down gracefully, as on SIGTERM (node/start-node.ts). The server transfers leadership if
-   * it is the leader, takes a snapshot if that is cheap, and writes the journal's trailer.
+   * Shuts down gracefully, as on SIGTERM (node/start-node.ts). A leader first transfers its
+   * leadership. The server then takes a snapshot if the cost is low, and finally writes the
+   * journal's trailer.
    */
   shutDown(exit = (): void => this.kill()): void {
     const running = this.#running;
