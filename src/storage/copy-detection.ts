@@ -1,21 +1,22 @@
 /**
- * Detects journals that were copied or restored from a backup. A copy lacks the votes and entries
- * that its node acknowledged after the copy was made. Starting from it could break consensus, so
- * the node refuses to.
+ * Detects journals that were copied or restored from a backup. A copy lacks any votes and entries
+ * that the node acknowledged after the copy was made. Starting from a copy could break consensus,
+ * so the node refuses to start.
  *
- * Detection relies on a location file such as `node1.location-7`. The file records its own inode
- * number and creation time, which a copy does not preserve, and the durable end of the journal:
+ * Detection relies on a location file such as `node1.location-7`. The file records the durable end
+ * of the journal. It also records its own inode number and creation time, neither of which survives
+ * copying:
  *
  *   (home (file 9977873) (born 1797488559331535347) (segment 3) (bytes 41216))
  *
  * A node writes a new location file with the next number at startup, while running
- * (location-recorder.ts), and at shutdown, and then removes the older ones. If a backup is restored
- * into an empty folder, its location file is recognized as a copy. If a backup overwrites the
- * existing files, or the disk loses synced writes, the newest location file shows that the journal
- * used to be longer.
+ * (location-recorder.ts), and at shutdown. Each time, the node then removes the older location
+ * files. If a backup is restored into an empty folder, the restored location file is recognized as
+ * a copy. If a backup overwrites the existing files or the disk loses synced writes, the newest
+ * location file shows that the journal used to be longer.
  *
  * The first location file is made durable before the journal is created, so a crash never leaves a
- * journal without one.
+ * journal without a location file.
  */
 import { must } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
@@ -159,8 +160,8 @@ function checkNotRolledBack(disk: Disk, node: NodeId, known: JournalEnd): void {
 
 /**
  * Returns an error if the journal ends before `known`, the end recorded in the location file.
- * Otherwise returns null. An interrupted rotation or a damaged segment header also yields null,
- * because those cases are handled when the journal is opened.
+ * Otherwise returns null. The result is also null after an interrupted rotation or if the segment
+ * header is damaged. The code that opens the journal handles those two cases.
  */
 function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError | null {
   const name = activeSegmentName(node);

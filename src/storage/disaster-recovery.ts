@@ -148,9 +148,9 @@ export function estimateLoss(
   const { configuration } = mostUpToDate(candidates) ?? selected;
   const readable = candidates.filter((candidate) => candidate.kind === "readable");
   const committed = readable.map(({ commitIndex }) => commitIndex).reduce(maxIndex);
-  // A node that restarted after losing its files has a new, empty journal, which must not count as
-  // complete. Such a journal can be recognized because its incarnation (its random ID) differs from
-  // the incarnation that the other nodes recorded for this node.
+  // A node that restarted after losing its files has a new, empty journal. That journal must not
+  // count as complete. The new journal has a different incarnation (a random ID), so it does not
+  // match the incarnation that the other nodes have on record.
   const isOriginal = ({ node, incarnation }: ReadableCandidate): boolean =>
     readable.every(({ peers }) => (peers.get(node) ?? incarnation) === incarnation);
   const complete = readable
@@ -186,8 +186,8 @@ export function planRecoveredJournal<Content>(
   const entries = log.entriesBeforeGap;
   const { index, term } = lastReadable(salvage);
   const time = entries.at(-1)?.time ?? snapshot?.metadata.time ?? millis(0);
-  // The new configuration entry reuses the last entry's term. This is safe because every log in the
-  // new cluster contains the new entry.
+  // The new configuration entry reuses the term of the last recovered entry. Reusing the term is
+  // safe because every log in the new cluster contains the configuration entry.
   const members: Entry = {
     index: indexAfter(index),
     term,
@@ -204,8 +204,8 @@ export function planRecoveredJournal<Content>(
     openCount: 0,
     peers: new Map(),
     damagedSnapshots: [],
-    // Use the higher of the two terms, because a snapshot received from a leader can have a later
-    // term than the one recorded in the journal.
+    // A snapshot received from a leader can have a later term than the journal's recorded term, so
+    // use the higher of the two.
     hardState: { term: Math.max(term, state.hardState.term) as Term, votedFor: null },
     commitIndex: log.base.index,
     base: { index: log.base.index, term: log.base.term ?? noTerm },

@@ -1,7 +1,8 @@
 /**
- * Performs a server's disk effects in order. If a write fails because the disk is full, that write
- * and all later effects are queued and retried. To the server this looks like a slow disk, because
- * nothing counts as durable until it is synced, and the syncs are queued too.
+ * Performs a server's disk effects in order. If a write fails because the disk is full, the queue
+ * holds that write and all later effects for a retry. The held effects include the syncs, and
+ * nothing counts as durable until it is synced. To the server, a full disk therefore looks like a
+ * slow disk.
  *
  * Only the bytes that the operating system rejected are written again. A failed sync is never
  * retried (disk.ts).
@@ -41,8 +42,9 @@ export class DiskQueue {
   }
 
   /**
-   * Performs or queues the effects of one replica turn, and retries queued effects when they are
-   * due. Call this on every turn. If it throws a `DiskError`, the remaining effects are dropped.
+   * Performs or queues the effects of one replica turn. Also retries queued effects once they are
+   * due, so call this method on every turn. If the method throws a `DiskError`, the remaining
+   * effects are dropped.
    */
   perform(now: Millis, effects: readonly DiskEffect[]): void {
     if (this.#waiting.length === 0) {
@@ -81,8 +83,8 @@ export class DiskQueue {
 
   /**
    * Removes any partial file left by a failed effect, so that the effect can be retried. Even a
-   * segment rotation can then be retried from the start, because it changes nothing before creating
-   * its new file.
+   * segment rotation can then be retried from the start, because creating the new file is the first
+   * change that a rotation makes.
    */
   #removeIncompleteFile(effect: DiskEffect): void {
     const { disk } = this.#options;

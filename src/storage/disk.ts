@@ -32,26 +32,27 @@ export interface Disk {
    */
   readonly create: (name: string, bytes: Uint8Array) => void;
   /**
-   * Appends bytes to a file. They are visible to readers immediately, and durable after a sync. On
-   * error, some of them may have been written. If the file was extended with zeros, pass the
-   * position where the zeros begin as `offset`.
+   * Appends bytes to a file. The bytes are visible to readers immediately and become durable after
+   * a sync. On error, some of the bytes may have been written. If the file was extended with zeros,
+   * pass the position where the zeros begin as `offset`.
    */
   readonly append: (name: string, bytes: Uint8Array, offset?: number) => void;
   /**
-   * Pads the file with zeros up to `size`. Later appends overwrite the zeros, so syncing them does
-   * not have to commit a new file size. On error, some of the zeros may have been written.
+   * Pads the file with zeros up to `size`. Later appends overwrite the zeros, so syncing those
+   * appends does not have to commit a new file size. On error, some of the zeros may have been
+   * written.
    */
   readonly extend: (name: string, size: number) => void;
   /** Truncates the file. The change is durable after a sync. */
   readonly truncate: (name: string, size: number) => void;
   /**
-   * Rewrites the file from `offset` to its end with `bytes`, which must equal what is already
-   * there.
+   * Rewrites the file from `offset` to the end with `bytes`, which must equal the current contents
+   * of that range.
    *
    * After a failed sync, the kernel may mark cached pages as clean even though they never reached
-   * the disk, and later syncs skip them. Rewriting the pages forces the next sync to write them.
-   * The caller must read and verify the bytes first, because writing back the result of a bad read
-   * would corrupt the file permanently.
+   * the disk. Later syncs then skip those pages. Rewriting the pages forces the next sync to write
+   * them. The caller must read and verify the bytes first, because writing back the result of a bad
+   * read would corrupt the file permanently.
    */
   readonly rewriteTail: (name: string, offset: number, bytes: Uint8Array) => void;
   /**
@@ -61,7 +62,7 @@ export interface Disk {
   readonly sync: (name: string) => void;
   /**
    * Starts syncing the file's current contents. The completion carries `operationId`. At most one
-   * sync per file may be in progress, and until it completes, the file may only be read and
+   * sync per file may be in progress. Until the sync completes, the file may only be read and
    * appended to.
    */
   readonly startSync: (name: string, operationId: number) => void;
@@ -93,7 +94,7 @@ export type SyncCompleted = {
 
 /**
  * The result of a sync. If a sync fails, the node stops instead of retrying. The kernel may have
- * marked the pages as clean, so a second sync could succeed without writing them.
+ * marked the unwritten pages as clean, so a second sync could succeed without writing them.
  */
 export type SyncOutcome =
   | { readonly kind: "durable" }
@@ -137,9 +138,9 @@ export class DiskError extends Error {
 }
 
 /**
- * A disk operation represented as data. Both the simulator and the real node pass these to a
- * `DiskQueue` (disk-queue.ts). A `DiskError` stops the node, unless the disk is full and the queue
- * can wait for free space.
+ * A disk operation represented as data. Both the simulator and the real node pass disk effects to a
+ * `DiskQueue` (disk-queue.ts). A `DiskError` normally stops the node. The exception is a full disk,
+ * when the queue can wait for free space.
  */
 export type DiskEffect =
   /**
@@ -251,9 +252,10 @@ function extendIfSpaceAllows(disk: Disk, { file, end, size }: FileExtension): vo
 }
 
 /**
- * Closes the active segment and starts a new one, making each step durable before the next. After a
- * crash, open-journal.ts either completes the rotation or removes the new file. A closed segment is
- * fully synced, so any invalid byte in it is damage rather than a torn write.
+ * Closes the active segment and starts a new segment, making each step durable before the next.
+ * After a crash, open-journal.ts either completes the rotation or removes the new file. A closed
+ * segment is fully synced, so an invalid byte in a closed segment always means damage rather than a
+ * torn write.
  */
 function rotateSegment(disk: Disk, { active, closed, temporary, header }: SegmentRotation): void {
   disk.sync(active);

@@ -1,5 +1,5 @@
 /**
- * Journal errors for operators. Each one names the file and its problem, gives the evidence, and
+ * Journal errors for operators. Each error names the file and its problem, gives the evidence, and
  * suggests what to do.
  */
 
@@ -56,8 +56,8 @@ const restoreBackupSuggestion: Suggestion = {
 };
 
 /**
- * Suggests replacing the node. The suggestion is made even if the journal lists no other members.
- * Other nodes may have joined later, and a copied or truncated log would not show them.
+ * Suggests replacing the node, even if the journal lists no other members. The journal may be an
+ * old copy or may be truncated, in which case it would not show nodes that joined later.
  */
 const replaceSuggestion = ({ node, isAlone }: Omit<JournalLocation, "folder">): Suggestion => ({
   purpose: `${isAlone === true ? "if other nodes have joined since, " : ""}replace the node with a new one`,
@@ -140,8 +140,8 @@ function damagedLogSuggestions(
 }
 
 /**
- * Adds a note to an error, explaining that the journal cannot be repaired from other nodes. This
- * happens when there is no way to tell which entries are missing.
+ * Adds a note to an error, explaining that the journal cannot be repaired from other nodes. A
+ * repair is impossible when the node cannot tell which entries are missing.
  */
 export const unrecoverableJournalError = (
   { details }: OperatorError,

@@ -5,9 +5,9 @@
  * 15-digit number is the index of the first entry that the segment can contain. The names therefore
  * sort in log order, with the active segment last.
  *
- * If entries were overwritten, a segment can begin at or before the first index of an earlier
- * segment. It then takes that segment's number plus one, which keeps the names unique and sorted.
- * The header records the real index.
+ * If entries were overwritten, a newer segment can begin at or before the first index of an older
+ * segment. To keep the names unique and sorted, the newer segment is then named with the older
+ * segment's number plus one. The segment header records the real index.
  *
  * A snapshot is `node1.<index>.snap`, named after the index of its last entry. It has a temporary
  * name while it is being written or received.
@@ -63,8 +63,8 @@ export const repairedSegmentName = (node: NodeId, state: "incomplete" | "complet
   `node${node}.log.${state === "complete" ? "repaired" : "repairing"}`;
 
 /**
- * Returns the name under which a damaged file is kept after it has been replaced. `copy` numbers
- * the damaged files with the same name, starting at 1.
+ * Returns the name under which a damaged file is kept after it has been replaced. `copy` is a
+ * number, starting at 1, that distinguishes damaged files with the same original name.
  */
 export const damagedFileName = (name: string, copy: number): string => `${name}.damaged-${copy}`;
 

@@ -147,8 +147,9 @@ export class JournalState {
   }
 
   /**
-   * Sets the configuration as of a snapshot's last entry. The snapshot has to supply this
-   * configuration, because the segment that originally recorded it may have been removed.
+   * Sets the cluster configuration as of a snapshot's last entry. The segment that originally
+   * recorded this configuration may have been removed, so the configuration has to come from the
+   * snapshot.
    */
   setSnapshotConfiguration({
     last,

@@ -176,9 +176,9 @@ export class Journal {
     this.#durableOffset = parts.activeSegment.end;
     this.#durableJournalEnd = {
       segment: parts.activeSegment.segment,
-      // Exclude the trailer that was appended when the journal was opened. If the trailer gets
-      // damaged, a restart truncates it as a torn write, and that truncation must not look like
-      // data loss.
+      // Exclude the trailer (an empty batch) that was appended when the journal was opened. If the
+      // trailer gets damaged, a restart truncates it as a torn write. Had the trailer been
+      // included, that harmless truncation would look like data loss.
       bytes: parts.activeSegment.end - batchHeaderRecordBytes,
     };
   }
@@ -257,21 +257,21 @@ export class Journal {
     const record = { kind: "snapshot", id, ...options } as const;
     assertConsistent(this.#recorded.applySnapshot(record));
     this.#batch.addSnapshot(record);
-    // The discarded entries are still in the file and may conflict with the snapshot. Lowering
-    // `#lowestIndex` stops this batch's header from advancing the commit index, which would mark
-    // those entries as committed.
+    // The discarded entries are still in the file and may conflict with the snapshot. If this
+    // batch's header advanced the commit index, those entries would be marked as committed.
+    // Lowering `#lowestIndex` keeps the header from advancing the commit index.
     if (options.log === "discarded") this.#lowestIndex = 1;
     this.#recordedCount += 1;
   }
 
   /**
-   * Returns the name of the oldest closed segment and stops tracking it, so that the caller can
-   * remove the file. Returns null if there is no closed segment or the oldest one contains entries
-   * after `base`.
+   * Returns the name of the oldest closed segment and stops tracking that segment, so that the
+   * caller can remove the file. Returns null if no segment is closed, or if the oldest segment
+   * contains entries after `base`.
    *
    * The caller must remove segments one at a time, so that a crash cannot leave a gap. A segment
-   * may be removed only after a snapshot covers its entries. The snapshot file and the snapshot
-   * record in the journal must both be durable by then.
+   * may be removed only after a snapshot covers the segment's entries. The snapshot file and the
+   * snapshot record in the journal must both be durable by then.
    */
   takeObsoleteSegment(base: LogIndex): string | null {
     const [oldest] = this.#closedSegments;
@@ -281,9 +281,9 @@ export class Journal {
   }
 
   /**
-   * Returns the effects that write the current batch and start a sync, or no effects if the batch
-   * is empty or a sync is in progress. The caller must perform them in order before calling `flush`
-   * or `writeTrailer` again.
+   * Returns the effects that write the current batch and start a sync. Returns no effects if the
+   * batch is empty or a sync is in progress. The caller must perform the effects in order before
+   * calling `flush` or `writeTrailer` again.
    */
   flush(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#batch.isEmpty || this.#sync !== null) return noEffects;
@@ -306,8 +306,8 @@ export class Journal {
   }
 
   /**
-   * Returns true if the ID belongs to the journal's pending sync. Callers need this because syncs
-   * of snapshot files also get their IDs from the journal.
+   * Returns true if the ID belongs to the journal's pending sync. The journal also issues the IDs
+   * for syncs of snapshot files, so callers need this method to tell the two kinds of sync apart.
    */
   isOwnSync(operationId: number): boolean {
     return this.#sync?.operationId === operationId;
@@ -326,10 +326,10 @@ export class Journal {
   }
 
   /**
-   * Returns the effect that appends a trailer to an idle journal. A trailer is a batch header with
-   * no records after it. It proves that all earlier records were durable, so corruption in those
-   * records is later recognized as damage rather than a torn write. The trailer is not synced,
-   * because no acknowledgment depends on it.
+   * Returns the effect that appends a trailer to an idle journal. A trailer is a batch header that
+   * is not followed by any records. The trailer proves that all earlier records were durable, so
+   * corruption in those records is later recognized as damage rather than a torn write. No
+   * acknowledgment depends on the trailer, so the journal does not sync it.
    */
   writeTrailer(known: { readonly commitIndex: LogIndex }): readonly DiskEffect[] {
     if (this.#hasTrailer || this.#sync !== null || !this.#batch.isEmpty) return noEffects;
@@ -451,10 +451,11 @@ const keptBytesMax = 1 << 23;
 
 /**
  * Collects the records for the next write while the previous write is being synced. Each batch
- * starts with space reserved for its header. The checksums form a chain that starts at the batch
- * header, so they can only be computed when the batch is written and its header is known.
+ * starts with space reserved for its header. The records' checksums form a chain that starts at the
+ * batch header. The header is not known until the batch is written, so the checksums are computed
+ * at that time.
  *
- * The class alternates between two buffers. The bytes that it returns therefore stay valid while
+ * The class alternates between two buffers. As a result, the bytes of one batch stay valid while
  * the next batch is collected, and adding a record allocates no memory.
  */
 export class WriteBatch {

@@ -1,11 +1,11 @@
 /**
  * Keeps the location file (copy-detection.ts) up to date with the durable end of a running node's
- * journal. If the disk later loses synced writes, the lost range can look just like the file's zero
- * padding, and only the location file shows that data is missing.
+ * journal. If the disk later loses synced writes, the lost range can look just like the journal's
+ * zero padding. Only the location file then shows that data is missing.
  *
- * Client writes never wait for the recorder, which runs its own syncs in the background. It sets a
- * timer only while the location file is out of date, so it never wakes an idle node. It cycles
- * through these states:
+ * The recorder runs its own syncs in the background, so client writes never wait for it. A timer is
+ * set only while the location file is out of date, so an idle node is never woken up. The recorder
+ * cycles through these states:
  *
  *   current ──▶ waiting ──▶ syncing-file ──▶ syncing-folder ──▶ current
  */
@@ -63,9 +63,9 @@ export class LocationRecorder {
   readonly #options: LocationRecorderOptions;
   #state: State = { kind: "current" };
   /**
-   * The journal end that the latest update wrote or tried to write. Comparing it to `Journal.end`
-   * with `===` is enough to detect a change, because the journal creates a new object after each
-   * sync.
+   * The journal end that the latest update wrote, or tried to write, to the location file. The
+   * journal creates a new `Journal.end` object after each sync, so a comparison with `===` is
+   * enough to detect a change.
    */
   #attempted: JournalEnd;
   #attemptedAt: Millis = distantPast;

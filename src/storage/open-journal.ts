@@ -205,9 +205,10 @@ function* openExisting<Content>(
   let replayed: ReplayedState<Content> | null = null;
   const { replay } = options;
   const snapshotIndex = snapshot?.metadata.last.index ?? noIndex;
-  // The first scan cannot apply entries, because the active snapshot is not known until the scan
-  // reaches the end. To save memory, that scan may have dropped entries that the snapshot does not
-  // cover. In that case, scan again and apply each such entry before dropping it.
+  // The first scan cannot apply entries, because the active snapshot is not known until that scan
+  // reaches the end of the journal. To save memory, the first scan may have dropped entries that
+  // the snapshot does not cover. In that case, a second scan applies each such entry before
+  // dropping it.
   if (
     replay !== undefined &&
     must(scan.log, "a valid journal has a log").base.index > snapshotIndex
@@ -298,9 +299,10 @@ function* scanKeeping(
 type LogStart = Pick<RecoveredJournal, "base" | "entries" | "configuration">;
 
 /**
- * Returns the usable part of the scanned log, which must start at an entry whose configuration is
- * known. That entry is normally the log's base. If the base's configuration is unknown, the
- * snapshot supplies the configuration, and entries covered by the snapshot are omitted.
+ * Returns the usable part of the scanned log. That part must start at an entry whose cluster
+ * configuration is known, which is normally the log's base. If the configuration at the base is
+ * unknown, this function takes the configuration from the snapshot and omits the entries that the
+ * snapshot covers.
  */
 function findLogStart(scan: ScanResult, snapshot: RecoveredSnapshot | null): LogStart {
   const { log, baseConfiguration: configuration } = scan;
@@ -344,8 +346,8 @@ const missingSnapshot = { kind: "invalid", offset: 0, reason: "missing" } as con
 
 /**
  * Throws if the only member of a cluster has a snapshot beyond the end of its log. Such a node
- * never receives snapshots from other nodes, and commits an entry only after syncing it to its own
- * disk. Its snapshot can therefore be ahead of its log only if the disk has lost writes. The
+ * never receives snapshots from other nodes, and it commits only entries that are synced to its own
+ * disk. The snapshot can therefore be ahead of the log only if the disk has lost writes. The
  * snapshot then holds the only remaining copy of those writes.
  */
 function checkNoSnapshotAfterEnd(disk: Disk, node: NodeId, state: JournalState): void {
@@ -415,8 +417,8 @@ function validateFiles(options: JournalOpenOptions, scan: ScanResult): SegmentHe
 function finishInterruptedRotation(disk: Disk, node: NodeId, found: SegmentFiles): void {
   const { files, temporary } = found;
   if (temporary !== null) {
-    // The previous process may have exited before syncing its last rename. Without this sync, a
-    // power failure could lose that earlier rename while keeping the rename below.
+    // The previous process may have exited before syncing its last rename. If the folder were not
+    // synced here, a power failure could lose that earlier rename while keeping the rename below.
     disk.syncFolder();
     if (files.some((file) => file.name === temporary))
       disk.rename(temporary, activeSegmentName(node));
@@ -438,8 +440,8 @@ function backUpTornWrite(disk: Disk, node: NodeId, offset: number): TruncatedTai
 }
 
 /**
- * Durably saves the bytes in a backup file and returns its name. Never overwrites an earlier
- * backup, but reuses one that has the same contents.
+ * Durably saves the bytes in a backup file and returns the file's name. An existing backup file is
+ * never overwritten, but it is reused if it has the same contents.
  */
 function backUpBytes(
   disk: Disk,

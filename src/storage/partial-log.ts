@@ -115,9 +115,9 @@ export class PartialLog {
   }
 
   /**
-   * The index ranges and terms of the known entries after the first gap. Before a peer sends the
-   * missing entries, it compares these ranges with its own log to check that the two logs match.
-   * Comparing a single entry would not be enough, because the peer might be missing that entry too.
+   * The index ranges and terms of the known entries after the first gap. Before sending the missing
+   * entries, a peer compares these ranges with its own log to check that the two logs match. If
+   * only a single entry were offered for comparison, the peer might be missing that very entry.
    */
   get knownEntries(): readonly TermRange[] {
     if (this.gap === null) return [];

@@ -225,17 +225,18 @@ export function findStartOfZeros(source: ByteSource, from: number): number {
   return from;
 }
 
-// The functions below distinguish a torn write from damage, both of which show up as an invalid
-// record. Every write starts with a batch header that records how much of the file was durable. If
-// a later batch header shows that the invalid byte was once durable, the record is damaged.
-// Otherwise a crash interrupted the write, and none of its records were ever acknowledged.
+// The functions below distinguish a torn write from damage. Both show up as an invalid record.
+// Every write starts with a batch header that records how much of the file was durable. If a later
+// batch header shows that the invalid record was once durable, the record is damaged. Otherwise a
+// crash interrupted the write, and no record in that write was ever acknowledged.
 
 /**
  * Searches the rest of the file for a batch header which proves that the byte at `bad.offset` was
  * once durable. Returns the first such header, or null.
  *
- * The file may contain stale bytes from an earlier truncation at this offset, but they cannot cause
- * a false positive. A file is truncated only after this same search has found no such header.
+ * If the file was once truncated at this offset, stale bytes from the removed part may still be
+ * present. Those bytes cannot cause a false positive, because a file is truncated only after this
+ * same search has found no such header.
  */
 export function findDurabilityHeader(
   source: ByteSource,

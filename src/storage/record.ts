@@ -252,9 +252,9 @@ export function writeBatchHeader(
 }
 
 /**
- * Decodes the batch header at `at` in `bytes`, which corresponds to `position.offset` in the file.
- * Returns null if there is no valid header there. The frame is ignored, so that batch headers can
- * still be found after a damaged record.
+ * Decodes the batch header at index `at` of `bytes`. That index corresponds to `position.offset` in
+ * the file. Returns null if the bytes are not a valid batch header. The record's frame is ignored,
+ * so that batch headers can still be found after a damaged record.
  */
 export function readBatchHeader(
   bytes: Uint8Array,
@@ -419,8 +419,8 @@ function writePeerFields(
 }
 
 /**
- * The segment format versions. A header is written with the lowest version that can represent it,
- * so that older releases can read it.
+ * The segment format versions. Each segment header uses the lowest version that can represent its
+ * contents, so that older releases can read the segment.
  */
 export const segmentVersions = { withoutSnapshot: 1, withSnapshot: 2 } as const;
 
@@ -495,8 +495,9 @@ export function encodeSegmentHeader(header: Omit<SegmentHeader, "kind" | "versio
 }
 
 /**
- * Reads the segment header field that holds the previous segment's last checksum. The record has
- * not been verified yet. Returns null if it is too short to be a segment header.
+ * Reads the segment header field that holds the previous segment's last checksum. The header record
+ * has not been verified at this point. Returns null if the record is too short to be a segment
+ * header.
  */
 export const readPreviousChecksum = (
   bytes: Uint8Array,

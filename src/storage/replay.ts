@@ -1,7 +1,7 @@
 /**
- * Applies a journal's committed entries while the journal is being opened, so that the server's
- * first turn stays short. The log after a snapshot can be as large as the state itself, so it is
- * never held in memory all at once.
+ * Applies a journal's committed entries while the journal is being opened, so that the replica's
+ * first turn stays short. The log after a snapshot can be as large as the state itself, so replay
+ * never holds the whole log in memory.
  */
 import { assert } from "../base/assert.ts";
 import { type FeatureLevel, indexAfter, type LogIndex } from "../base/ids.ts";
@@ -38,8 +38,8 @@ export type ReplayedState<Content> = {
 };
 
 /**
- * Applies an entry unless it has already been applied. Returns false if it cannot be applied, in
- * which case it must stay in the log.
+ * Applies an entry unless it has already been applied. Returns false if the entry cannot be
+ * applied. The caller must then keep the entry in the log.
  */
 export function replayEntry<Content>(
   options: ReplayOptions<Content>,

@@ -1,7 +1,7 @@
 /**
- * Opens a journal or, if it is damaged, works out which entries are missing, so that the node can
- * fetch them from other nodes (docs/internals/file-format.md, "Repair"). A damaged journal is never
- * modified here.
+ * Opens a journal. If the journal is damaged, this module instead works out which entries are
+ * missing, so that the node can fetch them from its peers (docs/internals/file-format.md,
+ * "Repair"). This module never modifies a damaged journal.
  */
 
 import { assert } from "../base/assert.ts";
@@ -163,8 +163,9 @@ const allMembers = (configurations: readonly Configuration[]): readonly NodeId[]
   [...new Set(configurations.flatMap(memberIds))].sort((a, b) => a - b);
 
 /**
- * Finds the newest valid snapshot, even if no readable record refers to it. That is safe because a
- * snapshot contains only committed entries and gets its final name only once it is complete.
+ * Finds the newest valid snapshot, even if no readable journal record refers to it. Using an
+ * unrecorded snapshot is safe for two reasons: a snapshot contains only committed entries, and only
+ * a complete snapshot file gets its final name.
  */
 function findNewestSnapshot<Content>(
   disk: Disk,
@@ -206,8 +207,8 @@ export function planRepairedJournal(
   const { base, last, commitIndex } = log;
   const { term } = state.hardState;
   assert(base.term !== null, "the entry before the log is known");
-  // A fetched entry can have a higher term than this node has seen. The node then adopts that term
-  // with no vote, because it cannot have voted in a term that it has never seen.
+  // A fetched entry can have a higher term than this node has ever seen. The node cannot have voted
+  // in a term that it has never seen, so it adopts the higher term with no vote.
   const hardState = last.term > term ? { term: last.term, votedFor: null } : state.hardState;
   return {
     identity,

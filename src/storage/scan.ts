@@ -354,9 +354,9 @@ class JournalScanner {
     const problem = { kind: "segment-order", reason } as const;
     if (this.#options.policy !== "salvage" || reason === "other-identity") return problem;
     if (reason === "header-mismatch") {
-      // The segment header does not match the earlier records. If damage was found earlier, that
-      // can explain the mismatch. Otherwise the mismatch indicates a bug, and the journal cannot be
-      // salvaged.
+      // The segment header does not match the earlier records. If the scan has already found
+      // damage, that damage can explain the mismatch. Otherwise the mismatch indicates a bug, and
+      // the journal cannot be salvaged.
       if (this.#damages.length === 0) return problem;
     } else if (this.#previousChecksum !== null) {
       this.#damages.push({ file: file.name, offset: 0, bytes: 0 });
@@ -378,16 +378,16 @@ class JournalScanner {
    */
   #onHeaderLost(): void {
     this.#segment += 1;
-    // Batch headers only count overwrites since the start of their segment. Without the segment
-    // header, we cannot tell whether a preceding segment is missing. Entries may have been
-    // overwritten in such a segment, so the count is unknown.
+    // A batch header counts only the overwrites since the start of its own segment. This segment's
+    // header is unreadable, so the scanner cannot tell whether a preceding segment is missing. A
+    // missing segment could have overwritten entries, which makes the count unknown.
     if (this.#state !== null) this.#state.overwrittenCount = unknownCount;
   }
 
   /**
-   * Skips the rest of a damaged closed segment. This is safe because the next segment's header
-   * records the state at the end of the damaged segment. The active segment cannot be skipped,
-   * because no segment follows it. For the active segment, the method returns `problem`.
+   * Skips the rest of a damaged closed segment. Skipping is safe because the next segment's header
+   * records the state at the end of the damaged segment. However, the active segment has no next
+   * segment and cannot be skipped. For the active segment, the method returns `problem`.
    */
   #skipRest(file: SegmentFile, problem: SegmentProblem): SegmentProblem | null {
     if (file.role === "active") return problem;
@@ -456,13 +456,14 @@ function isHeaderConsistent(header: SegmentHeader, state: JournalState): boolean
 }
 
 /**
- * Returns the batch header at which to resume reading after damage, or null if there is none.
+ * Returns the batch header at which to resume reading after damage, or null if no such header
+ * exists.
  *
- * This is normally the first batch header after the damage. However, that header may be a trailer
- * (a batch header with no records) whose frame is damaged. The frame's checksum seeds the next
- * record's checksum, so the next batch header would then look invalid too. In that case, the
- * function moves on to the next header and repeats the check. Otherwise, the last batch could be
- * mistaken for a torn write and dropped, even though it may contain a vote.
+ * Reading normally resumes at the first batch header after the damage. However, that header may be
+ * a trailer (a batch header with no records) whose frame is damaged. The frame's checksum seeds the
+ * next record's checksum, so the next batch header would look invalid too. If reading resumed at
+ * the trailer, the last batch could be mistaken for a torn write and dropped, along with any vote
+ * in that batch. The function therefore moves on to the next header and repeats the check.
  */
 function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeader | null {
   let header = findNextBatchHeader(file.source, bad);
@@ -477,9 +478,9 @@ function findHeaderAfterDamage(file: SegmentFile, bad: ReadPosition): BatchHeade
 
 /**
  * Returns a reader positioned just after a batch header. The reader's checksum chain normally
- * continues from the checksum in the header's frame. If the header is itself the damaged record,
- * that checksum is recomputed from the previous record. This keeps an intact record after the
- * header from being lost.
+ * continues from the checksum in the header's frame. However, the header may itself be the damaged
+ * record. The function then recomputes the header's checksum from the previous record, so that an
+ * intact record after the header is not lost.
  */
 function readerAfter(
   { source }: SegmentFile,
@@ -533,8 +534,8 @@ function readEntriesInDamagedRange(
 }
 
 /**
- * Reads records up to `end` or the first invalid one, and adds their entries to `entries`. Returns
- * the offset just past the last valid record.
+ * Reads records up to `end` or the first invalid record, adding each log entry to `entries`.
+ * Returns the offset just past the last valid record.
  */
 function readValidRecords(reader: RecordReader, end: number, entries: Entry[]): number {
   while (reader.position.offset < end) {
@@ -553,8 +554,8 @@ export type SegmentEnd = {
 
 /**
  * Yields the records of one segment, starting at `position`. To follow a growing file, call this
- * again with a fresh source and the position where the last call ended. On such a file, a
- * "torn-write" problem may just be a write in progress.
+ * function again with a fresh source and the position where the last call ended. In a growing file,
+ * a "torn-write" problem may just be a write in progress.
  */
 export function* readSegment(
   file: SegmentFile,

@@ -38,16 +38,16 @@ export function findSegmentFiles(disk: Disk, node: NodeId): SegmentFiles {
   const found = findRemainingSegments(disk, node);
   if (found.files.at(-1)?.role === "active") return found;
   const hasClosedSegments = found.files.length > 0;
-  // If a snapshot exists, the folder must not count as empty. Creating a new journal would delete
-  // the snapshot, which may be all that is left of the store.
+  // If a snapshot exists, the folder must not count as empty. Otherwise the node would create a new
+  // journal and delete the snapshot, which may be all that is left of the store.
   if (!hasClosedSegments && completeSnapshotNames(node, disk.list()).length === 0) return found;
   const location = describeJournal(disk, node);
   throw activeSegmentMissingError(location, activeSegmentName(node), { hasClosedSegments });
 }
 
 /**
- * Returns the details about a journal that error messages need. This reads the whole last segment,
- * so call it only after a failure.
+ * Returns the details about a journal that error messages need. This function reads the whole last
+ * segment, so call it only after a failure.
  */
 export const describeJournal = (disk: Disk, node: NodeId): JournalLocation => ({
   folder: disk.folder,

@@ -22,8 +22,9 @@ export type SegmentFile = {
   readonly role: "closed" | "active";
   readonly source: ByteSource;
   /**
-   * The same file with confirmed reads (confirmed-reads.ts). `inspect` omits this, because a node
-   * may be writing to the file.
+   * The same file, accessed through confirmed reads (confirmed-reads.ts). Confirmed reads require
+   * that the file does not change. `inspect` therefore omits this field, since a node may be
+   * writing to the file.
    */
   readonly confirmed?: ByteSource;
 };
@@ -92,9 +93,10 @@ export class SegmentReader {
       return endOfLog;
     const proof = findDurabilityProof({ role, source }, position);
     // Read the invalid record a second time, because the first read may have returned bad data. The
-    // second read must come after the search for proof. Since the first read, a running node may
-    // have finished writing the record and appended a batch header that marks it as durable. The
-    // record would then be wrongly reported as damaged.
+    // second read must follow the search for a batch header that proves the record durable. A
+    // running node may finish writing the record and append such a header at any time. If both
+    // reads came before the search, a write that was merely in progress could be reported as
+    // damage.
     this.#records = new RecordReader(source, position);
     const again = this.#records.next();
     if (again.kind === "record") return again;
@@ -140,10 +142,10 @@ const holeSearchBytes = 1 << 20;
  * Returns true if the range contains a hole, which is a run of zeros caused by copying a running
  * node's journal.
  *
- * A hole arises when the copying program reads the zero padding after the last record, and the node
- * then writes past that point before the program's next read. The hole therefore ends on one of the
- * program's block boundaries. The hole starts at a record boundary, or inside a record if the node
- * was in the middle of a write.
+ * First, the copying program reads the zero padding after the last record. Before the program's
+ * next read, the node writes records over that padding and beyond. The copy then has zeros followed
+ * by records, and the zeros end on one of the program's block boundaries. The hole starts at a
+ * record boundary, or inside a record if the node was in the middle of a write.
  */
 function hasHole(
   source: ByteSource,

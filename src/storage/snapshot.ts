@@ -56,8 +56,8 @@ import {
 import type { ByteSource } from "./record-reader.ts";
 
 /**
- * The snapshot format versions. A file is written with the lowest version that can represent it, so
- * that older releases can read it.
+ * The snapshot format versions. Each file uses the lowest version that can represent its contents,
+ * so that older releases can read the file.
  */
 export const snapshotVersions = { firstLevel: 2, withLevel: 3 } as const;
 
@@ -210,8 +210,8 @@ export class SnapshotDecoder {
   }
 
   /**
-   * Adds the next chunk and returns the blocks that it completes. They may be views into `bytes`,
-   * and stay valid until the next call.
+   * Adds the next chunk and returns the blocks that the chunk completes. The returned blocks may be
+   * views into `bytes` and stay valid until the next call.
    */
   push(bytes: Uint8Array): readonly SnapshotPart[] {
     const parts: SnapshotPart[] = [];
@@ -298,8 +298,8 @@ function readHeader(payload: Uint8Array): SnapshotHeader | "unknown-version" | n
   if (payload.length < configurationAt) return null;
   const level = hasLevel ? readU16(payload, levelAt) : firstLevel;
   if (hasLevel && level <= firstLevel) return null;
-  // This release cannot read a snapshot from a feature level that it does not know, because the
-  // layout of the sections may have changed.
+  // This release cannot read a snapshot from an unknown feature level, because that level may have
+  // changed the layout of the sections.
   if (level > latestLevel) return "unknown-version";
   const configuration = readConfiguration(payload, configurationAt, payload.length);
   const last = { index: logIndex(readU48(payload, 16)), term: term(readU48(payload, 22)) };
