@@ -44,9 +44,9 @@ export const noLease: LeaseId = 0;
 export type LeaseTag = { readonly leaseTag?: number | undefined };
 
 /**
- * Option that lifts the limits on how many keys a request may scan and change. All of the changes
- * still share one revision. Watch clients from the first releases may be unable to receive such a
- * large revision. In nested transactions, only the outermost transaction's flag applies.
+ * Option that lifts the limits on how many keys a request may scan and change. All of the request's
+ * changes still share one revision, which may be too large for watch clients from the first
+ * releases to receive. In nested transactions, only the outermost transaction's flag applies.
  */
 type Unbounded = { readonly isUnbounded?: true | undefined };
 
@@ -178,15 +178,15 @@ export type Operation =
       readonly expiresAt?: number | undefined;
     }
   /**
-   * A transaction. Runs the operations in `success` if `compare` is true, and those in `failure`
-   * otherwise. If any operation fails, none of them takes effect. All conditions, including those
-   * of nested transactions, are evaluated before the first operation runs. A batch is a transaction
-   * whose condition is an empty "and".
+   * A transaction. Runs the `success` operations if `compare` is true, and the `failure` operations
+   * otherwise. If any operation fails, no operation takes effect. All conditions, including the
+   * conditions of nested transactions, are evaluated before the first operation runs. A batch is a
+   * transaction whose condition is an empty "and".
    *
    * In an `isUnbounded` transaction, a "list" operation may find more data than fits in the reply.
-   * The operation then returns no items, and sets `continueAfter` to "". The store also caches each
-   * reply for retries, and an oversized "list" result in the cached reply is emptied in the same
-   * way.
+   * The operation then returns no items and sets `continueAfter` to "". The store also caches each
+   * reply for retries. If a "list" result is too large for that cache, the store empties the cached
+   * copy in the same way.
    */
   | ({
       readonly kind: "txn";
@@ -362,8 +362,8 @@ export type ComparedField = (typeof comparedFields)[number];
 
 /**
  * The condition that selects which branch of a transaction runs. `keys` is a single key or a range.
- * A comparison holds for a range if it holds for every key in it. An empty range is compared like a
- * key that does not exist.
+ * For a range, the comparison must hold for every key in the range. An empty range is treated like
+ * a key that does not exist.
  */
 export type Compare =
   /** True if the key exists, or if the range contains at least one key. */
@@ -389,9 +389,9 @@ export type Compare =
   | { readonly kind: "or"; readonly operands: readonly Compare[] };
 
 /**
- * The operations that are allowed in a transaction. A put cannot have a condition, and keys written
- * with the same TTL share one lease. A read cannot specify a revision, and it sees the changes made
- * by the preceding operations.
+ * The operations that are allowed in a transaction. Inside a transaction, a put cannot have a
+ * condition, and keys written with the same TTL share one lease. A read cannot specify a revision
+ * and always sees the changes made by the preceding operations.
  */
 export type TxnOperation = Extract<
   Operation,
@@ -484,9 +484,9 @@ export type StoreCommand =
   | StoreIdCommand;
 
 /**
- * The way in which a lease was created. A "grant" lease was requested explicitly, and lasts until
- * it expires or is revoked. A "put" lease was created by a put with a TTL, and is also removed when
- * it has no keys left.
+ * The way in which a lease was created. A "grant" lease was requested explicitly and lasts until it
+ * expires or is revoked. A "put" lease was created by a put with a TTL. Unlike a "grant" lease, a
+ * "put" lease also ends when it has no keys left.
  */
 export type LeaseOrigin = "grant" | "put";
 
@@ -539,8 +539,9 @@ export type StoredValue = KeyMetadata & { readonly value: Uint8Array };
 export type KeyVersion = KeyMetadata & { readonly key: string; readonly value: Uint8Array | null };
 
 /**
- * One version in a key's history. `author` is the named key or other principal that wrote or
- * deleted the key. It is omitted for changes made with a role key or caused by an expiry.
+ * One version in a key's history. `author` is the principal (for example, a named access key) that
+ * wrote or deleted this version. `author` is omitted if the client authenticated with a role key,
+ * or if an expiry caused the change.
  */
 export type HistoryItem = KeyVersion & { readonly author?: string | undefined };
 
@@ -620,9 +621,9 @@ export type Reply =
       readonly replies: readonly TxnOperationReply[];
     }
   /**
-   * An operation failed, so the transaction had no effect. `operationIndex` is the operation's
-   * zero-based index in its branch. A failure inside a nested transaction is reported at the index
-   * of that transaction.
+   * An operation failed, so the transaction had no effect. `operationIndex` is the zero-based index
+   * of the failed operation in its branch. If the operation is inside a nested transaction,
+   * `operationIndex` is the index of the nested transaction.
    */
   | {
       readonly kind: "txn-refused";

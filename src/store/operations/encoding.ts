@@ -1,10 +1,12 @@
 /**
  * Encodes and decodes commands, their operations, and their replies.
  *
- * The client encodes each command. Those bytes go unchanged into the log, to disk and to the other
- * nodes, and are decoded when the entry is applied. The encoding is therefore part of the file
- * format, and every later release must be able to decode it. All nodes of a release must accept and
- * reject exactly the same bytes, or their stores would diverge.
+ * The client encodes each command. The encoded bytes go unchanged into the log, to disk and to the
+ * other nodes. Each node decodes the bytes when it applies the log entry. The encoding is therefore
+ * part of the file format, and every later release must be able to decode it.
+ *
+ * All nodes of a release must accept and reject exactly the same bytes. Otherwise, the nodes'
+ * stores would diverge.
  */
 
 import { assert } from "../../base/assert.ts";

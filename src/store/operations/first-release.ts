@@ -73,10 +73,10 @@ export function mayNeedLaterRelease(outcome: OutcomeOf<Reply, Denial>): boolean 
 /**
  * Converts an outcome to a form that clients of the first releases can decode.
  *
- * If the reply to a read is too large for such a client, the read is rejected, and the client
- * reports "client and node versions probably differ". A transaction that has written something must
- * not be reported as rejected. If its reply is too large, the client is told that the reply was
- * lost.
+ * A reply may be too large for such a client. For a read, this function then returns a rejection,
+ * which the client reports as "client and node versions probably differ". However, a transaction
+ * that has written something must not appear to be rejected. In that case, the outcome tells the
+ * client that the reply was lost.
  */
 export function outcomeForFirstRelease(
   outcome: OutcomeOf<Reply, Denial>,

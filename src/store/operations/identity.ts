@@ -21,8 +21,8 @@ export type StoreIdentity = {
    */
   readonly id: StoreId;
   /**
-   * ID of the store that this store was restored or recovered from. It is `noStore` if there is no
-   * such store, or if that store had no ID.
+   * ID of the original store from which the current store was restored or recovered. The value is
+   * `noStore` if there was no original store, or if the original store had no ID.
    */
   readonly parent: StoreId;
   /**
@@ -73,8 +73,9 @@ export type IdentityOperation =
    * Finishes a restore by removing the restore mark, which shows that a restore is in progress.
    * Fails if the store has a mark other than `mark`.
    *
-   * `parent` (feature level 4) is the ID of the store from which the backup was taken. If the mark
-   * matches, the restored store records that ID as its parent. Its own ID does not change.
+   * `parent` (feature level 4) is the ID of the store from which the backup was taken. If the
+   * store's mark equals `mark`, the restored store records `parent` as its parent. The restored
+   * store keeps its own ID.
    */
   | { readonly kind: "restore-end"; readonly mark: string; readonly parent?: StoreId | undefined };
 
@@ -103,8 +104,8 @@ export type StoreIdCommand = {
 
 /**
  * The range of valid store IDs. A session ID is the sum of the store ID and a log index, so `max`
- * keeps session IDs within 48 bits. A store without an ID issues low session IDs, and `min`
- * prevents collisions with those IDs.
+ * keeps session IDs within 48 bits. A store without an ID issues low session IDs. `min` ensures
+ * that the session IDs of all other stores are too high to collide with those low IDs.
  */
 export const storeIdRange = { min: 2 ** 44, max: 2 ** 47 - 1 } as const;
 

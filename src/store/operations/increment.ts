@@ -1,8 +1,8 @@
 /**
- * Parses and formats the integer values that `incr` operates on. They are stored as decimal text,
- * such as `-7`, `0` or `42`. Each integer from -(2^53 - 1) to 2^53 - 1 has exactly one valid form,
- * so `007`, `+7`, `-0` and `7 ` are rejected. Larger numbers are not allowed because JSON parsers
- * would round them.
+ * Parses and formats the integer values that `incr` operates on. The integers are stored as decimal
+ * text, such as `-7`, `0` or `42`. Each integer from -(2^53 - 1) to 2^53 - 1 has exactly one valid
+ * form, so `007`, `+7`, `-0` and `7 ` are rejected. Integers outside this range are not allowed,
+ * because JSON parsers would round such numbers.
  */
 import { assert } from "../../base/assert.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";

@@ -1,9 +1,9 @@
 /**
  * Reads and edits a job's value, which is a JSON object written by the library
  * (library/recipes/queue/jobs.ts). The store looks only at top-level fields and never parses the
- * user's data. That data can be a megabyte in size, so parsing would be slow. Parsing could also
- * give different results on different nodes, because runtimes differ in how much nesting they
- * accept.
+ * user's data. Parsing would be slow, because the data can be a megabyte in size. Runtimes also
+ * differ in how much nesting they accept, so parsing could give different results on different
+ * nodes.
  */
 import {
   concat,
@@ -70,8 +70,8 @@ function hasName(bytes: Uint8Array, { start, from }: Field, name: string): boole
 }
 
 /**
- * Parses a JSON string literal, or returns undefined if it is not one. Both the argument and the
- * result are binary strings.
+ * Parses a JSON string literal. Returns undefined if `json` is not a string literal. Both the
+ * argument and the result are binary strings.
  */
 function parseString(json: string): string | undefined {
   if (!json.startsWith('"')) return undefined;
@@ -202,9 +202,9 @@ export function groupOf({ group, schedule = "", overlap }: JobPlacement): string
  * Returns the rank (the encoded priority) to put in a job's key. Returns undefined for a plain job,
  * which is stored under `waiting/` without a rank.
  *
- * A job that uses a newer option such as `attempts` always gets a rank, even if it has no priority.
- * Workers built for feature level 2 would ignore the option. They never claim ranked jobs, so the
- * rank keeps the job away from them.
+ * If a worker built for feature level 2 claimed a job with a newer option such as `attempts`, the
+ * worker would ignore the option. However, those workers never claim ranked jobs. A job with a
+ * newer option therefore always gets a rank, even if the job has no priority.
  */
 export function rankOf(record: JobPlacement): number | undefined {
   const { priority, attempts, keepFailedMs, group, overlap } = record;

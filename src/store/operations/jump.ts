@@ -1,11 +1,12 @@
 /**
- * Chooses the revision that a store jumps to after a restore or recovery. New revisions and lease
- * IDs must be higher than any that the old cluster could have issued.
+ * Chooses the revision that a store jumps to after a restore or recovery. The store's new revisions
+ * and lease IDs must be higher than any that the old cluster could have issued.
  *
- * The backup does not show how high those numbers got. The old cluster kept running after the
- * backup, and the same backup may already have been restored into another cluster. The new revision
- * is therefore derived from wall-clock time, which all clusters share. The derived value grows
- * faster than any cluster can write, so it stays ahead of every cluster's revision.
+ * The backup does not show how high the old cluster's numbers got, because that cluster kept
+ * running after the backup was taken. The same backup may also have been restored into another
+ * cluster already. The new revision is therefore derived from wall-clock time, which all clusters
+ * share. The derived value grows faster than any cluster can write, so no cluster's revision can
+ * overtake that value.
  */
 
 import { type StoreId, revision as toRevision } from "../../base/ids.ts";
@@ -33,8 +34,8 @@ const revisionsPerMs = 200;
  */
 const fallbackDistance = 2 ** 32;
 /**
- * A revision above this threshold most likely results from a revision jump. To reach it through
- * writes alone, a new store would have to write at the maximum rate for hours.
+ * A revision above this threshold most likely results from a revision jump. Without a jump, a new
+ * store would have to write at the maximum rate for hours to reach the threshold.
  */
 export const jumpedRevisionMin = fallbackDistance;
 
@@ -58,11 +59,11 @@ export const isPlausibleRevision = (source: {
   (Math.max(0, source.unixMs - originMs) + plausibleAheadMs) * revisionsPerMs;
 
 /**
- * Returns the jump operation for a restore. Send the operation once before writing the first key,
- * whether or not the store is empty. Sending it again is harmless.
+ * Returns the jump operation for a restore. The caller must send the operation once before writing
+ * the first key, whether or not the store is empty. Sending the operation again is harmless.
  *
- * A cluster at feature level 1 rejects the operation with `level-too-low`. In that case, restore
- * without the jump and warn that fencing tokens may decrease.
+ * A cluster at feature level 1 rejects the operation with `level-too-low`. The caller should then
+ * restore without the jump and warn the user that fencing tokens may decrease.
  */
 export function chooseJump(source: {
   /** The current wall-clock time, as returned by `Date.now()`. */
@@ -81,9 +82,9 @@ export const randomStoreId = (random: Random): StoreId => between(random, storeI
 /** Returns the command that assigns a random ID to a store that has none. */
 export function chooseStoreId(random: Random, unixMs: number): StoreIdCommand {
   const id = randomStoreId(random);
-  // Lease IDs start at a value derived from the clock. If the clock is too far behind, `chooseJump`
-  // falls back to `knownRevision`. Passing a random value there keeps the lease IDs of different
-  // stores apart in that case too.
+  // Lease IDs normally start at a value derived from the clock. If the clock is too far behind,
+  // `chooseJump` derives the value from `knownRevision` instead. Pass a random `knownRevision`, so
+  // that different stores issue different lease IDs even with such a clock.
   const leasesAbove = chooseJump({ unixMs, knownRevision: id % 2 ** 40 }).revision;
   return { kind: "store-id", id, leasesAbove, isRecovery: false };
 }

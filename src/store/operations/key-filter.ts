@@ -1,6 +1,6 @@
 /**
- * Key filters, which select the keys that a watch covers, and an index that finds the watches for a
- * key without scanning all of them.
+ * Defines key filters, which select the keys that a watch covers. Also provides an index that finds
+ * the watches for a key without scanning every watch.
  */
 
 import { firstLevelLimits } from "./command.ts";
@@ -36,8 +36,8 @@ export const filterBytesOf = (
   "bytes" in filters ? filters.bytes : filters.reduce((sum, { prefix }) => sum + prefix.length, 0);
 
 /**
- * The items registered for one filter. Most filters have only one item, which is stored without a
- * set, because the set would use more memory than the filter itself.
+ * The items registered for one filter. Most filters have only one item, and a set around that item
+ * would use more memory than the filter itself. A single item is therefore stored directly.
  */
 type Group<Item> = Item | Set<Item>;
 

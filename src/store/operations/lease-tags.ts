@@ -1,11 +1,11 @@
 /**
  * Supports the 64-bit lease IDs that etcd clients may choose. Internally, such a lease has a 48-bit
- * ID like any other, and the remaining 16 bits are its *tag*. Every key version stores its lease's
- * tag, so the full 64-bit ID can be recovered even after the lease has ended.
+ * ID like any other lease. The remaining 16 bits are the lease's *tag*. Every key version stores
+ * the tag of its lease, so the full 64-bit ID can be recovered even after the lease has ended.
  *
- * The tag is mixed into the 48-bit ID, so that IDs that differ only in their top bits map to
- * different leases. Two arbitrary IDs collide with a probability of 2^-48. An ID below 2^48 has no
- * tag and is used unchanged.
+ * The tag is also mixed into the 48-bit ID. Otherwise, 64-bit IDs that differ only in their top
+ * bits would map to the same lease. Two arbitrary 64-bit IDs collide with a probability of 2^-48.
+ * An ID below 2^48 has no tag and is used unchanged.
  */
 import type { LeaseId, LeaseTag } from "./command.ts";
 

@@ -1,7 +1,7 @@
 /**
- * The store's limits at each feature level. The limits of a released level never change, because
- * logs are replayed with them. To change a limit at a new level, add a new limits object, assign it
- * to `storeLimits`, and list it in levels.ts.
+ * The store's limits at each feature level. Replaying a log applies the limits of the log's level,
+ * so the limits of a released level must never change. To change a limit at a new level, add a new
+ * limits object, assign the object to `storeLimits`, and list the object in levels.ts.
  */
 
 export const secondLevelLimits = {
@@ -18,18 +18,17 @@ export const secondLevelLimits = {
   /** Maximum total size of the keys and values in one page of a list. */
   listBytesMax: 1 << 20,
   /**
-   * Maximum number of keys that a "list" operation may skip while reading one page. A key is
-   * skipped if it does not exist at the requested revision. Skipping this many keys takes about
+   * Maximum number of keys that a "list" operation may skip while reading one page. The operation
+   * skips keys that do not exist at the requested revision. Skipping this many keys takes about
    * 10 ms.
    *
-   * Inside a transaction, a "list" also skips the keys that the transaction has deleted. This limit
-   * is higher than the number of keys that a transaction can delete, so such a "list" never reaches
-   * it.
+   * Inside a transaction, a "list" also skips the keys that the transaction has deleted. However, a
+   * transaction cannot delete this many keys, so such a "list" never reaches the limit.
    */
   listSkippedKeysMax: 25_000,
   /**
-   * Maximum number of keys that one `count` scans, whether or not they exist at the requested
-   * revision. Most counts need no scan (count.ts).
+   * Maximum number of keys that one "count" operation scans, including keys that do not exist at
+   * the requested revision. Most "count" operations need no scan (count.ts).
    */
   countKeysMax: 25_000,
   /**
@@ -39,8 +38,8 @@ export const secondLevelLimits = {
   rangeKeysMax: 10_000,
   deletedKeyBytesMax: 512 << 10,
   /**
-   * Maximum size of a transaction's changes, unless it is `isUnbounded`. A change's size is the
-   * length of its key and value plus `changeHeaderBytes`.
+   * Maximum total size of a transaction's changes. The limit does not apply to an `isUnbounded`
+   * transaction. A change's size is the length of its key and value plus `changeHeaderBytes`.
    */
   changeBytesMax: (3 << 20) + 640_000,
   changeHeaderBytes: 64,
@@ -173,8 +172,8 @@ export const leaseBytes = 512;
 export const ttlBytes = 40;
 /**
  * Maximum number of key TTLs that one log entry may expire, in addition to `expiryLeasesMax`
- * leases. Deleting this many keys in one go would block the node for too long, so such an entry is
- * applied in several steps (keys/slices.ts).
+ * leases. Deleting this many keys in one go would block the node for too long, so the node applies
+ * such an entry in several steps (keys/slices.ts).
  */
 export const expiryTtlsMax = 4000;
 /**

@@ -288,8 +288,9 @@ function writeResponse({ id, outcome }: ClientResponse): boolean {
 }
 
 /**
- * Encodes one page of a list with specialized code that produces the same bytes as the general
- * encoder. The general encoder would take twice as long as reading the page from the store.
+ * Encodes one page of a list. This specialized code produces the same bytes as the general encoder,
+ * but is faster. With the general encoder, encoding a page would take twice as long as reading the
+ * page from the store.
  */
 function writePage(
   id: number,

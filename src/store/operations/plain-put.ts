@@ -1,7 +1,7 @@
 /**
- * The fast path for plain puts, which have no condition, TTL or lease and are the most frequent
- * command. They are encoded, decoded and applied by specialized code that is several times faster
- * than the general path, with identical bytes and results.
+ * The fast path for plain puts, which are puts without a condition, TTL or lease. Plain puts are
+ * the most frequent command, so specialized code encodes, decodes and applies them. This code is
+ * several times faster than the general path and produces identical bytes and results.
  *
  * A plain put is the MessagePack array `[1 (request), session, sequence, acknowledged, 1 (put),
  * key, value]`.

@@ -213,9 +213,10 @@ export function queueKindOf(key: string, at: number): QueueKeyKind | null {
   return null;
 }
 
-// These patterns classify keys when the store is full or throttled. Replaying a log uses the
-// patterns of the log's feature level and must always give the same result. Once a level has been
-// released, its patterns must therefore never change, even for malformed keys.
+// The store uses these patterns to classify keys when it is full or throttled. Replaying a log
+// applies the patterns of the log's feature level and must always give the same result. The
+// patterns of a released level must therefore never change, not even in how they classify malformed
+// keys.
 
 const jobPatterns = {
   third: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
@@ -307,8 +308,8 @@ export function parsePlacePrefix(prefix: string): { queue: string; group: string
 
 /**
  * A group's position in the round-robin order in which a queue's groups start their jobs. An "open"
- * group may start a job, and its `order` is the rank (encoded priority) of its first job. A "full"
- * group has reached its concurrency limit, and its `order` is that limit.
+ * group may start a job, and `order` is then the rank (encoded priority) of the group's first job.
+ * A "full" group has reached its concurrency limit, and `order` is then that limit.
  */
 export type GroupTurn = {
   readonly state: "open" | "full";
@@ -450,8 +451,8 @@ export const runOfKey = (keys: QueueKeys, key: string): string =>
   key.slice(runningPrefix(keys, key).length + digits);
 
 /**
- * Parses the key of a running job. This runs several times for every job, so it avoids `split`,
- * which takes five times as long.
+ * Parses the key of a running job. This function runs several times for every job, so it is written
+ * without `split`. Using `split` would take five times as long.
  */
 export function parseRunning(keys: QueueKeys, key: string): RunningKey {
   const isGrouped = key.startsWith(keys.groupedRunning);
@@ -494,8 +495,8 @@ export function renewalOf(
 
 /**
  * Returns the queue position that a running job had while it was waiting. The position includes the
- * job's original due time, which only keys with a `~DUE~LABEL` suffix record. For other keys, the
- * due time defaults to 0, which puts the job at the front of the queue.
+ * job's original due time, which is read from the key's `~DUE~LABEL` suffix. If the key has no such
+ * suffix, the due time defaults to 0. A due time of 0 puts the job at the front of the queue.
  */
 export function positionOfRunning(keys: QueueKeys, key: string): JobPosition {
   const { arrival, due = formatDue(0), group } = parseRunning(keys, key);
@@ -549,8 +550,8 @@ export type KeyTimes = {
   readonly due: string;
   readonly middle: string;
   /**
-   * The time at which a running job was due while it was waiting. Empty unless the key is a running
-   * job's key with a `~DUE~LABEL` suffix.
+   * A running job's original due time, from before a worker claimed the job. Empty unless the key
+   * belongs to a running job and has a `~DUE~LABEL` suffix.
    */
   readonly earlierDue: string;
   readonly tail: string;

@@ -23,14 +23,14 @@ export type SweepStep = {
   /** The group to select, escaped as it is in keys (`formatGroup`). */
   readonly group?: string | undefined;
   /**
-   * Minimum age of the selected jobs. For failed and completed jobs, the age is the time since the
-   * job finished. For all other jobs, it is the time since the job was added.
+   * Minimum age of the selected jobs. The age of a failed or completed job is the time since the
+   * job finished. The age of any other job is the time since the job was added.
    */
   readonly olderThanMs?: number | undefined;
   /**
-   * Restricts the sweep to jobs that were added at or before this revision. For failed and
-   * completed jobs, the revision at which the job finished counts instead. Without this limit, a
-   * sweep might never finish while a producer keeps adding jobs.
+   * Restricts the sweep to jobs that were added at or before this revision. Failed and completed
+   * jobs must instead have finished by this revision. Without the restriction, a sweep might never
+   * end while a producer keeps adding jobs.
    */
   readonly untilRevision?: number | undefined;
 };

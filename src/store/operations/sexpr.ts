@@ -70,9 +70,9 @@ type Field<Value = unknown> = {
   /** Parses the field's value. `where` identifies the enclosing option in error messages. */
   parse(value: Sexp | undefined, where: string): Value;
   /**
-   * Formats the field's value, or returns null if the option should be omitted. For example, a
-   * union-typed field has one option per variant, and each option returns null for the other
-   * variants.
+   * Formats the field's value. Returns null to omit the field's option from the s-expression. For
+   * example, a union-typed field has a separate option for each variant. Only the option that
+   * matches the value's variant is printed, and the other options return null.
    */
   format(value: Value): readonly SexpInput[] | null;
 };
@@ -122,7 +122,7 @@ const repeatedField = (field: Field): Field => ({
 
 /**
  * Creates an option for one variant of a union-typed field. The option's name selects the variant,
- * and its argument is the variant's only field.
+ * and the option's argument is the variant's only property.
  */
 const variantField = (kind: string, name: string, field: Field): Field => ({
   ...field,
@@ -464,8 +464,9 @@ function operationName(value: Sexp): string | null {
 }
 
 /**
- * Parses an operation, which may be nested in a transaction. Throws `CommandSyntaxError`, which
- * `parseOperation` reports for the outermost expression.
+ * Parses an operation, which may be nested in a transaction. Throws `CommandSyntaxError` for
+ * invalid input. `parseOperation` catches the error and reports it as a problem with the outermost
+ * expression.
  */
 function parseInner(value: Sexp): Operation {
   const name = operationName(value);
@@ -689,9 +690,9 @@ function transactionToSexp({ isUnbounded, ...transaction }: Transaction): Sexp {
 
 function branchToSexp(operations: readonly TxnOperation[]): Sexp {
   const [only] = operations;
-  // A branch with one operation normally omits the enclosing `(do …)`. The wrapper is needed if
-  // that operation is a transaction. Without the wrapper, the transaction's own `(do …)` would be
-  // parsed as the branch's list of operations.
+  // A branch with one operation is normally printed without an enclosing `(do …)`. However, a
+  // nested transaction needs that wrapper. Without the wrapper, the parser would mistake the nested
+  // transaction's own `(do …)` for the branch's list of operations.
   if (only !== undefined && operations.length === 1 && only.kind !== "txn")
     return operationToSexp(only);
   return tagged("do", ...operations.map(operationToSexp));

@@ -1,11 +1,11 @@
 /**
- * Defines the "sizes" read (feature level 3), which reports how much space the keys in a range use,
- * grouped by the next segment of their names.
+ * Defines the "sizes" read (feature level 3), which reports how much space the keys in a range use.
+ * The result groups the keys by the first path segment after the requested prefix.
  */
 
 /**
- * Requests one page of sizes. Pagination works as for a list, except that each page is read at the
- * latest revision instead of a fixed one.
+ * Requests one page of sizes. Pagination works as for a "list" operation, except that every page is
+ * read at the latest revision instead of at one fixed revision.
  */
 export type SizesOperation = {
   readonly kind: "sizes";
@@ -65,9 +65,10 @@ export class LargestPrefixes {
 
   add(item: PrefixSize): void {
     const { prefix } = item;
-    // Keys arrive in sorted order, so when a new group starts, all earlier groups are complete and
-    // the small ones can be dropped. One group is an exception and is always kept: the keys with no
-    // further "/" after the prefix. These keys are scattered between the other groups.
+    // Keys arrive in sorted order. When a new group starts, the earlier groups are therefore
+    // complete, and the small groups can be dropped. The exception is the group of keys with no
+    // further "/" after the prefix. Those keys are scattered between the other groups, so their
+    // group can still grow and is always kept.
     const isNew = prefix !== this.total.prefix && !this.#sizes.has(prefix);
     if (isNew && this.#sizes.size > 2 * this.#count + 100) {
       const own = this.#sizes.get(this.total.prefix);

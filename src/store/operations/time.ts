@@ -1,13 +1,13 @@
 /**
- * Defines the command that sets the store's wall-clock time and the read that returns it (feature
- * level 3). The time scales are explained in store/time/clock.ts.
+ * Defines a command for setting the store's wall-clock time, and a read for getting that time
+ * (feature level 3). The time scales are explained in store/time/clock.ts.
  */
 import { formatRoughly } from "../../base/duration.ts";
 
 /**
  * The lowest timestamp on the real-time scale, which is the store's clock that includes downtime
  * (store/time/clock.ts). The value corresponds to November 2004. Cluster time never gets this high,
- * so a timestamp's magnitude shows whether it is in real time or cluster time.
+ * so a timestamp's magnitude shows which of the two scales the timestamp belongs to.
  */
 export const realTimeMin = 2 ** 40;
 

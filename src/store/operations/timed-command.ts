@@ -1,10 +1,10 @@
 /**
  * Defines the time-dependent transaction steps and their replies (feature level 2). Queues and rate
- * limits are built on them.
+ * limits are built on these steps.
  *
  * A step declares every key and prefix that it reads or writes (see `keysOfTimedStep`). The only
- * exceptions are a queue's limits and its group index, which any step that changes the queue's jobs
- * may use.
+ * exceptions are a queue's limits and the queue's group index. Any step that changes the queue's
+ * jobs may use those keys without declaring them.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -14,11 +14,11 @@ import { idLimits } from "../../base/ids.ts";
 
 /**
  * Selects the clock that measures the due times of the keys that a step creates (feature level 3).
- * The "real" clock keeps running while the cluster is down. The "cluster" clock pauses, which suits
- * keys that a process has to renew.
+ * The "real" clock keeps running while the cluster is down. In contrast, the "cluster" clock pauses
+ * during downtime, so it suits keys that a process has to renew.
  *
- * Steps without a time scale store their own clock in the key named by their `clock` field
- * (schedule.ts). A step with a time scale never creates that key, so its `clock` field may be "".
+ * A step without a time scale uses a separate clock, stored in the key named by the step's `clock`
+ * field (schedule.ts). A step with a time scale never creates that key, so `clock` may be "".
  */
 export type TimeScale = "real" | "cluster";
 
@@ -84,9 +84,9 @@ export type TimedStep =
       readonly label?: string | undefined;
       readonly time?: TimeScale | undefined;
       /**
-       * If true, the step also claims jobs that belong to groups. The flag applies to steps whose
+       * If true, the step also claims jobs that belong to groups. This flag applies to steps whose
        * `prefix` holds a queue's waiting jobs. The reply includes `blockedBy` and `rateRoom` only
-       * if this flag is set. Requires level 4.
+       * if the flag is set. Requires level 4.
        */
       readonly withGroups?: true | undefined;
       /**
@@ -120,8 +120,9 @@ export type TimedStep =
     };
 
 /**
- * The modes of an "admit" step. "count" records the cost, "look" only checks it, and "refund"
- * subtracts it from the newest admissions.
+ * The modes of an "admit" step, which enforces a rate limit. "count" records the request's cost,
+ * "look" only checks whether the cost fits within the limit, and "refund" subtracts the cost from
+ * the most recently admitted requests.
  */
 export const admitModes = ["count", "look", "refund"] as const;
 export type AdmitMode = (typeof admitModes)[number];
@@ -179,8 +180,8 @@ export const hasThirdLevelField = (step: { readonly kind: string }): boolean =>
 
 /**
  * Returns true if the step uses a field that requires feature level 4. An `arrival` longer than
- * `arrivalBytesMax` also requires level 4. Such an `arrival` is sent to renew the lease of a job in
- * a group, and is longer because it includes the group's name.
+ * `arrivalBytesMax` also requires level 4. A worker sends such a long `arrival` when it renews the
+ * lease of a job in a group, because the `arrival` must then include the group's name.
  */
 export const hasFourthLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
@@ -208,8 +209,8 @@ export const plainRank = 2 ** 31;
 export const formatRank = (rank: number): string => formatHex(rank, 8);
 /**
  * The subprefixes for ranked keys that are not yet due ("later/") and that are due ("ready/"). Both
- * have the same length, so moving a key between them uses no extra space and works even in a full
- * store.
+ * subprefixes have the same length, so moving a key from one to the other uses no extra space. The
+ * move therefore works even in a full store.
  */
 export const rankedLater = "later/";
 export const rankedReady = "ready/";
@@ -231,8 +232,8 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
     }
     case "take": {
       const ranked = step.ranked === undefined ? [] : [step.ranked];
-      // A "take" step with `withGroups` can access any key of the queue. All of those keys start
-      // with `queue/NAME/:`, which is extracted from the step's prefix.
+      // A "take" step with `withGroups` can access any key of the queue. All of the queue's keys
+      // start with `queue/NAME/:`, so extract that part from the step's prefix.
       const queue = step.withGroups ? [step.prefix.slice(0, step.prefix.lastIndexOf(":") + 1)] : [];
       return { keys: clockKeys(step), prefixes: [step.prefix, step.into, ...ranked, ...queue] };
     }
@@ -244,11 +245,12 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
 }
 
 /**
- * Maximum age of the clock key, which saves a queue's current time (schedule.ts). While keys are
- * waiting, a "take" step rewrites a clock key that has reached this age.
+ * Maximum age of the clock key, which saves a queue's current time (schedule.ts). While scheduled
+ * keys are waiting, a "take" step rewrites the clock key once it reaches this age.
  *
- * After a restore, the clock resumes from the last saved time. Waiting keys are therefore delayed
- * by however old the clock key was at the time of the backup, and this limit bounds that delay.
+ * After a restore, the queue's clock resumes from the last saved time. The clock thus falls behind
+ * by the age that the clock key had at the time of the backup, and the waiting keys become due that
+ * much later. This limit bounds the delay.
  */
 export const clockAgeMsMax = 30_000;
 

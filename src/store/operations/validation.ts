@@ -260,8 +260,8 @@ function validateSelection(
   limits: StoreLimits,
 ): InvalidOperationReason | null {
   const { prefix, after, group = "" } = selection;
-  // The prefix may use only half of the maximum key length. A sweep builds new keys by appending a
-  // position or part of another key to the prefix, and those keys must also fit.
+  // A sweep builds new keys by appending a position or part of another key to the prefix. The new
+  // keys must not exceed the maximum key length, so the prefix may use only half of that length.
   if (Math.max(2 * prefix.length, after.length) > limits.keyBytesMax) return "key-too-long";
   const queue = queueNameOf(prefix);
   const isOfQueue = queue !== undefined && queueKeysOf(queue).all === prefix;

@@ -41,8 +41,8 @@ export const watchRequestSchema = struct({
 export type WatchRequest = ValueOf<typeof watchRequestSchema>;
 
 /**
- * A watch request with filters that select which keys under its prefix the client needs. Later
- * requests with the same ID can only remove filters.
+ * A watch request with filters. Of the keys under the watch's prefix, the filters select the keys
+ * that the client needs. Later requests with the same watch ID can only remove filters.
  */
 export const watchFiltersSchema = struct({
   request: watchRequestSchema,
@@ -77,12 +77,12 @@ export const watchEventsSchema = struct({
 export type WatchEvents = ValueOf<typeof watchEventsSchema>;
 
 /**
- * One part of a large revision, which is sent over the stream in several parts. A part contains the
- * revision's changes from `position` up to but excluding `next`, and `next` is null in the last
- * part.
+ * One part of a large revision. The node splits such a revision into several parts and sends them
+ * over the stream. A part contains the revision's changes from `position` up to but excluding
+ * `next`. In the last part, `next` is null.
  *
- * The client delivers the changes only after all parts have arrived, because a watch can resume
- * only at a revision boundary.
+ * A watch can resume only at a revision boundary, so the client waits for all parts before
+ * delivering the changes.
  */
 export const watchPartSchema = struct({
   revision,
@@ -173,8 +173,8 @@ export const watcherLimits = {
   batchesPerTurn: 32,
   /**
    * When a replica turn hits one of the per-turn limits above, the node stops serving watchers for
-   * this multiple of the turn's duration. Even on a slow machine, this leaves three quarters of the
-   * node's time for requests and heartbeats while watchers catch up.
+   * this multiple of the turn's duration. While watchers catch up, the pauses leave three quarters
+   * of the node's time for requests and heartbeats, even on a slow machine.
    */
   pauseTurns: 3,
   pauseMsMax: 50,

@@ -21,13 +21,15 @@ import type { TimedReply, TimedStep } from "../timed-command.ts";
 
 /**
  * Maximum number of admissions (allowed requests) stored per window. When a window exceeds this
- * number, one admission is merged into the following admission. The older of the two then counts
- * toward the rate limit slightly longer than it should, by at most 1/63 of the window's duration.
+ * number, one admission is merged into the next newer admission. As a result, the older admission
+ * counts toward the rate limit slightly too long. The extra time is at most 1/63 of the window's
+ * duration.
  */
 export const admissionsMax = 128;
 /**
- * Maximum number of different window durations that one key tracks. A request with yet another
- * duration uses the existing window whose duration is closest.
+ * Maximum number of windows with different durations that one rate limit key tracks. Once the key
+ * has this many windows, a request with a new duration uses the existing window with the closest
+ * duration.
  */
 export const windowsMax = 8;
 
@@ -87,7 +89,7 @@ function ttlMsOf(windows: readonly Window[]): number {
 
 /**
  * Returns true if a queue's rate window has no capacity left. `remainingMs` is the remaining TTL of
- * the window's key. If `limit` is given, it overrides the limit stored in the value.
+ * the window's key. The optional `limit` overrides the limit stored in `value`.
  */
 export function isWindowFull(
   { value, remainingMs }: { readonly value: Uint8Array; readonly remainingMs: number },
