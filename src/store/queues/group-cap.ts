@@ -32,16 +32,16 @@ export class GroupCaps {
         decodeLimits(view.peek(queueKeysOf(queue).limits)?.value).waitingPerGroup,
       );
     const cap = this.#caps.get(queue);
-    // A job whose ID already exists does not count toward the limit, because it is not new. It is a
-    // duplicate, a retry after a failed attempt, or a rescheduled job.
+    // If the job's ID already exists, the job is a duplicate, a retry after a failed attempt, or a
+    // rescheduled job. Such a job is not new, so the limit does not apply.
     if (cap === undefined || view.committed.has(unique) || view.peek(unique) !== undefined)
       return true;
     const name = queuesPrefix + queue + nameEnd + group;
     const added = this.#added.get(name) ?? 0;
     const { ready = 0, later = 0 } = view.queues.indexOf(queue)?.groups.get(group) ?? {};
     this.#added.set(name, added + 1);
-    // Jobs created by a schedule are exempt from the limit. A worker adds them in the background,
-    // so there is no caller to report a rejection to.
+    // Jobs created by a schedule are exempt from the limit. A worker adds these jobs in the
+    // background, so a rejection could not be reported to any caller.
     return ready + later + added < cap || new RecordFields(value).lengthOf("schedule") > 0;
   }
 }

@@ -1,14 +1,16 @@
 /**
  * The in-memory index of one queue's groups and ranked jobs. At feature level 5 and above, "take"
- * uses it to find the next job without scanning past full groups, paused groups or delayed jobs.
+ * uses the index to find the next job without scanning past full groups, paused groups or delayed
+ * jobs.
  *
- * A *lane* is the set of jobs that have the same group and rank. A delayed job keeps its key under
- * `later/` until it starts. Only the first delayed job in each lane has a timer, so the cost of
- * jobs becoming due depends on the number of lanes and not on the number of jobs.
+ * A *lane* is the set of jobs that have the same group and rank. A delayed job's key stays under
+ * `later/` until the job starts. Only the first delayed job in each lane has a timer. When many
+ * jobs become due, the work therefore depends on the number of lanes and not on the number of jobs.
  *
- * The index is derived from the keys, except for `Turns`, which is stored in snapshots. The result
- * of "take" depends only on the keys and `Turns`. In particular, the sorted set of open groups is
- * only a cache, so the timing of `refresh` calls does not affect the result.
+ * Most of the index is derived from the keys. The exception is `Turns`, the round-robin state,
+ * which is stored in snapshots. The result of "take" depends only on the keys and `Turns`. In
+ * particular, the sorted set of open groups is only a cache, so the timing of `refresh` calls does
+ * not affect the result.
  */
 import type { KeyTable } from "../keys/key-table.ts";
 import { mergeKeys, OrderedKeys } from "../keys/ordered-keys.ts";
@@ -77,8 +79,8 @@ export type Group = {
  */
 export type Turns = {
   /**
-   * The cutoff for due jobs. A delayed job counts as due if its stamp (its sort key, which starts
-   * with the due time) is <= this string.
+   * The cutoff for due jobs. A job's stamp is a sort key that starts with the job's due time. A
+   * delayed job counts as due if its stamp is <= this string.
    */
   readonly dueUntil: string;
   readonly lastStarts: readonly { readonly group: string; readonly stamp: string }[];
@@ -146,9 +148,9 @@ export class JobIndex {
   /** One `GROUP~RANK-STAMP` entry for each key under `later/`. */
   readonly #later = new OrderedKeys();
   /**
-   * These two sets divide the lanes that have jobs under `later/`. If a lane's first such job is
-   * due, the lane is in `#dueLanes` as `GROUP~RANK`. Otherwise, it is in `#timers` as the job's
-   * `STAMP` followed by `GROUP~RANK`.
+   * Each lane with jobs under `later/` is in exactly one of these two sets. If the lane's first job
+   * under `later/` is due, `#dueLanes` contains `GROUP~RANK`. Otherwise, `#timers` contains that
+   * job's `STAMP` followed by `GROUP~RANK`.
    */
   readonly #dueLanes = new OrderedKeys();
   readonly #timers = new OrderedKeys();
@@ -172,8 +174,8 @@ export class JobIndex {
     this.keys = queueKeysOf(queue);
   }
 
-  // The methods below update the index when a key changes. `by` is 1 for an added key and -1 for a
-  // deleted key. They do not read the key table.
+  // The methods below update the index when a key changes, and never read the key table. `by` is 1
+  // for an added key and -1 for a deleted key.
 
   countQueued(position: JobPosition, part: "ready" | "later", by: number): void {
     const lane = { group: position.group ?? noGroup, rank: formatRank(position.rank!) };
@@ -385,8 +387,9 @@ export class JobIndex {
   /** Yields a group's due jobs in the order in which they should start. */
   *dueJobs(group: Group): Generator<IndexedJob, undefined> {
     const { name } = group;
-    // If the group belongs to a schedule, its runs must not overlap. A run that is waiting under
-    // `later/` for a retry has not finished yet, so the next run under `ready/` must wait.
+    // If the group belongs to a schedule, the schedule's runs must not overlap. A run that is
+    // waiting under `later/` for a retry has not finished yet, so the next run under `ready/` must
+    // wait.
     const skipsReady = group.ready === 0 || (group.later > 0 && isGroupOfSchedule(name));
     const prefix = this.#readyPrefix(name);
     const ready = skipsReady ? null : suffixesUnder(this.#table, prefix);

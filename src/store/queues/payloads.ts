@@ -1,8 +1,8 @@
 /**
- * Drops the data of completed jobs when space runs low, keeping their IDs and results (feature
- * level 5). If the store's quota is nearly full, the leader proposes "expire" entries until there
- * is enough space. If a named key's quota is nearly full, each transaction sent with that key drops
- * some data.
+ * Drops the data of completed jobs when space runs low, keeping the jobs' IDs and results (feature
+ * level 5). If the store's quota is nearly used up, the leader proposes "expire" entries. Each of
+ * these entries drops some data, until the store has enough space. If the quota of a named access
+ * key is nearly used up, each transaction sent with that key drops some data.
  */
 import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
@@ -30,9 +30,10 @@ export const mustDropPayloads = (store: Keyspace): boolean =>
   hasPayloads(store) && excessBytes(store) > 0;
 
 /**
- * Drops the data of completed jobs if the store is low on space. It always processes a full page of
- * jobs, which may free more space than necessary. Freeing only the minimum would leave the store at
- * the threshold, so every later write could trigger another cleanup entry in the log.
+ * Drops the data of completed jobs if the store is low on space. The function always processes a
+ * full page of jobs, even if that frees more space than necessary. If it freed only the minimum,
+ * the store would stay at the threshold, and every later write could trigger another cleanup entry
+ * in the log.
  */
 export function dropPayloads(store: Keyspace, revision: Revision): void {
   if (!mustDropPayloads(store)) return;
@@ -41,8 +42,9 @@ export function dropPayloads(store: Keyspace, revision: Revision): void {
 }
 
 /**
- * Drops the data of completed jobs if the sender's named key is close to its quota. The writes are
- * added to a transaction that has already passed the quota checks.
+ * Drops the data of completed jobs if the sender's named access key is close to its quota. The
+ * function adds the necessary writes to `view`, a transaction that has already passed the quota
+ * checks.
  */
 export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
   const { keyQuota, keys } = store;
@@ -56,8 +58,9 @@ export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
 function choose({ keys, queues }: Keyspace, intervals: Intervals, wantedBytes: number) {
   const chosen: { key: string; value: Uint8Array; lease: number }[] = [];
   let freedBytes = 0;
-  // The number of bytes read is limited as well. Dropping a job's data rewrites the whole record,
-  // including its result, which can be far larger than the dropped data.
+  // Dropping a job's data rewrites the job's whole record. The record includes the job's result,
+  // which can be far larger than the dropped data. The loop therefore also limits the number of
+  // bytes that it reads.
   let readBytes = 0;
   for (const { from, to } of intervals)
     for (const key of queues.payloads.keysFrom(from)) {

@@ -122,13 +122,13 @@ export const largestGroup = (index: JobIndex | null): Group | undefined =>
   index === null ? undefined : firstOf(namedGroups(index), 1, byBacklog)[0];
 
 /**
- * Emulates the `turn/open/` and `turn/full/` keys for clients of release 0.4.0, whose `summary`
- * method lists these keys to find the groups with due jobs. At feature level 5 and above, the keys
- * are not stored.
+ * Emulates the `turn/open/` and `turn/full/` keys for clients of release 0.4.0. The `summary`
+ * method of those clients lists these keys to find the groups with due jobs. However, the keys are
+ * not stored at feature level 5 and above.
  *
- * `summary` sends a list request for a specific revision and without values. This function answers
- * such a request from the index, returning the groups that have waited longest. It returns null for
- * any other list request.
+ * `summary` sends a list request that specifies a revision and does not ask for values. This
+ * function answers such a request from the in-memory index, returning the groups that have waited
+ * longest. For any other list request, the function returns null.
  */
 export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   const { prefix, from, to, after, limit, revision } = list;

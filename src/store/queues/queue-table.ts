@@ -1,7 +1,8 @@
 /**
- * The store's in-memory metadata about its queues: their sizes, their group indexes (job-index.ts),
- * and the completed jobs whose data can be dropped (payloads.ts). It is updated on every key change
- * at every feature level, so raising the level requires no conversion.
+ * The store's in-memory metadata about queues: the size of each queue, its group index
+ * (job-index.ts), and the completed jobs whose data can be dropped (payloads.ts). The store updates
+ * this metadata on every key change at every feature level, so raising the level requires no
+ * conversion.
  */
 import type { KeyTable } from "../keys/key-table.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
@@ -38,15 +39,16 @@ export type Queue = Usage & {
 /** Minimum size of job data that is worth dropping. Smaller data would not justify the write. */
 const payloadBytesMin = 256;
 /**
- * Minimum size of the fields that every completed job has (`id`, `failures`, `expiries` and `end`).
- * A record shorter than this plus `payloadBytesMin` cannot contain enough data to be worth
- * dropping, so it does not have to be parsed.
+ * Minimum total size of the fields that every completed job has (`id`, `failures`, `expiries` and
+ * `end`). If a job's record is shorter than this size plus `payloadBytesMin`, the job's data is too
+ * small to be worth dropping. The store then does not have to parse the record.
  */
 const otherFieldsBytesMin = 64;
 
 /**
- * Maximum number of changed groups that may wait for `JobIndex.refresh`. Beyond this, the index is
- * refreshed immediately, so that a single "take" step never has too many groups to refresh.
+ * Maximum number of changed groups that may wait for `JobIndex.refresh`. When more groups are
+ * waiting, the index is refreshed immediately. Otherwise, a single "take" step could have too many
+ * groups to refresh.
  */
 const staleGroupsMax = 1000;
 
@@ -103,8 +105,8 @@ export class QueueTable {
   }
 
   /**
-   * Accounts for a key that is added (`by` is 1) or removed (`by` is -1). It does not read the key
-   * table, so it can be called while a snapshot is loading.
+   * Accounts for a key that is added (`by` is 1) or removed (`by` is -1). This method does not read
+   * the key table, so it is safe to call while a snapshot is loading.
    */
   count(key: string, value: Uint8Array, by: 1 | -1): void {
     const queue = this.#queueOf(key);

@@ -23,8 +23,8 @@ export type QueueView = WritableView & {
   /** Like `countBelow`, but counts the keys as they were before the transaction. */
   countCommitted(prefix: string): number;
   /**
-   * Exempts the transaction from the normal request limits. Called by "sweep" steps and by "take"
-   * steps with groups, which are bounded by their own page sizes instead.
+   * Exempts the transaction from the normal request limits. "sweep" steps and "take" steps with
+   * groups call this method, because their own page sizes already limit their work.
    */
   allowIndexWork(): void;
   /**

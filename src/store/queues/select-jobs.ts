@@ -20,9 +20,8 @@ export type Selection = {
 };
 
 /**
- * One position visited while selecting jobs. `key` is null if there is no matching job at that
- * position. Such positions are still yielded, so that callers can limit how many positions they
- * scan.
+ * One position that `selectJobs` visits. `key` is null if the position holds no matching job.
+ * `selectJobs` yields such positions too, so that callers can limit how many positions are scanned.
  */
 export type Selected = { readonly key: string | null; readonly position: string };
 
@@ -73,9 +72,9 @@ function* failedJobs({ table, keys, index, group, after }: Selection): Generator
 }
 
 /**
- * Yields the waiting or delayed jobs, ordered by rank, group and time. Each job's `position` (its
- * pagination cursor) is independent of the other jobs, so it stays valid as jobs are added and
- * removed.
+ * Yields the waiting or delayed jobs, ordered by rank, group and time. Each job's `position` is a
+ * pagination cursor. The cursor does not depend on other jobs, so it stays valid as jobs are added
+ * and removed.
  */
 function* queuedJobs(selection: Selection, isDue: boolean): Generator<Selected> {
   const plain = selection.group === undefined ? plainJobs(selection, isDue) : null;
@@ -106,8 +105,9 @@ const plainLane = formatListedLane({ rank: formatRank(plainRank), group: noGroup
 
 /**
  * Yields the jobs under `waiting/`. `isDue` selects either the due jobs or the jobs that are not
- * yet due. A due time can be on either of two time scales (schedule.ts). Each scale is scanned as a
- * separate range, because due jobs sort first only within their own scale.
+ * yet due. A due time can be on either of two time scales (schedule.ts), and due jobs sort before
+ * other jobs only within the same scale. The function therefore scans each scale as a separate
+ * range.
  */
 function* plainJobs(
   { table, keys, after, now }: Selection,

@@ -1,10 +1,10 @@
 /**
- * Chooses and starts the jobs for a "take" with groups, at feature level 5 and above. The
- * queue-wide limits have already been applied by take-jobs.ts.
+ * Chooses and starts the jobs for a "take" step with groups, at feature level 5 and above.
+ * take-jobs.ts has already applied the queue-wide limits.
  *
  * Lower ranks start first. Within a rank, groups are served round-robin, and the ungrouped jobs
- * count as one group. The index reflects the store before the transaction, so jobs added and slots
- * freed by the same transaction are left for the next "take".
+ * count as one group. The job index reflects the store as of the start of the transaction. If the
+ * same transaction adds jobs or frees slots, only the next "take" sees those changes.
  */
 import { ownSlice } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
@@ -30,13 +30,14 @@ import { runningChanges } from "./transaction-end.ts";
 
 /**
  * Maximum number of lanes (see job-index.ts) that one "take" step marks as due. Marking this many
- * takes about 20 ms. If more remain, the reply tells the worker to retry immediately.
+ * lanes takes about 20 ms. If more lanes remain, the step's reply tells the worker to retry
+ * immediately.
  */
 const advancedLanesMax = 4000;
 /**
  * Maximum number of suspect jobs (jobs that may be crashing their workers) that one "take" step
- * skips. Beyond this limit, the step does not look past a suspect job, so the jobs behind it must
- * wait until some of the suspect jobs have run.
+ * skips. After skipping this many, the step does not look past the next suspect job. The jobs
+ * behind that job must then wait until some of the suspect jobs have run.
  */
 const passedSuspectsMax = 10_000;
 const plainRankText = formatRank(plainRank);
@@ -48,8 +49,8 @@ type Contender = {
   readonly order: string;
   readonly room: number;
   /**
-   * True if the group can run only one job at a time. Its jobs must then run strictly in order, so
-   * a job that is suspected of crashing its workers cannot be skipped.
+   * True if the group can run only one job at a time. The group's jobs must then run strictly in
+   * order, so "take" cannot skip a job that is suspected of crashing its workers.
    */
   readonly keepsOrder: boolean;
   readonly next: IndexedJob;
@@ -92,8 +93,8 @@ export function startJobs(
   });
   if (index !== null && starts.length > 0)
     view.afterCommit(() => {
-      // The index is looked up again, because the commit may have replaced it. An index is dropped
-      // when it has no groups left, and is recreated when it is needed again.
+      // The store drops a queue's index when the index has no groups left, and creates a new index
+      // when needed. The commit may therefore have replaced `index`, so look it up again.
       const current = view.queues.indexOf(queue);
       for (const { group, turn } of starts) current?.onStarted(group, turn);
       current?.refresh(limits);
@@ -106,9 +107,9 @@ export function startJobs(
 
 /**
  * Returns true if some group will have a due job but no free slot once the jobs in `starts` are
- * running. The result is only a hint that saves the worker a round trip, so it may be inexact. If
- * these jobs fill a group's last slot, the check only looks for that group's remaining jobs under
- * `ready/`.
+ * running. The result is only a hint that saves the worker a round trip, so the check does not have
+ * to be exact. In particular, if `starts` fills a group's last slot, the check counts only the
+ * group's remaining jobs under `ready/` and misses due jobs under `later/`.
  */
 function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
   if (index.states.full > 0) return true;
@@ -164,8 +165,8 @@ function* inOrder(view: QueueView, step: Take, now: Now): Generator<Start, undef
 }
 
 /**
- * Yields jobs in the order in which they should start. Each time a job starts, its group moves
- * behind the other groups of the same rank.
+ * Yields jobs in the order in which they should start. Each time a job starts, the job's group
+ * moves behind the other groups of the same rank.
  */
 function* inRoundRobinOrder(
   view: QueueView,
@@ -176,7 +177,7 @@ function* inRoundRobinOrder(
   const stored = openGroups(view, index);
   let first = stored.next().value;
   // `visited` holds the groups that this step has already visited, plus one entry for the ungrouped
-  // jobs. It is sorted so that the next entry to serve is last.
+  // jobs. The array is sorted so that the next entry to serve is last.
   const visited: Contender[] = [];
   const line = (contender: Omit<Contender, "next" | "order">, lastStart: string): void => {
     const next = contender.others.next().value;
@@ -271,9 +272,9 @@ function* jobsWithoutGroup(
 }
 
 /**
- * Returns the time until the next delayed job is due, or null if there is none. Jobs that are
- * already due are ignored, because they are either waiting for a slot or suspected of crashing
- * their workers.
+ * Returns the time until the next delayed job is due, or null if no job is delayed. The function
+ * ignores jobs that are already due. Such a job is either waiting for a slot or suspected of
+ * crashing its workers.
  */
 function nextDueMs(view: QueueView, index: JobIndex | null, step: Take, now: Now): number | null {
   const later = index === null ? [] : [index.keys.ranked, index.keys.grouped];

@@ -120,11 +120,11 @@ class SweptPage {
   }
 
   /**
-   * Deletes one page of the queue's keys. Returns null if nothing remains.
+   * Deletes one page of the queue's keys. Returns null if no keys remain.
    *
-   * Each call starts again from the queue's first key, because workers and producers may add keys
-   * between calls. The pause marker and the limits are deleted last, so that they stay in effect as
-   * long as any job remains.
+   * Workers and producers may add keys between calls, so each call starts again from the queue's
+   * first key. The queue's pause marker and limits must stay in effect as long as any job remains,
+   * so those keys are deleted last.
    */
   removeQueue(): string | null {
     const keys = this.#keys;
@@ -163,14 +163,14 @@ class SweptPage {
     const record = new RecordFields(stored.value);
     const id = state === "failed" ? key.slice(keys.failed.length) : record.text("id");
     const hasIdKey = id !== undefined && record.lengthOf("keepIdMs") > 0;
-    // For an unfinished job, the creation revision of its `id/ID` key shows when the job was added.
-    // The key that holds the job itself is no use for this, because it is replaced on every start,
-    // renewal and backoff.
+    // The key that holds an unfinished job is replaced on every start, renewal and backoff, so that
+    // key's revision does not show when the job was added. Use the creation revision of the job's
+    // `id/ID` key instead.
     const idKey = hasIdKey && state !== "failed" ? this.#view.peek(keys.id + id) : undefined;
     const since = idKey?.created ?? (state === "running" ? 0 : stored.revision);
     if (since > untilRevision || !this.#isOldEnough(record)) return;
-    // A value without a `failures` field was not written by the library, so the job is not retried.
-    // Retrying rewrites the value, and any part that cannot be parsed would be lost.
+    // A value without a `failures` field was not written by the library. Retrying the job would
+    // rewrite the value and lose any part that cannot be parsed, so skip the job.
     if (action === "retry" && record.number("failures") === undefined) return;
     this.jobs += 1;
     if (action === "count") return;
@@ -179,9 +179,9 @@ class SweptPage {
     if (state === "running" && id !== undefined) {
       const json = record.json("id")!;
       this.#cancelled.push(json);
-      // All cancelled IDs must fit in the value of the `signal` key. Each ID has already counted
-      // toward the page's size limit as part of its job. Counting it again here keeps the total
-      // size of the IDs below half of that limit.
+      // The IDs of all cancelled jobs must fit in the value of the `signal` key. Each ID has
+      // already counted once toward the page's size limit, as part of its job. Counting the ID a
+      // second time keeps the total size of the IDs below half of that limit.
       this.#bytes += json.length;
     }
     const finishedAt = state === "failed" ? finishedAtOf(record) : undefined;
@@ -219,11 +219,13 @@ class SweptPage {
       value,
       ...position,
       prefix: waitingPrefix(this.#keys, position),
-      // If a schedule's runs must not overlap, a retried run is delayed by 1 ms. Only a delayed run
-      // blocks the schedule's next run, so without the delay the next run could start first.
+      // If a schedule's runs must not overlap, a retried run has to block the schedule's next run.
+      // Only a delayed run has that effect, so delay the retry by 1 ms. Without the delay, the next
+      // run could start first.
       delayMs: placement.overlap === undefined ? 0 : 1,
-      // A job without an `id/ID` key must use the time scale of the queue's clock key for its due
-      // time. A lookup finds such a job by scanning, and scans only the due times on that scale.
+      // A job without an `id/ID` key can be looked up only by scanning. The scan covers only the
+      // due times that are measured by the queue's clock key, so such a job must use that time
+      // scale.
       time: unique === "" ? undefined : ("real" as const),
     };
     applyScheduleStep(this.#view, step, { time: this.#times.time, clock: this.#times.now.clock });
@@ -277,9 +279,9 @@ class SweptPage {
   /**
    * Writes the queue's `signal` key, which lists the running jobs that workers must abort.
    *
-   * The key is written for every cancellation, even if no cancelled job was running. An import
-   * skips any queue that already has keys, so the `signal` key prevents an import from bringing the
-   * cancelled jobs back.
+   * The method writes the key for every cancellation, even if no cancelled job was running. If a
+   * cancellation left the queue without any keys, an import could bring the cancelled jobs back.
+   * The `signal` key prevents that, because an import skips any queue that already has keys.
    */
   signalWorkers(): void {
     const { action, state } = this.#step;

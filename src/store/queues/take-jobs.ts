@@ -1,10 +1,10 @@
 /**
- * Implements the "take" step for a queue's waiting jobs, at feature level 4 and above. It decides
- * which jobs may start, and leaves the others waiting.
+ * Implements the "take" step for a queue's waiting jobs, at feature level 4 and above. The step
+ * decides which jobs may start and leaves the other jobs waiting.
  *
- * The queue's limits apply to every form of the step, so they also hold for workers from earlier
- * releases. Only a step with `withGroups` takes grouped jobs. The choice among groups is made in
- * start-jobs.ts, or in level-4/ at feature level 4.
+ * The queue's limits apply to every form of the step, so even workers from earlier releases obey
+ * the limits. Only a step with `withGroups` claims grouped jobs. The code that chooses among groups
+ * is in start-jobs.ts, or in level-4/ for feature level 4.
  */
 
 import {
@@ -71,8 +71,8 @@ function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: No
     return blockedBy === "running" || (hasStoredIndex && hasFullGroup(view, keys))
       ? { ...outcome, blockedBy: "running" }
       : outcome;
-  // The queue has reached its concurrency limit. Workers do not need to poll, because they are
-  // woken when a running job finishes (transaction-end.ts).
+  // The queue has reached its concurrency limit. Workers do not need to poll, because the store
+  // wakes them when a running job finishes (transaction-end.ts).
   if (items.length >= runningRoom)
     return { ...outcome, nextMs: retryMsOfBlocked(step), blockedBy: "running" };
   if (rateLeft !== 0) return outcome;
@@ -102,8 +102,8 @@ function windowsOf(
 }
 
 /**
- * Deletes one page of the stored level 4 index. An upgrade, restore or import can leave these keys
- * behind, and nothing reads them at higher levels.
+ * Deletes one page of the keys that make up the stored level 4 group index. An upgrade, restore or
+ * import can leave these keys behind, but higher feature levels do not use the stored index.
  */
 function deleteStoredIndex(view: QueueView, keys: QueueKeys): void {
   if (!view.queues.byName.get(keys.name)?.oldIndexKeys) return;

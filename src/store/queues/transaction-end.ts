@@ -1,8 +1,8 @@
 /**
  * Adds bookkeeping writes to the end of any transaction that changed jobs, at feature level 5 and
- * above. These writes wake the workers if a slot was freed, and count the finished jobs. Because
- * the store does this itself, a worker from any release can finish a job with plain writes, and no
- * client can forget the bookkeeping.
+ * above. These writes count the finished jobs and wake the workers if a slot was freed. Because the
+ * store does the bookkeeping, a worker from any release can finish a job with plain writes. No
+ * client can forget the bookkeeping either.
  */
 import { emptyBytes } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
@@ -51,7 +51,7 @@ export function finishJobChanges(view: QueueView, clock: StoreClock): void {
   for (const key of view.jobKeys) {
     if (view.writes.get(key) !== null) continue;
     // Only the deletion of a running or delayed job matters here. Every "take" deletes the keys of
-    // waiting jobs, but that neither frees a slot nor finishes a job.
+    // waiting jobs, but deleting a waiting job's key neither frees a slot nor finishes a job.
     const keys = queueKeysOf(queueNameOf(key)!);
     if (key.startsWith(keys.anyRunning) || isLaterKey(keys, key)) queues.add(keys.name);
   }
@@ -66,10 +66,10 @@ export function finishJobChanges(view: QueueView, clock: StoreClock): void {
 }
 
 /**
- * Preserves a group's round-robin position when its only job is requeued. Requeuing deletes one key
- * and writes another, and the index forgets a group when its last key is deleted. The group would
- * lose its `lastStart` and move to the front of the round robin, so this function restores
- * `lastStart` after the commit.
+ * Preserves a group's round-robin position when the group's only job is requeued. Requeuing deletes
+ * the job's old key and writes a new key. In between, the group has no keys, so the index forgets
+ * the group and its `lastStart`. Without `lastStart`, the group would move to the front of the
+ * round robin. This function therefore restores `lastStart` after the commit.
  */
 function keepTurns(view: QueueView, index: JobIndex, { byGroup }: RunningChanges): void {
   for (const name of byGroup.keys()) {
@@ -118,9 +118,9 @@ function freesSlot(
 }
 
 /**
- * Returns true if the group still has a queued job after the transaction. Workers need to be woken
- * only in that case. Waking them writes a key, so doing it unconditionally would leave a key behind
- * when the whole queue is deleted.
+ * Returns true if the group still has a queued job after the transaction. Only then does the store
+ * need to wake the workers, which it does by writing a key. If the store wrote that key
+ * unconditionally, deleting the whole queue would leave the key behind.
  */
 function keepsQueuedJob(view: QueueView, { name }: Group, index: JobIndex): boolean {
   for (const lane of index.lanesFrom({ group: name, rank: "" }, name))

@@ -18,7 +18,8 @@ const groupsPerBlock = 500;
 
 /**
  * Returns the snapshot blocks for the round-robin state, with queues and groups sorted by name. The
- * state is copied immediately, because it can change while the snapshot's keys are being written.
+ * state can change while the snapshot's keys are being written, so this function copies the state
+ * immediately.
  */
 export function serializeTurns({ queues }: { readonly queues: QueueTable }): Iterator<Uint8Array> {
   const saved = [...queues.byName.values()]

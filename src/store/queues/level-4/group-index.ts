@@ -1,12 +1,13 @@
 /**
  * The stored index of a queue's groups, used only at feature level 4. Each group with a due job has
  * one key under `turn/`. The groups with a free slot are sorted by the rank of their first job and
- * then by round-robin position, so "take" finds the next job without scanning past full groups.
+ * then by round-robin position. "take" can therefore find the next job without scanning past full
+ * groups.
  *
- * The store updates the index in every transaction that writes or deletes a job's key. A worker can
- * therefore finish a job with a plain delete, and no client can forget to update the index. The
- * index consists of ordinary keys, so it is included in snapshots and backups. "take" verifies each
- * index key before relying on it.
+ * The store updates the index in every transaction that writes or deletes a job's key. As a result,
+ * a worker can finish a job with a plain delete, and no client can forget to update the index. The
+ * index consists of ordinary keys, so snapshots and backups include it. "take" verifies each index
+ * key before relying on that key.
  */
 import { emptyBytes, fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
 import { noLease } from "../../operations/command.ts";
@@ -55,8 +56,8 @@ export class GroupIndex {
   }
 
   /**
-   * The `order` value to store for a full group, which is the current concurrency limit. A lower
-   * stored value means that the limit has been raised since the group became full.
+   * The `order` value to store for a full group. This value is the current concurrency limit. If a
+   * group's stored `order` is lower, the limit has been raised since the group became full.
    */
   get fullOrder(): number {
     return this.limits.runningPerGroup ?? rankMax;
@@ -135,8 +136,8 @@ export class GroupIndex {
     const view = this.#view;
     const { keys } = this;
     const groups = new Set<string>();
-    // Changes are collected per concurrency slot and not per key. Renewing a job deletes one key
-    // and writes another, but the job keeps its slot.
+    // Renewing a job deletes one key and writes another, but the job keeps its concurrency slot.
+    // The changes are therefore collected per slot and not per key.
     const places = new Map<string, { readonly group: string; readonly isHeld: boolean }>();
     for (const key of changed) {
       const isRunning = key.startsWith(keys.groupedRunning);

@@ -1,6 +1,6 @@
 /**
- * Chooses jobs among groups for "take" at feature level 4, using the stored index. Logs from that
- * level are replayed with this code, so its behavior must not change.
+ * Chooses jobs among groups for "take" at feature level 4, using the stored index. Nodes replay
+ * level 4 logs with this code, so the behavior of the code must never change.
  *
  * Lower ranks start first. Within a rank, groups are served round-robin, and the ungrouped jobs
  * count as one group.
@@ -43,8 +43,9 @@ import type { GroupIndex, LastTurns, ReadyJob } from "./group-index.ts";
 const repairedKeysMax = 1000;
 
 /**
- * Maximum number of grouped jobs that one step moves when the store is full. The page is small
- * because the index keys for these jobs must fit in the store's reserve.
+ * Maximum number of grouped jobs that one step moves when the store is full. The number is small
+ * because the index keys for these jobs must fit in the store's reserve (the extra space above the
+ * quota).
  */
 const fullStorePageJobs = 16;
 
@@ -94,13 +95,13 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
     view.delete(key);
     const position = parseWaiting(keys, key);
     if (position === null) {
-      // A malformed key is moved to `waiting/` instead of being dropped, because its value may
-      // still be a valid job. The worker that claims it will check the value.
+      // The key is malformed, but its value may still be a valid job. Move the value to `waiting/`
+      // instead of dropping it. The worker that claims the job will validate the value.
       view.put(keys.waiting + key.slice(keys.grouped.length), value, noLease);
       continue;
     }
-    // When a scheduled run is retried, it goes to the front of its group, so that it finishes
-    // before the schedule's next run starts.
+    // When a scheduled run is retried, the run must finish before the schedule's next run starts.
+    // The retried run therefore goes to the front of its group.
     const isFirst = isGroupOfSchedule(position.group!);
     const stamp = isFirst ? withTime(position.stamp, 0) : position.stamp;
     view.put(waitingKey(keys, { ...position, stamp }, "ready"), value, noLease);
@@ -208,8 +209,8 @@ function* openGroups(
 }
 
 /**
- * Yields jobs in the order in which they should start. Each time a job starts, its group moves
- * behind the other groups of the same rank.
+ * Yields jobs in the order in which they should start. Each time a job starts, the job's group
+ * moves behind the other groups of the same rank.
  */
 function* inRoundRobinOrder(
   index: GroupIndex,
@@ -220,8 +221,8 @@ function* inRoundRobinOrder(
   let turns = index.readTurns();
   let plain = plainJobs.next().value;
   let next = stored.next().value;
-  // `again` holds the groups that have already started a job in this step and can start another.
-  // They are ordered by rank and then by round-robin position.
+  // `again` holds the groups that have already started a job in this step and can start another
+  // job. The array is sorted by rank and then by round-robin position.
   const again: OpenGroup[] = [];
   while (next !== "unknown") {
     const group =
