@@ -1,6 +1,7 @@
 /**
- * Builds the log entries that give a recovered store its new ID and revision jump (jump.ts). They
- * are written directly into the log, so no client can see the store before they are applied.
+ * Builds the log entries that give a recovered store its new ID and revision jump (jump.ts).
+ * Recovery writes these entries directly into the log, so no client can see the store before the
+ * entries are applied.
  */
 
 import { must } from "../base/assert.ts";
@@ -24,11 +25,12 @@ type Recovery = {
 };
 
 /**
- * Returns the entries to append to a recovered log. They raise the feature level to the latest,
- * assign a new store ID, register a session, and perform the revision jump.
+ * Returns the entries to append to a recovered log. The entries raise the feature level to the
+ * latest, assign a new store ID, register a session, and perform the revision jump.
  *
- * If the cluster has ever had named keys, a final entry revokes all of them. The lost log entries
- * may have included revocations, and there is no way to tell which keys were affected.
+ * If the cluster has ever had named access keys, a final entry revokes all of those keys. The
+ * reason is that the log entries lost before the recovery may have revoked some keys, and there is
+ * no way to tell which keys.
  */
 export function recoveryJumpEntries(
   entries: readonly Entry[],
@@ -39,9 +41,9 @@ export function recoveryJumpEntries(
     (max, entry) => Math.max(max, jumpTarget(entry)),
     snapshotRevision,
   );
-  // `knownRevision` must be an upper bound for both lease IDs and revisions. The first argument
-  // bounds the lease IDs, which are derived from the log index. The second bounds the revisions,
-  // because each entry may have raised the revision by one.
+  // `knownRevision` must be an upper bound for both lease IDs and revisions. Lease IDs are derived
+  // from the log index, so the first argument of `Math.max` bounds the lease IDs. The second
+  // argument bounds the revisions by assuming that every entry raised the revision by one.
   const knownRevision = Math.max(snapshotLeaseOffset + index, highest + entries.length);
   const jump = { ...chooseJump({ unixMs, knownRevision }), compactsAlways: true };
   const id = randomStoreId(random);

@@ -78,9 +78,9 @@ const labelledPattern = /^-[0-9a-f]{12}-[0-9a-f]{4}~/;
 const rankPattern = /-([0-9a-f]{8})$/;
 const rankBytes = 9;
 /**
- * Polling interval for a worker that is blocked by a pause or a concurrency limit. It applies only
- * to workers that use feature level 2 steps. These workers do not notice key deletions, so they
- * cannot tell when they become unblocked.
+ * Polling interval for a worker that is blocked by a pause or a concurrency limit. Only workers
+ * that use feature level 2 steps have to poll. These workers do not notice key deletions, so they
+ * cannot otherwise tell when they become unblocked.
  */
 const blockedRetryMs = 1000;
 
@@ -216,8 +216,9 @@ function arrivalAfter(
   const arrival = stamp.slice(digits);
   if (arrivalPattern.test(arrival))
     return label ? `${arrival}~${formatDue(due)}~${label}` : arrival;
-  // When a job's lease has expired, a worker claims the job again in order to requeue it. That
-  // claim allows a longer suffix, because the key of a grouped job must keep the group's name.
+  // When a job's lease has expired, a worker claims the job again in order to requeue the job. The
+  // key of a grouped job must keep the group's name during this second claim, so a longer suffix is
+  // allowed.
   const bytesMax =
     level >= queueLimitsLevel && prefix === into ? groupedArrivalBytesMax : arrivalBytesMax;
   const isKept = label !== undefined && labelledPattern.test(arrival) && arrival.length <= bytesMax;
@@ -311,8 +312,9 @@ export function* byRank(
 }
 
 /**
- * Returns the first candidates that fit in one page. The first one is included regardless of its
- * size. The values are copied, because the commit may overwrite the stored bytes.
+ * Returns as many of the first candidates as fit in one page. The first candidate is included
+ * regardless of its size. The function copies the values, because committing the transaction may
+ * overwrite the stored bytes.
  */
 export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
   view: KeyView,

@@ -148,10 +148,10 @@ type SnapshotSection = {
   /** The section's name, as shown in messages. */
   readonly name: string;
   /**
-   * Captures the section's current state and returns it as blocks of about `blockBytes` each. A
-   * block is valid only until the next one is requested. To keep each call short, the iterator may
-   * return an empty block when it has no data ready yet. Empty blocks are not written to the
-   * snapshot.
+   * Captures the section's current state and returns that state as blocks of about `blockBytes`
+   * each. A block is valid only until the caller requests the next block. To keep each call short,
+   * the iterator may return an empty block when no data is ready yet. Empty blocks are not written
+   * to the snapshot.
    */
   readonly serialize: (
     store: Store,
@@ -179,8 +179,8 @@ function deserializeHead(store: Store, block: Uint8Array): boolean {
   const compactRevision = toRevision(readU48(block, 6));
   const revision = toRevision(readU48(block, 12));
   if (compactRevision < emptyRevision || revision < compactRevision) return false;
-  // Revisions close to the 48-bit limit are rejected. No real store reaches them, and the revision
-  // would soon overflow after such a snapshot was loaded.
+  // Reject revisions close to the 48-bit limit, which no real store reaches. If such a snapshot
+  // were loaded, the store's revision would soon overflow.
   if (revision > 2 ** 48 - 2 ** 32) return false;
   store.keys.beginRestore(compactRevision, revision, createRestoreListener(store));
   return true;
@@ -295,8 +295,8 @@ const leaseItemBytes = 19;
 const origins = ["grant", "put"] as const;
 
 /**
- * Returns the blocks for all leases. They are encoded immediately, because the leases may change
- * before their blocks are written.
+ * Returns the snapshot blocks for all leases. The leases may change before the blocks are written,
+ * so this function encodes all leases immediately.
  */
 function serializeLeases({ leases }: Store, blockBytes: number): Iterator<Uint8Array> {
   const bytes = new Uint8Array(leaseItemBytes * leases.byId.size);
@@ -431,9 +431,9 @@ function writeVersion(view: VersionView, target: Uint8Array, at: number): void {
 }
 
 /**
- * Returns the callbacks that update the store's derived state as keys are loaded. Keys are attached
- * to their TTLs here and not in `finish`, because attaching a million keys in one go would stall
- * the node.
+ * Returns the callbacks that update the store's derived state as keys are loaded. The callbacks
+ * also attach each key to its TTL. If that work were left to `finish`, attaching a million keys in
+ * one go would stall the node.
  */
 const createRestoreListener = (store: Store): RestoreListener => ({
   onKeyAdded(key, lease) {
@@ -667,8 +667,9 @@ export class StoreDeserializer implements SectionLoader<Store> {
 }
 
 /**
- * Callbacks for reading a snapshot without building a store. A version's value is a view into its
- * block, and a later version of a key supersedes an earlier one.
+ * Callbacks for reading a snapshot without building a store. The value passed to `onVersion` is a
+ * view into the snapshot block. If a key has several versions, a later version supersedes the
+ * earlier versions.
  */
 export type SectionVisitor = {
   readonly onRevision: (current: Revision) => void;

@@ -1,7 +1,7 @@
 /**
- * The state that Raft replicates: keys, sessions and leases. `applyCommand` depends only on the
- * store and the log entry, so replicas that have applied the same entries have identical stores.
- * For speed, it modifies the store in place.
+ * The state that Raft replicates: keys, sessions and leases. The result of `applyCommand` depends
+ * only on the store and the log entry, so replicas that have applied the same entries have
+ * identical stores. For speed, `applyCommand` modifies the store in place.
  */
 
 import { assert, unreachable } from "../base/assert.ts";
@@ -324,8 +324,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       }
       const value = encodeInteger(result.value);
       const expiry = ownExpiryOf(operation);
-      // The lease limits are not checked when an existing key is incremented. The key's lease may
-      // already exceed the limits if it was converted from file format 1.
+      // A lease that was converted from file format 1 may already exceed the lease limits.
+      // Incrementing an existing key therefore does not check the key's lease against those limits.
       const lease =
         stored === undefined
           ? leaseForPut(store, context, { key, value, expiry })
@@ -455,9 +455,9 @@ function applyUpdate(store: Store, context: EntryContext, operation: UpdateOpera
 }
 
 /**
- * Executes a read and returns its reply, which contains copies of the values. `now` is the current
- * cluster time, and defaults to the time of the last applied command. The caller must already have
- * checked the rights of `actor`, but lease listings are filtered here.
+ * Executes a read and returns a reply that contains copies of the values. `now` is the current
+ * cluster time and defaults to the time of the last applied command. The caller must already have
+ * checked the rights of `actor`. However, this function itself filters lease listings for `actor`.
  */
 export function readStore(
   store: Store,

@@ -1,10 +1,10 @@
 /**
- * Executes transactions. The conditions select which operations run, and either all of those
- * operations take effect or none do.
+ * Executes transactions. A transaction's conditions select which operations run. Either all of the
+ * selected operations take effect or none do.
  *
- * The operations run in order and buffer their writes, so each one sees the earlier writes. If no
- * operation fails, the buffered writes are applied to the store. A key that is written several
- * times in one transaction gets only one new version.
+ * The operations run in order and write to a buffer, where each operation can see the earlier
+ * writes. If no operation fails, the buffered writes are applied to the store. A key that is
+ * written several times in one transaction gets only one new version.
  */
 
 import { unreachable } from "../base/assert.ts";
@@ -274,7 +274,7 @@ class TransactionView implements QueueView {
 
 /**
  * Returns an upper bound for the keys with this prefix. Keys are binary strings, so U+0100 sorts
- * after every byte that they can contain.
+ * after every character that a key can contain.
  */
 const afterPrefix = (prefix: string): string => `${prefix}\u0100`;
 
@@ -374,9 +374,9 @@ function runOperation(
     case "schedule":
       if (view.level >= queueIndexLevel && operation.group !== undefined) {
         view.groupCaps ??= new GroupCaps(view);
-        // A group that has reached its `waitingPerGroup` limit is reported as "out-of-range",
-        // because clients of earlier releases can decode that reason. The reason is unambiguous,
-        // since a "schedule" step never fails with it otherwise.
+        // If the job's group has reached the `waitingPerGroup` limit, report the failure as
+        // "out-of-range". Clients of earlier releases can decode that reason. The reason is also
+        // unambiguous, because nothing else makes a "schedule" step fail with "out-of-range".
         if (!view.groupCaps.admit(operation)) return "out-of-range";
       }
       return applyScheduleStep(view, operation, leases);
@@ -432,9 +432,9 @@ function listWithinReply(view: TransactionView, operation: ListOperation): TxnOp
 const cachedReplyBytesMax = 2048;
 
 /**
- * Returns the version of a reply that is cached for retries. A large reply to an unbounded
- * transaction is cached without the results of its list operations. A retry then gets a partial
- * reply instead of none at all, and the client can list the keys again.
+ * Returns the version of a reply that the store caches for retries. If the reply to an unbounded
+ * transaction is large, the cached version omits the results of the list operations. A client that
+ * retries then gets a partial reply instead of no reply, and can list the keys again.
  */
 export function replyToCache(operation: Operation, reply: Reply): Reply {
   const isUnbounded = operation.kind === "txn" && operation.isUnbounded === true;
@@ -499,18 +499,18 @@ function isCompareTrue(view: TransactionView, compare: Compare): boolean {
       return holdsSlot(view, compare.keys) ?? !valuesIn(view, compare.keys).next().done;
     case "number": {
       const { field, relation, operand } = compare;
-      // Comparing one key's revision is the most common condition, so this fast path avoids copying
-      // the value. It can read the committed keys, because conditions are evaluated before any
-      // write.
+      // The most common condition compares one key's revision, so that case has a fast path that
+      // does not copy the key's value. Conditions are evaluated before the transaction writes
+      // anything, so it is safe to read the committed keys directly.
       if (field === "revision" && typeof compare.keys === "string")
         return satisfies(view.committed.revisionOf(compare.keys) - operand, relation);
       if (field === "count")
         return satisfies([...valuesIn(view, compare.keys)].length - operand, relation);
       const orderOf = (stored: KeyMetadata): number =>
         field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
-      // A mismatch already determines the result, but only an unbounded transaction may stop early.
-      // Any other transaction must visit every key, because the number of visited keys determines
-      // whether it is rejected as too large.
+      // The first mismatch already determines the result, but only an unbounded transaction may
+      // stop the loop early. Any other transaction is rejected as too large if it visits too many
+      // keys, so the loop must visit every key to get the full count.
       let isEmpty = true;
       let isTrue = true;
       for (const stored of valuesIn(view, compare.keys)) {
@@ -549,7 +549,7 @@ const noKey: KeyMetadata = {
 
 /**
  * Compares a key's lease with the operand. Two leases are equal if their internal 48-bit IDs match.
- * Otherwise, they are ordered by the 64-bit IDs that etcd clients see.
+ * Otherwise, the leases are ordered by the 64-bit IDs that etcd clients see.
  */
 function compareLeases(
   stored: KeyMetadata,

@@ -23,7 +23,7 @@ import { realTimeMin, type TimeCommand } from "../operations/time.ts";
 export type StoreClock = {
   /**
    * False until the first "time" command, and therefore always false below feature level 3. While
-   * it is false, wall-clock time and real time simply follow cluster time.
+   * this flag is false, wall-clock time and real time simply follow cluster time.
    */
   readonly isSet: boolean;
   /**
@@ -85,11 +85,11 @@ export const clusterTimeOf = (clock: StoreClock, deadline: number): Millis =>
  * Applies a "time" command and returns the new clock.
  *
  * When wall-clock time jumps forward, the jump normally counts as elapsed time. However, a jump
- * that appears to correct a slow clock does not count. Otherwise, TTLs and delays that started
- * while the clock was behind would end early.
+ * that appears to correct a slow clock does not count. If such a correction counted, TTLs and
+ * delays that started while the clock was behind would end early.
  *
- * A period of downtime can be mistaken for such a correction if it lasts about as long as the clock
- * was behind. In that case, TTLs and delays end late.
+ * This function can mistake cluster downtime for a correction if the length of the downtime roughly
+ * matches the clock's error. In that case, TTLs and delays end late.
  */
 export function setClock(
   clock: StoreClock,

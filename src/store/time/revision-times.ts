@@ -1,8 +1,8 @@
 /**
- * Records when each revision was created, so that keys do not have to store timestamps. A *mark* is
- * a revision and a wall-clock time. That time applies to all revisions from the mark up to the next
- * mark. To bound the table's size, older marks are merged and their times are rounded down to a
- * coarser unit.
+ * Records when each revision was created, so that keys do not have to store timestamps. The table
+ * consists of *marks*, each of which pairs a revision with a wall-clock time. A mark's time applies
+ * to all revisions from that mark up to the next mark. To bound the table's size, older marks are
+ * merged and their times are rounded down to a coarser unit.
  */
 
 import { type Millis, nextRevision, type Revision } from "../../base/ids.ts";

@@ -28,8 +28,8 @@ export function deserializeClock(store: { clock: StoreClock }, block: Uint8Array
 }
 
 /**
- * Delta encoding for an array of numbers. Each is stored as the difference from the previous one,
- * so most take one to three bytes.
+ * Delta encoding for an array of numbers. Each number is stored as its difference from the previous
+ * number, so most numbers take one to three bytes.
  */
 const differences = array(offset, markLimits.kept + markLimits.moved).convert<readonly number[]>(
   (numbers) => numbers.map((number, at) => number - (numbers[at - 1] ?? 0)),

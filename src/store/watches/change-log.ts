@@ -1,7 +1,7 @@
 /**
- * Gives watchers access to the store's changes. Compaction is part of `apply`, so it cannot wait
- * for a slow watcher. Instead, this log copies any changes that a watcher still needs just before
- * they are compacted.
+ * Gives watchers access to the store's changes. The store compacts old changes as part of `apply`
+ * and cannot wait for a slow watcher. Just before a compaction, the change log therefore copies any
+ * changes that a watcher still needs.
  */
 import { nextRevision, previousRevision, type Revision } from "../../base/ids.ts";
 import type { KeyTable } from "../keys/key-table.ts";
@@ -81,8 +81,8 @@ export class ChangeLog {
   }
 
   /**
-   * Drops the copies before this revision, which no watcher needs anymore. Pass null if there are
-   * no watchers left.
+   * Drops the copied changes that are older than `revision`, because no watcher needs those changes
+   * anymore. Pass null if there are no watchers left.
    */
   releaseBefore(revision: Revision | null): void {
     this.#neededFrom = revision;
@@ -152,8 +152,8 @@ export class ChangeLog {
     for (let first = at; at < table.changesEnd && table.revisionAt(at) <= last; at++) {
       const revision = table.revisionAt(at);
       if (revision !== table.revisionAt(first)) first = at;
-      // If the first changes of a revision have already been dropped, its remaining changes are
-      // skipped, because a watcher cannot use an incomplete revision.
+      // A watcher cannot use an incomplete revision. If the first changes of a revision have
+      // already been dropped, skip the rest of that revision too.
       if (revision < this.#first || !this.#options.isNeeded(table.keyAt(at), revision)) continue;
       this.#add(table.changeAt(at), at - first);
       while (this.#keptBytes > this.#options.keptBytesMax) this.#dropOldest();

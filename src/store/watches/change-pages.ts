@@ -1,7 +1,7 @@
 /**
- * Reads the store's changes in large pages, for backups. A watch is not suitable for backups, for
- * two reasons. It has lower priority than writes, so it falls behind under full load. Its events
- * also do not include lease TTLs.
+ * Reads the store's changes in large pages, for backups. A backup cannot use a watch instead, for
+ * two reasons. First, a watch has lower priority than writes and would fall behind under full load.
+ * Second, watch events do not include lease TTLs.
  */
 
 import { minRevision, previousRevision } from "../../base/ids.ts";

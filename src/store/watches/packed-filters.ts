@@ -1,8 +1,8 @@
 /**
- * Compact storage for a watcher with thousands of filters, as one byte array with a sorted index.
- * Storing the filters as objects in the shared filter index would use ten times as much memory. A
- * node has few such watchers, so it can afford to check every changed key against each of these
- * watchers.
+ * Stores the filters of a watcher that has thousands of filters, packed into one byte array with a
+ * sorted index. Storing the filters as objects in the shared filter index would use ten times as
+ * much memory. In exchange, the node must check every changed key against each watcher with packed
+ * filters. That cost is acceptable because a node has few such watchers.
  */
 import type { FilterList } from "./filter-list.ts";
 
@@ -11,9 +11,9 @@ export const packedFiltersMin = 4096;
 export class PackedFilters {
   readonly #list: FilterList;
   /**
-   * Indexes into the filter list, sorted by key. A filter is left out if a prefix filter already
-   * covers it. As a result, matching a key only requires checking the last filter that sorts at or
-   * before the key.
+   * Indexes into the filter list, sorted by key. The array omits any filter that is already covered
+   * by a prefix filter. To match a key, it is therefore enough to check the last filter that sorts
+   * at or before the key.
    */
   readonly #sorted: Uint32Array;
 

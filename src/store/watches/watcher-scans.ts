@@ -1,11 +1,11 @@
 /**
- * Determines which revisions each watcher should receive. Instead of scanning the changes
- * separately for each watcher, all watchers share two scans.
+ * Determines which revisions each watcher should receive. The node does not scan the changes
+ * separately for each watcher. Instead, all watchers share two scans.
  *
- * The first scan reads new changes as they are applied and serves the watchers that are up to date.
- * The second scan serves lagging watchers. It starts at the lowest revision that any lagging
- * watcher needs, and each watcher joins when the scan reaches that watcher's revision. A watcher
- * adds no cost unless a changed key matches its filters.
+ * The first scan serves the up-to-date watchers by reading new changes as the store applies them.
+ * The second scan serves lagging watchers and starts at the lowest revision that any of those
+ * watchers needs. Each lagging watcher joins when the scan reaches that watcher's revision. A
+ * watcher adds no cost unless a changed key matches the watcher's filters.
  */
 import {
   maxRevision,
@@ -246,9 +246,9 @@ export class WatcherScans {
         for (const watcher of group) if (this.#firstNeeded(watcher) <= revision) return true;
         return false;
       });
-    // Before revisions are compacted, they are scanned for the up-to-date watchers to find out
-    // which watchers need them. Then, if there is no space to keep a copy of these revisions, the
-    // other watchers are unaffected.
+    // Before the store compacts revisions, scan those revisions to find out which of the up-to-date
+    // watchers need them. The change log may have no space to keep a copy of the revisions. Thanks
+    // to the scan, the loss then affects only the watchers that actually need those revisions.
     const beforeCompaction = (last: Revision): void => {
       while (this.#current.size > 0 && this.#head >= table.firstKnownRevision && this.#head <= last)
         this.#head = this.#scan(this.#current, this.#head, nextRevision(last));

@@ -1,6 +1,6 @@
 /**
- * The node-side state of one client subscription. It tracks the revisions that the client still has
- * to receive and those that it has acknowledged.
+ * The node-side state of one client subscription. A watcher tracks which revisions the client still
+ * has to receive and which revisions the client has acknowledged.
  */
 
 import type { Address } from "../../base/address.ts";
@@ -45,9 +45,9 @@ export class Watcher {
   /** The filters that select which keys under the prefix the watcher receives. */
   filters: readonly KeyFilter[] | PackedFilters = [];
   /**
-   * The first revision that has not been scanned for this watcher yet. While the watcher is up to
-   * date, this field can lag behind the position of the scan that all watchers share. The effective
-   * position is then the higher of the two.
+   * The first revision that has not been scanned for this watcher yet. All up-to-date watchers
+   * share one scan. While this watcher is up to date, the field can lag behind that scan's
+   * position, and the higher of the two revisions applies.
    */
   nextToScan: Revision;
   /** True if the client is owed a response. A batch is then sent even if it has no events. */
@@ -95,8 +95,8 @@ export class Watcher {
   }
 
   /**
-   * The first revision that the next batch covers. Sending a batch without events does not advance
-   * this revision, because such a batch is never acknowledged.
+   * The first revision that the next batch covers. The client never acknowledges a batch without
+   * events, so sending such a batch does not advance this revision.
    */
   get nextToSend(): Revision {
     const last = this.#inflight.at(-1);
@@ -116,7 +116,7 @@ export class Watcher {
 
   /**
    * Handles a client request, which acknowledges all revisions before `next`. The client may have
-   * received them from this node or from another one.
+   * received those revisions from this node or from another node.
    */
   onRequest({ next, receiveWindow }: WatchRequest, now: Millis): void {
     this.#lastRequestAt = now;
@@ -174,8 +174,9 @@ export class Watcher {
    */
   sendWindowBytes(): number {
     if (this.#inflight.length >= watcherLimits.windowBatchesMax) return 0;
-    // Nothing is sent while a batch that was split into chunks is in flight. A later batch that
-    // fits in one datagram would overtake the chunks, and the client would see a gap.
+    // Send nothing while a batch that was split into chunks is in flight. If the node sent a later
+    // batch in a single datagram, that batch would overtake the chunks, and the client would see a
+    // gap.
     if (this.#inflight.at(-1)?.isSplit === true) return 0;
     return Math.min(watcherLimits.windowBytesMax, this.#receiveWindow) - this.#inflightBytes;
   }

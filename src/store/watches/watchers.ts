@@ -1,10 +1,10 @@
 /**
  * Delivers changes to watchers. Each watcher receives the changes to its keys once and in order,
- * starting at the revision that it requests. Only changes from committed and applied entries are
- * sent, and unacknowledged events are retransmitted.
+ * starting at the requested revision. The node sends only changes from committed and applied
+ * entries, and retransmits unacknowledged events.
  *
- * A client that moves to another node tells that node which revision it needs next, so nodes never
- * exchange watcher state.
+ * When a client moves to another node, the client tells the new node which revision to send next.
+ * Nodes therefore never exchange watcher state.
  */
 
 import { type Address, formatAddress } from "../../base/address.ts";
@@ -68,8 +68,8 @@ export class WatcherGroup implements MachineService {
   /** The scans that all watchers share, or null while there are no watchers. */
   #scans: WatcherScans | null = null;
   /**
-   * The watchers that may have events to receive. The watcher that has waited longest is served
-   * first, because a client switches to another node if it gets no response.
+   * The watchers that may have events to receive. A client switches to another node if it waits too
+   * long for a response, so the node serves the longest-waiting watcher first.
    */
   readonly #due = new Set<Watcher>();
   /** The number of changes read, bytes sent and batches sent so far in this replica turn. */
@@ -96,9 +96,9 @@ export class WatcherGroup implements MachineService {
   }
 
   /**
-   * Maximum time since the store was last confirmed to be up to date, or null if there are no
-   * watchers. After this time, the node requests a new read index, because it must tell watchers
-   * how stale their data may be.
+   * Maximum time that may pass before the node confirms again that its store is up to date, or null
+   * if there are no watchers. The node must tell watchers how stale their data may be, so it
+   * requests a new read index after this time.
    */
   get ageMsMax(): number | null {
     return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
@@ -244,8 +244,8 @@ export class WatcherGroup implements MachineService {
 
   /**
    * Returns true if the watcher may read the keys that match `filters`. Otherwise, removes the
-   * watcher and returns false. If the node cannot check the rights yet, the client is not notified
-   * of the removal, and its next request recreates the watcher.
+   * watcher and returns false. If the node cannot check the access rights yet, it removes the
+   * watcher without notifying the client. The client's next request then recreates the watcher.
    */
   #mayRead(watcher: Watcher, filters: Iterable<KeyFilter>): boolean {
     const { caller, id, address } = watcher;
@@ -292,8 +292,8 @@ export class WatcherGroup implements MachineService {
 
   /** Sends at most one batch to a watcher. Returns true if more can be sent right away. */
   #serveWatcher(now: Millis, scans: WatcherScans, watcher: Watcher): boolean {
-    // This checks only that the named key has not expired or been revoked. The filters do not need
-    // to be checked again, because a named key's rights never change.
+    // Check only that the client's named access key has not expired or been revoked. A named key's
+    // rights never change, so the watcher's filters do not need to be checked again.
     if (!this.#mayRead(watcher, [])) return false;
     if (scans.hasLostChanges(watcher)) {
       this.#end(watcher, "compacted");
@@ -303,9 +303,10 @@ export class WatcherGroup implements MachineService {
     const route = clients.routeTo(watcher.address);
     const batch = this.#readBatch(scans, watcher, route);
     if (batch === "large" && route.features.isFirstRelease && watcher.isWindowEmpty) {
-      // Clients of the earliest releases cannot receive a revision this large, so the watch is
-      // ended. Of the reasons that those clients understand, "compacted" fits best. The application
-      // then lists the keys again, and gets an error if the keys are too large.
+      // Clients of the earliest releases cannot receive a revision this large, so end the watch. Of
+      // the reasons that those clients understand, "compacted" fits best. The application reacts to
+      // "compacted" by listing the keys again. If the keys are too large, that list request fails
+      // with an error.
       this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
       return false;
     }
