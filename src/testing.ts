@@ -57,9 +57,9 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
 const electionMsMax = 60_000;
 const pollMs = 10;
 /**
- * The minimum and maximum time that the cluster is given to react after the wall clock changes.
- * Only periods in which the cluster has a leader count toward these limits. `min` is enough for a
- * few sequential requests. `max` ends the wait if a client never becomes idle.
+ * The minimum and maximum time that the simulation waits for the cluster to react after the wall
+ * clock changes. Only periods in which the cluster has a leader count toward these limits. `min` is
+ * enough for a few sequential requests. `max` ends the wait if a client never becomes idle.
  */
 const reactionMs = { min: 100, max: 5000 };
 const openChannels: ClientMachine["openChannels"] = (options) => new SecureChannels(options);
@@ -121,8 +121,8 @@ export class TestCluster {
       machine,
     };
     const boat = await Boat.open(target, options.timeoutMs);
-    // If the client is paused, close it before disposing it. A paused client's requests and timers
-    // are frozen, so `dispose` would hang while trying to release the client's locks.
+    // A paused client's requests and timers are frozen, so `dispose` would hang while trying to
+    // release the client's locks. To avoid the hang, close a paused client first.
     const dispose = boat.dispose.bind(boat);
     boat.dispose = ((...options: []) => {
       if (machine.isPaused) boat.close();
@@ -139,7 +139,7 @@ export class TestCluster {
 
   /**
    * Advances simulated time by `duration`. Outside of this method, time only passes while a call to
-   * the cluster is pending. You can use it like a sleep function, even from several tasks
+   * the cluster is pending. You can use `advance` like a sleep function, even from several tasks
    * concurrently.
    */
   async advance(duration: Duration): Promise<void> {
@@ -156,11 +156,11 @@ export class TestCluster {
 
   /**
    * Moves the wall clock forward instantly, even by weeks. The skipped time counts toward key TTLs,
-   * job delays and rate limit windows. Locks, leases and running jobs are not affected and do not
-   * expire.
+   * job delays and rate limit windows. However, locks, leases and running jobs are not affected and
+   * do not expire.
    *
-   * Resolves once the cluster and its clients have reacted. That takes 100 ms of simulated time, or
-   * longer if an election is in progress or clients are still busy.
+   * Resolves once the cluster and its clients have reacted to the new time. The wait takes 100 ms
+   * of simulated time, or longer if an election is in progress or clients are still busy.
    */
   skip(duration: Duration): Promise<void> {
     return this.setTimeOfDay(this.#time.unixMs() + msOf(duration));
@@ -211,8 +211,8 @@ export class TestCluster {
   }
 
   /**
-   * Returns whether any client has pending requests or undelivered watch events. Clients that are
-   * paused or cannot reach the leader are ignored, because they cannot make progress.
+   * Returns whether any client has pending requests or undelivered watch events. A client that is
+   * paused or cannot reach the leader cannot make progress, so this method ignores such clients.
    */
   #hasBusyClient(leader: SimServer | undefined): boolean {
     if (leader === undefined) return false;
@@ -371,8 +371,9 @@ class SimulatedTime implements Clock {
   #isRunning = false;
   #hasClientTurn = false;
   /**
-   * The highest revision that any node has reached. It is cached here, because a node that has just
-   * restarted reports a lower revision until it has recovered its state from disk.
+   * The highest revision that any node has reached. The value is cached because asking the nodes is
+   * unreliable. After a restart, a node reports a lower revision until it has recovered its state
+   * from disk.
    */
   #lastChange = noRevision;
 
@@ -408,8 +409,8 @@ class SimulatedTime implements Clock {
   }
 
   /**
-   * Starts running the simulation if it is not already running. Call this whenever a pending
-   * promise may need simulated time to pass.
+   * Starts the simulation unless it is already running. Call this method whenever a pending promise
+   * may need simulated time to pass.
    */
   start(): void {
     if (!this.#isRunning) nextTurn(this.#run);
@@ -493,8 +494,9 @@ class SimulatedMachine implements ClientMachine {
   };
 
   /**
-   * Remembers the first client that is opened on this machine, which belongs to the `Boat`. Later
-   * clients are ignored, because they are temporary ones opened by `status`.
+   * Remembers the first client that is opened on this machine. The first client belongs to the
+   * `Boat`. Later clients are only temporary clients opened by `status`, so this callback ignores
+   * them.
    */
   readonly onOpened = (client: Client): void => {
     this.client ??= client;

@@ -1,9 +1,10 @@
 /**
- * Converts a format 1 store to the current store.
+ * Converts a format 1 store to the current format.
  *
- * Keys keep their revisions. The store's revision becomes the last log index, so every later
- * revision is higher than any that format 1 returned. Because format 1 has no history, the new
- * store is compacted at that revision, and each key appears to have been created by its last write.
+ * Keys keep their revisions. In format 1, a revision is a log index. The new store's revision is
+ * therefore set to the last log index, so that every later revision is higher than any format 1
+ * revision. Format 1 has no history, so the new store starts out compacted at that revision. For
+ * the same reason, each key appears to have been created by its last write.
  */
 import { assert, must } from "../base/assert.ts";
 import { type LogIndex, type Millis, revision } from "../base/ids.ts";

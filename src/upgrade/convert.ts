@@ -1,18 +1,19 @@
 /**
  * Converts journals from format 1 to format 2. The nodes must be stopped.
  *
- * Old entries cannot stay in the log, because replaying them would assign different revisions.
- * Instead, they are all folded into one snapshot, `converted.snap`. Every node gets a new journal
- * that starts from this snapshot. Given that file, a node can convert itself, even on another
- * machine.
+ * If the old entries stayed in the log, replaying them would assign different revisions. The
+ * conversion therefore folds all old entries into one snapshot, `converted.snap`. Every node gets a
+ * new journal that starts from this snapshot. Given the snapshot file, a node can convert its own
+ * journal, even on another machine.
  *
- * The snapshot holds the state at the end of the most up-to-date log among a majority of the nodes.
- * This is safe because the node with that log could have won the next election, and would then have
- * committed exactly these entries (Raft paper §5.4.1).
+ * The conversion compares the logs of a majority of the nodes and picks the most up-to-date log.
+ * The snapshot holds the state at the end of that log. This choice is safe because the node with
+ * that log could have won the next election. As the leader, that node would have committed exactly
+ * the entries in its log (Raft paper §5.4.1).
  *
  * Two rules guard against operator mistakes:
  *
- * - A node rejects a snapshot that is older than its own log, so a majority never drops an
+ * - A node rejects a snapshot that is older than the node's own log, so a majority never drops an
  *   acknowledged write.
  * - New incarnation numbers are derived from the snapshot's last entry, so nodes that were
  *   converted from different snapshots reject each other.
@@ -124,9 +125,9 @@ export function planConversion(options: ConversionOptions): ConversionPlan {
       throw mixedClustersError(disk.folder, `${convertedStateName} and the files of node ${node}`);
     if (!isAhead(journal, state.id.last)) return journal;
     const problem = outdatedStateError(disk.folder, { node, last: state.id.last });
-    // This node's log is ahead of the converted state. In the "folder" scope, skip the node,
-    // because a local cluster can start without it. In the other scopes, fail now, before the
-    // outdated state is used.
+    // This node's log is ahead of the converted state, so that state is outdated. In the "folder"
+    // scope, skip the node, because a local cluster can start with a node missing. In the other
+    // scopes, fail before the outdated state is used.
     if (scope === "folder") return { ...journal, problem };
     throw problem;
   });
@@ -224,8 +225,9 @@ function selectLog(
 }
 
 /**
- * Throws if a lease has too many keys to delete in one revision. A watcher receives all of a
- * lease's deletions in a single message, and format 1 did not limit their total size.
+ * Throws if a lease has too many keys to delete in one revision. When a lease ends, a watcher
+ * receives the deletions of all the lease's keys in a single message. Format 1 did not limit the
+ * total size of those keys, so an old lease may be too large for one message.
  */
 function checkLeases(folder: string, { leases }: Store): void {
   const { changeBytesMax: bytesMax, changeHeaderBytes } = firstLevelLimits;
@@ -259,7 +261,7 @@ export type ConversionResult = {
 
 /**
  * Carries out a conversion plan. `openOriginals` opens the folder where the original files are
- * kept. To resume after a crash or a `DiskError`, make a new plan and call this again.
+ * kept. To resume after a crash or a `DiskError`, make a new plan and call this function again.
  */
 export function convert(
   { state, journals, interrupted }: ConversionPlan,

@@ -4,11 +4,12 @@
  *
  * 1. The version of the journal's newest snapshot.
  * 2. The first entry that only one of the formats can decode (format1-commands.ts).
- * 3. The name of its location file.
+ * 3. The name of the journal's location file.
  * 4. The fields in `cluster.json`.
  *
- * A journal with none of this evidence contains only session registrations and plain puts. Both
- * formats yield the same keys and values for it, but format 2 assigns lower revisions.
+ * A journal with none of this evidence contains only session registrations and plain puts.
+ * Replaying such a journal yields the same keys and values in both formats, but format 2 assigns
+ * lower revisions.
  */
 
 import { decodeUtf8 } from "../base/bytes.ts";
@@ -82,8 +83,9 @@ export function detectFormat(
     const { size, read } = open(segments[0]!);
     return formatOfCommands([{ size: Math.min(size, quickCheckBytesMax), read }]) ?? 2;
   }
-  // If `converted.snap` exists, the cluster used to be in format 1. Converting a journal removes
-  // its format 1 location file. So if both files exist, this journal has not been converted yet.
+  // If `converted.snap` exists, the cluster was originally in format 1. Converting a journal
+  // removes the journal's format 1 location file. If that location file still exists alongside
+  // `converted.snap`, this journal has not been converted yet.
   const isLeftOver = old !== null && names.includes(convertedStateName);
   const format =
     formatOfCommands(openEach(segments, open)) ?? (isLeftOver ? 1 : formatOfLocation(old, current));
@@ -101,8 +103,8 @@ export const isFormatUnknown = (files: FolderFiles, node: NodeId): boolean =>
 export function hasRaisedLevel(files: FolderFiles, node: NodeId): boolean {
   const { names, open } = files;
   const snapshots = snapshotNames(node, names).filter((name) => parseSnapshotName(name) !== null);
-  // A crash can leave several snapshots, and we cannot tell here which one is active. Snapshots
-  // therefore count as evidence only if every one of them records a feature level.
+  // A crash can leave several snapshots, and this function cannot tell which snapshot is active.
+  // The snapshots therefore count as evidence only if all of them record a feature level.
   const hasLevel = (name: string): boolean =>
     (readSnapshotVersion(open(name)) ?? 0) >= snapshotVersions.withLevel;
   return (snapshots.length > 0 && snapshots.every(hasLevel)) || hasEntry(files, node, "level");

@@ -74,8 +74,8 @@ export const decodeFormat1Command = (bytes: Uint8Array): StoreCommand | null =>
   decodeFields(bytes, readCommand);
 
 /**
- * Decodes a format 1 reply, or returns null if it is malformed. Some replies gained a revision
- * field in format 2. For those replies, the decoder fills in `current` as the revision.
+ * Decodes a format 1 reply. Returns null if the bytes are malformed. Some replies have a revision
+ * field in format 2 but not in format 1. The decoder sets that field to `current`.
  */
 export const decodeFormat1Reply = (bytes: Uint8Array, current: Revision): Reply | null =>
   decodeFields(bytes, (fields) => readReply(fields, current));
@@ -256,8 +256,8 @@ function readList(fields: Fields, isRange: boolean): Operation {
     includeValues: fields.oneOf([false, true]),
   } as const;
   if (!isRange) return { ...list, revision: noRevision };
-  // Validate the `moment` field but ignore its value. The next field already gives the log index to
-  // read at, which is 0 (the current state) unless `moment` is "at".
+  // Validate the `moment` field but ignore its value, because the next field already gives the log
+  // index to read at. Unless `moment` is "at", that index is 0, which means the current state.
   fields.oneOf(["now", "hold", "at"]);
   return { ...list, revision: fields.revision() };
 }

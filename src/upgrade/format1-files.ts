@@ -47,8 +47,8 @@ export const format1FilePattern =
 
 /**
  * Renames the fields of a format 1 `cluster.json` to their current names. The file's version number
- * is the same in both formats, so it cannot be used to recognize an old file. A file can also mix
- * old and new field names, because the second release renamed only some of the fields.
+ * is the same in both formats, so the number does not identify an old file. The second release
+ * renamed only some of the fields, so a file can also mix old and new field names.
  */
 export function upgradeClusterJson(json: Record<string, unknown>): Record<string, unknown> {
   const { founders, highest, clientSecretFile: _, nodes, ...rest } = json;

@@ -102,8 +102,9 @@ export type ConvertedState = { readonly metadata: SnapshotMetadata; readonly sto
 const entriesPerReport = 100_000;
 
 /**
- * Applies all entries up to the first gap, including those that are not known to be committed, and
- * returns the converted state. The journal must be salvageable.
+ * Replays a format 1 journal and returns the converted state. The function applies every entry up
+ * to the first gap in the log, even if the entry is not known to be committed. The journal must be
+ * salvageable.
  */
 export function replayFormat1Journal(
   disk: Disk,

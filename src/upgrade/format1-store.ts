@@ -1,9 +1,10 @@
 /**
- * The format 1 state machine. A key's revision is the log index of its last write, and a lease's ID
- * is the index of the entry that created it. Conditions in old logs refer to these numbers.
+ * The format 1 state machine. A key's revision is the log index of the key's last write. A lease's
+ * ID is the index of the entry that created the lease.
  *
- * These rules must never change, so this file does not reuse the current store's logic, even where
- * the two behave the same.
+ * Conditions in old logs refer to these revisions and IDs, so the rules of this state machine must
+ * never change. This file therefore does not reuse the current store's logic, even where the two
+ * implementations behave the same.
  */
 import { assert, must, unreachable } from "../base/assert.ts";
 import { bytesEqual, encodeUtf8, toBinaryString } from "../base/bytes.ts";
@@ -173,8 +174,9 @@ function applyWrite(store: Format1Store, position: Position, operation: Operatio
 }
 
 /**
- * Applies a put. A put can fail for two reasons at once: its lease does not exist, and its
- * condition is not met. Unlike the current store, format 1 then reports the unknown lease.
+ * Applies a put. A put can fail for two reasons at once, if its lease does not exist and its
+ * condition is not met. Unlike the current store, format 1 then reports the unknown lease instead
+ * of the failed condition.
  */
 function applyPut(
   store: Format1Store,

@@ -69,8 +69,9 @@ export const isReplacementInterrupted = (disk: Disk, node: NodeId): boolean =>
   disk.list().includes(convertedJournalName(node, "complete"));
 
 /**
- * Removes the old files and moves the converted journal into place. This is safe to rerun after a
- * crash, because each step is durable before the next begins, and completed steps are skipped.
+ * Removes the old files and moves the converted journal into place. The function is safe to rerun
+ * after a crash. Each step is durable before the next step begins, and a rerun skips the completed
+ * steps.
  */
 export function finishReplacement(disk: Disk, node: NodeId): void {
   const complete = convertedJournalName(node, "complete");
@@ -78,9 +79,9 @@ export function finishReplacement(disk: Disk, node: NodeId): void {
   assert(first !== null, "the new journal was synced before it got its name");
   const { segment, snapshot } = first.record;
   if (locationFileNumbers(node, disk.list(), format1Location.word).length > 0) {
-    // If a crash interrupted the conversion, the folder may have been copied in the meantime. Check
-    // for a copy first, because writing the new location file would make a copy look like the
-    // original.
+    // If a crash interrupted the conversion, this data folder may be a copy that was made after the
+    // crash. Writing the new location file would make such a copy look like the original, so check
+    // for a copy first.
     checkNotCopied(disk, node, format1Location);
     recordLocation(disk, node, { segment, bytes: first.length });
     removeAll(disk, locationNames(node, disk.list()));
