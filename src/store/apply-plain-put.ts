@@ -67,9 +67,9 @@ export function applyPlainPut(
 }
 
 /**
- * Returns a "store-full" reply if the put would exceed a quota, or null if it fits. To avoid a key
- * lookup, a quick check first treats the key as new. Only when the quick check fails is the space
- * freed by overwriting the old value taken into account.
+ * Returns a "store-full" reply if the put would exceed a quota, or null if the put fits. To avoid a
+ * key lookup, a quick check first treats the key as new. If the quick check fails, a full check
+ * also counts the space freed by overwriting the old value.
  */
 function refusePlainPut(store: Store, put: EncodedPut): Reply | null {
   const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);

@@ -1,7 +1,8 @@
 /**
- * Estimates how long the store takes to apply commands and to write a snapshot. The estimates are
- * used by replica/snapshots/cost-policy.ts, and their ratios matter more than their absolute
- * values. They were measured with puts and with jobs, on both Bun and Node.js.
+ * Estimates how long the store takes to apply commands and to write a snapshot.
+ * replica/snapshots/cost-policy.ts compares these estimates with each other, so their ratios matter
+ * more than their absolute values. The estimates are based on measurements of puts and jobs, on
+ * both Bun and Node.js.
  */
 import type { MachineCosts } from "../machine/state-machine.ts";
 import type { Store } from "./store.ts";
@@ -45,8 +46,9 @@ export class StoreCosts implements MachineCosts {
   }
 
   /**
-   * Adds the cost of `count` changed keys. This is counted separately because a command of a few
-   * bytes can change many keys, for example by claiming jobs or deleting a range.
+   * Adds the cost of `count` changed keys. Changed keys are charged separately from the command's
+   * size, because a command of a few bytes can change many keys. Claiming jobs and deleting a range
+   * are two examples.
    */
   addChanges(count: number): void {
     this.appliedUs += count * prices.change;

@@ -40,8 +40,9 @@ export function applyStoreId(
   const unnamedUntil = isRecovery ? noRevision : keys.revision;
   setIdentity(store, { ...identity, id, parent: identity.id, unnamedUntil });
   leases.idOffset = Math.max(leases.idOffset, leasesAbove - index);
-  // A recovery drops all sessions. The log entries that were lost may have contained requests from
-  // these sessions, so keeping the sessions could let a retried request take effect twice.
+  // A recovery drops all sessions. The lost log entries may have contained requests from those
+  // sessions. If the sessions were kept, a client could retry such a request and have it take
+  // effect twice.
   if (isRecovery) removeSessions(store.sessions, { except: null });
 }
 

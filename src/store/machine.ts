@@ -57,9 +57,9 @@ import { WatcherGroup } from "./watches/watchers.ts";
  * Interval at which the leader appends an empty "expire" entry while leases exist and no client is
  * writing. The leader also appends such an entry when it shuts down.
  *
- * The empty entries persist the cluster time. Followers also learn that time from heartbeats, but
- * they forget it when they restart. With the entries, a crash of all nodes extends leases by at
- * most this interval.
+ * The empty entries persist the cluster time. Followers also learn that time from heartbeats but
+ * keep it only in memory. If all nodes crash, cluster time therefore resumes from the last log
+ * entry. Thanks to the empty entries, such a crash extends leases by at most this interval.
  */
 export const clockEntryIntervalMs = 10_000;
 
@@ -94,8 +94,8 @@ type StoreOptions = {
    */
   readonly clientUrls?: () => readonly string[];
   /**
-   * Generates the store's ID if this node is the leader and the store has none yet. The default
-   * gives every store the same ID, so it is suitable only for tests.
+   * Generates the store's ID. Called if this node is the leader and the store has no ID yet. The
+   * default gives every store the same ID and is suitable only for tests.
    */
   readonly chooseId?: () => StoreIdCommand;
   /**
@@ -225,8 +225,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       (operation.kind === "access" &&
         operation.change.kind === "users" &&
         operation.change.change.kind === "enable-auth");
-    // A read of the access settings must not go through the log. Its answer depends on the caller
-    // and may contain the seed of a named key.
+    // A read of the access settings must not go through the log, because the answer depends on the
+    // caller and may contain the seed of a named key.
     if (operation.kind === "access-read") return null;
     return {
       session,
@@ -281,8 +281,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   }
 
   /**
-   * Returns true if `query` lists the lock queue that `command` joins. A client sends the two
-   * together, so that it joins and reads the queue in one round trip.
+   * Returns true if `query` lists the lock queue that `command` joins. A client sends the command
+   * and the query together in order to join and read the queue in one round trip.
    */
   followsCommand(query: ReadOperation, command: StoreCommand): boolean {
     if (query.kind !== "list" || command.kind !== "request") return false;
@@ -323,9 +323,9 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   }
 
   /**
-   * The leader's timer. It proposes the commands that assign the store its ID, expire leases, and
-   * drop the payloads of completed jobs. The store rechecks each lease's deadline when it applies
-   * the command (leases.ts).
+   * The leader's timer. It proposes the commands that assign the store ID, expire leases, and drop
+   * the payloads of completed jobs. When the store applies an "expire" command, each lease's
+   * deadline is checked again (leases.ts).
    */
   readonly timer: MachineTimer = {
     dueAt: () => {
@@ -401,9 +401,9 @@ type Summary = Readonly<Record<"revision" | "keys" | "sessions" | "hash" | "leas
 const leaseItemBytes = 32;
 
 /**
- * Number of bytes charged for each key that a paged count scans. A count returns no keys, but its
- * scan still takes time. The charge makes the scan subject to the same limit as a list read, which
- * is the limit on bytes read per replica turn.
+ * Number of bytes charged for each key that a paged count scans. Reads are limited by the number of
+ * bytes that they return per replica turn. A count returns no keys, but its scan still takes time.
+ * This charge subjects a count to the same limit as a list read.
  */
 const countedKeyBytes = 16;
 const measuredKeyBytes = 128;

@@ -18,8 +18,8 @@ export const isDenial = (found: Actor | Denial): found is Denial => "kind" in fo
 
 /**
  * Returns true if the caller has the full rights of its role key, as opposed to the limited rights
- * of a principal. While authentication is disabled, this is also true for etcd clients, which then
- * share their gateway's rights.
+ * of a principal. While authentication is disabled, etcd clients share their gateway's rights and
+ * therefore count as unrestricted too.
  */
 export const isUnrestricted = ({ users }: AccessTable, caller: Caller): boolean =>
   caller.role !== "named" &&
@@ -50,8 +50,8 @@ export function actorOfCaller(
 
 /**
  * Returns the actor named in a command's author header, or a denial. The leader checked the key's
- * expiry before it proposed the command. That check is not repeated here, because the nodes' clocks
- * differ and `apply` must be deterministic.
+ * expiry before proposing the command. This function does not check the expiry again, because the
+ * nodes' clocks differ and `apply` must be deterministic.
  */
 export const actorOfAuthor = (table: AccessTable, author: Author): Actor | Denial =>
   actorOf(withRoles(table, table.bySerial.get(author.serial)), author.name, author.child);

@@ -1,15 +1,16 @@
 /**
  * Defines the rights that each operation requires. `authorize` is the single place where a
- * principal's rights are checked. Reads are checked when they are answered. Commands are checked
- * before they are proposed and again when they are applied, so that a revocation takes effect at
- * its position in the log.
+ * principal's rights are checked. A read is checked when it is answered. A command is checked
+ * twice, first before it is proposed and again when it is applied. The second check makes a
+ * revocation take effect at the revocation's position in the log.
  *
  * The check does not depend on which keys exist, so a denial reveals nothing about the stored keys.
  * The rights must cover a range in full, and both branches of a transaction are checked.
  *
- * Lease checks are the only checks that depend on the stored keys. A principal may use any lease
- * that it created. To use another lease, it needs write access to all of that lease's keys. A key's
- * TTL (key-ttls.ts) records no creator, so using a TTL always requires this write access.
+ * Lease checks are the exception, since they do depend on the stored keys. A principal may use any
+ * lease that it created. To use another lease, the principal needs write access to all of that
+ * lease's keys. A key's TTL (key-ttls.ts) records no creator, so using a TTL always requires this
+ * write access.
  */
 
 import { unreachable } from "../../base/assert.ts";
@@ -96,8 +97,8 @@ export function authorize(check: Check, operation: Operation): Denial | null {
       );
     case "lease-grant":
       // etcd clients rely on choosing their own lease IDs, so a request that is forwarded on a
-      // principal's behalf may specify the ID. The forwarding process is responsible for the ID
-      // being safe to use.
+      // principal's behalf may specify the ID. The forwarding process must make sure that the ID is
+      // safe to use.
       if (check.isOnBehalf) return null;
       // A client with a named key may not choose the lease ID. Otherwise, the client could reuse
       // the ID of a lease that has just expired, and the old lease's owner would believe that it
@@ -197,8 +198,9 @@ function checkLease(check: Check, id: LeaseId): Denial | null {
   if (!hasLease(leases, id) || actor.user?.isRoot === true || check.usable?.has(id)) return null;
   const lease = leases.byId.get(id);
   const isOwn = lease !== undefined && lease.owner === actor.owner;
-  // A named key may always use its own lease. An etcd user's roles can change, so the user may have
-  // lost access to the keys of its own lease and must still pass the check below.
+  // A named key may always use its own lease. However, an etcd user's roles can change, and the
+  // user may have lost access to the keys attached to the lease. An etcd user must therefore pass
+  // the check below even for a lease that the user owns.
   if (isOwn && actor.user === undefined) return null;
   if ((lease?.keys.size === 0 && !isOwn) || !coversKeys(actor, "write", keysOfLease(leases, id)))
     return { kind: "lease", name: actor.name, lease: id };

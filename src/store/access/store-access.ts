@@ -54,10 +54,10 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
       isMarked !== isRestorer(caller) &&
       (decoded === null || (decoded.kind === "request" && needsKeys(decoded.operation)))
     )
-      // While a restore is in progress, only the restoring client may proceed, and all other
-      // callers must wait. If two clients were running the restore, one may still be writing after
-      // the other has ended it. Such late writes are rejected, because they could bring back a key
-      // that an application has since deleted.
+      // While a restore is in progress, only a restoring client may proceed, and all other callers
+      // must wait. Two clients may be running the same restore, so one client may still be writing
+      // after the other client has ended the restore. Such a late write could bring back a key that
+      // an application has since deleted, so the write is rejected.
       return isMarked ? "wait" : { kind: "restore-ended", name: "" };
     const { access, leases } = this.#store;
     const actor = actorOfCaller(access, caller, unixMs);
@@ -116,15 +116,15 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
 
 /**
  * Returns true if the caller is running a restore. All other callers must wait until the restore
- * finishes. Otherwise, applications would act on half-restored data, which is a state that the
- * original store was never in.
+ * finishes. If applications did not wait, they would act on a half-restored state that never
+ * existed in the original store.
  */
 const isRestorer = (caller: Caller): boolean =>
   caller.role !== "named" && caller.onBehalfOf === restoringCaller;
 
 /**
- * Operations that remain available during a restore. They let clients keep their leases alive, and
- * inspect or change the restore state and the access rights.
+ * Operations that remain available during a restore. With these operations, clients can keep their
+ * leases alive. Clients can also inspect or change the restore state and the access rights.
  */
 const kindsWithoutKeys: ReadonlySet<Operation["kind"]> = new Set([
   ...(["noop", "identity", "restore-begin", "restore-end", "access", "access-read"] as const),
@@ -136,9 +136,9 @@ function needsKeys(operation: Operation): boolean {
   // revision.
   if (operation.kind === "list") return operation.to === "" || operation.from < operation.to;
   if (operation.kind === "history") return operation.before !== 1;
-  // Clients of every release read the key "\0" to confirm that a node is the leader. This read must
-  // be allowed during a restore, because clients send no writes until it succeeds, not even lease
-  // renewals.
+  // Clients of every release read the key "\0" to confirm that a node is the leader. Until that
+  // read succeeds, a client sends no writes, not even lease renewals. The read must therefore be
+  // allowed during a restore.
   if (operation.kind === "get") return operation.key !== "\0";
   return !kindsWithoutKeys.has(operation.kind);
 }

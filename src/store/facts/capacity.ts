@@ -1,12 +1,12 @@
 /**
  * Keeps the store's quota (machine/quota.ts) in line with the members' capacity, at feature level 2
- * and above. The store must fit in the memory of every member, but only on the disks of a majority.
- * The rules differ because a member with a full disk only falls behind, whereas a member that runs
- * out of memory crashes.
+ * and above. The store must fit in the memory of every member, because a member that runs out of
+ * memory crashes. In contrast, a member with a full disk only falls behind, so the store needs to
+ * fit on the disks of just a majority.
  *
- * If a member stops reporting, its last reported memory size keeps limiting the quota, because the
- * member must be able to restart. Its last reported disk size is ignored after a while, so that one
- * stopped node's disk cannot keep the whole store from growing.
+ * A member that stops reporting must still be able to restart, so its last reported memory size
+ * keeps limiting the quota. However, the member's last reported disk size is ignored after a while.
+ * Otherwise, the disk of one stopped node could keep the whole store from growing.
  */
 import { addMs, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
@@ -46,9 +46,9 @@ export function capacityFact(
     beginRound: () => true,
     command(heard, now) {
       const current = host.machine()?.store.quota ?? null;
-      // Some members may not have reported their capacity since this process started. Any of them
-      // could be the reason for the current quota, so each is assumed to have a capacity equal to
-      // that quota.
+      // Some members may not have reported their capacity since this process started. Any of those
+      // members could be the one that limits the current quota. Each such member is therefore
+      // assumed to have a capacity equal to that quota.
       const unheard = current === null ? [] : [{ ...current, at: host.startedAt }];
       const reportsOf = (ids: readonly NodeId[]) =>
         ids.flatMap((id) => {

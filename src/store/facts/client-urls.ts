@@ -1,7 +1,7 @@
 /**
  * Distributes each member's etcd client URLs to all other members. At feature level 2 and above,
- * the URLs are also written to the log, so that a node knows the URLs of unreachable members when
- * it starts. If no member has client URLs, nothing is sent or written.
+ * the URLs are also written to the log. A restarted node therefore knows the URLs even of members
+ * that are unreachable. If no member has client URLs, nothing is sent or written.
  */
 import { featureLevel } from "../../base/ids.ts";
 import { list, tagged } from "../../base/sexpr.ts";

@@ -106,8 +106,9 @@ export class StoreUses {
   readonly #allKeys = new PrefixSearch("");
   readonly #rateLimits = new PrefixSearch(rateLimitPrefix);
   /**
-   * The latest store time, and the local time at which this node first saw it. The store's time
-   * advances only with commands, so the current time is extrapolated from this pair.
+   * The latest store time that this node has seen, and the local time at which the node first saw
+   * that value. The store's time advances only with commands, so the node extrapolates the current
+   * store time from this pair.
    */
   #seen = { time: distantPast, at: distantPast };
 
@@ -142,8 +143,8 @@ export class StoreUses {
     const uses: MeasuredUse[] = [
       { limit: "bytes", used, max, findTop: () => this.#allKeys.advance(store) },
     ];
-    // The quota only has to fit on the disks of a majority of the nodes, so it may exceed this
-    // node's disk capacity. In that case, the node reports its disk as a separate limit.
+    // The quota only has to fit on the disks of a majority of the nodes, so the quota may exceed
+    // this node's disk capacity. In that case, the node reports its disk as a separate limit.
     if (capacity !== null && scarceResource(capacity) === "disk" && capacity.diskBytes < 0.9 * max)
       uses.push({ limit: "disk", used, max: capacity.diskBytes, findTop: () => null });
     const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);

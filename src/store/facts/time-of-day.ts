@@ -30,13 +30,13 @@ export const clockLimits = {
    */
   driftMsMax: 100,
   /**
-   * Maximum time by which cluster time may fall behind while the leader is stalled. Beyond this,
-   * the leader proposes a "time" command to compensate.
+   * Maximum amount by which cluster time may fall behind while the leader is stalled. If the lag
+   * grows larger, the leader proposes a "time" command to compensate.
    */
   lostMsMax: 2,
   /**
-   * Responses to a clock poll are ignored once the poll is older than this. The limit does not
-   * apply while client requests are blocked waiting for the poll's result.
+   * Maximum age of a clock poll whose responses are still used. This limit does not apply while
+   * client requests are blocked waiting for the poll's result.
    */
   answerAgeMsMax: 2000,
   /** Interval at which the leader repeats its clock poll while client requests are waiting. */
@@ -83,13 +83,13 @@ export function timeOfDayFact(
   const readClock = (): number =>
     Math.min(Math.max(0, Math.floor(ownClock())), clockLimits.unixMsMax);
   /**
-   * This node's state as the leader. `term` is the term in which it is polling the other clocks,
-   * and `offset` is its wall-clock time minus its monotonic time.
+   * The state that this node keeps while it is the leader. `term` is the term in which the node is
+   * polling its peers' clocks. `offset` is the node's wall-clock time minus its monotonic time.
    */
   let own: { readonly term: Term; readonly offset: number } | null = null;
   /**
-   * Responses to polls sent before this time are ignored, because they predate an election or a
-   * jump of the local clock.
+   * The time of the last election or jump of the local clock. Responses to polls sent before this
+   * time are out of date and are ignored.
    */
   let validFrom: Millis = distantPast;
   let askedAt: Millis = distantPast;
@@ -144,8 +144,8 @@ export function timeOfDayFact(
     }),
     answer: (question) => ({ ...question, unixMs: readClock(), wantsAnswer: false }),
     beginRound() {
-      // The timeout for responses starts with the first poll, because the leader sends no polls
-      // until the cluster reaches feature level 3.
+      // The leader sends no polls until the cluster reaches feature level 3, which may be long
+      // after the election. The timeout for responses therefore starts with the first poll.
       if (askedAt === distantPast) validFrom = host.now();
       askedAt = host.now();
       return host.leadership() !== null;
@@ -156,8 +156,9 @@ export function timeOfDayFact(
         if (term === undefined) return;
         const offset = readClock() - now;
         if (own?.term === term && Math.abs(offset - own.offset) <= clockLimits.driftMsMax) return;
-        // If the leader is already waiting for responses in this term, its timeout is not
-        // restarted. Otherwise, a local clock that keeps jumping would block requests forever.
+        // If the leader is already waiting for responses in this term, the timeout keeps running.
+        // If every clock jump restarted the timeout, a local clock that keeps jumping would block
+        // requests forever.
         if (own?.term !== term || !isWaiting) {
           validFrom = now;
           askedAt = distantPast;
@@ -213,8 +214,8 @@ export function timeOfDayFact(
     },
     /**
      * Describes the clocks for the node's status. In `(clock-jump -3600000 5000 0)`, the numbers
-     * are the size of the last jump, its age, and a flag that is 1 if the jump was a correction.
-     * The leader also reports, for each node, how many milliseconds its clock is ahead of the
+     * are the size of the last jump, the time since that jump, and a flag that is 1 if the jump was
+     * a correction. The leader also reports how many milliseconds each node's clock is ahead of the
      * store's time: `(clocks (1 0) (2 -3500))`.
      */
     describe(heard) {
@@ -244,9 +245,10 @@ export function timeOfDayFact(
  * Returns the range that contains the true time, or an unbounded range if fewer than a majority of
  * the clocks are known.
  *
- * Every majority includes a correct clock, so the true time lies between the slowest and the
- * fastest clock of each majority. If another node's reading agrees with the leader's clock, the
- * leader's reading is used in its place, because a local reading has no measurement error.
+ * Every majority is assumed to include a correct clock, so the true time lies between the slowest
+ * and the fastest clock of each majority. Unlike a peer's reading, the leader's reading of its own
+ * clock has no measurement error. The leader's reading therefore replaces any peer reading that
+ * agrees with it.
  */
 function majorityRange(skews: readonly Skew[], majority: number): Skew {
   if (skews.length < majority) return unbounded;

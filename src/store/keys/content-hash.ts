@@ -1,7 +1,7 @@
 /**
  * Hashes the store's contents as the sum of the hashes of all items (key, value and revision). The
- * hash depends only on the current contents and not on their history, so replicas can compare it.
- * It can be updated in constant time when a key changes.
+ * sum depends only on the current contents and not on their history, so replicas can compare their
+ * sums. When a key changes, the sum can be updated in constant time.
  *
  * 32 bits are enough to detect errors. The hash does not protect against attacks.
  */

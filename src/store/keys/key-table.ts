@@ -1,20 +1,20 @@
 /**
  * Stores the keys and their versions in byte arrays. Each array holds kilobytes of data, so
- * millions of keys put little load on the garbage collector, and a put touches few cache lines. See
- * version-layout.ts for the memory layout of a version.
+ * millions of keys put little load on the garbage collector. A put also touches few cache lines.
+ * See version-layout.ts for the memory layout of a version.
  *
- * Every write creates a version that links to the previous one. A deletion creates a version
- * without a value (a tombstone). The table can therefore be read at any revision since
+ * Every write creates a version that links to the key's previous version. A deletion creates a
+ * version without a value (a tombstone). The table can therefore be read at any revision since
  * `compactRevision`.
  *
- * A version is freed once it has been replaced at or before `compactRevision`. Each write frees a
- * few such versions, and `reclaim` frees the rest. Freeing a version leaves a dangling pointer in
- * the version that replaced it. This is safe because readers stop at the first version at or below
- * `compactRevision`.
+ * A version can be freed if its successor was written at or before `compactRevision`. Each write
+ * frees a few such versions, and `reclaim` frees the rest. Freeing a version leaves a dangling
+ * pointer in the successor. Readers never follow that pointer, because they stop at the first
+ * version at or below `compactRevision`.
  *
- * When a small version is replaced by one of similar size, the old version is copied elsewhere
- * (`SlabAllocator.append`) and the new one is written in its place. This keeps the newest versions
- * at the same addresses, while old versions are written and freed sequentially.
+ * When a write replaces a small version with a version of similar size, the table copies the old
+ * version elsewhere (`SlabAllocator.append`) and reuses the slot for the new version. The newest
+ * versions thus stay at the same addresses, while old versions are written and freed sequentially.
  */
 
 import { assert, must } from "../../base/assert.ts";
@@ -135,8 +135,8 @@ export type RestoreListener = {
   onKeyAdded(key: string, lease: LeaseId): void;
   onKeyRemoved(key: string, lease: LeaseId): void;
   /**
-   * `onValue` is called only for keys with this prefix. Its `by` argument is 1 when a value is
-   * added and -1 when it is removed.
+   * `onValue` is called only for keys with this prefix. The callback's `by` argument is 1 when a
+   * value is added and -1 when a value is removed.
    */
   readonly valuesPrefix?: string;
   onValue?(key: string, value: Uint8Array, by: 1 | -1): void;
@@ -170,13 +170,15 @@ const movedSlabsPerReclaim = 4;
  */
 const indexedPerReclaim = 500;
 /**
- * Defragmentation skips a version if its key has more than this many newer versions. Any newer
- * version may link to the moved version, so all of them would have to be checked.
+ * Defragmentation skips a version if the key has more than this many newer versions. Any newer
+ * version may link to the old version, so moving the old version would require checking every newer
+ * version.
  */
 const newerVersionsMax = 16;
 /**
- * Maximum size of a record that may be overwritten in place. Readers always receive a copy of such
- * a small value, so overwriting the record cannot affect them.
+ * Maximum size of a record that may be overwritten in place. For a record this small, readers
+ * always receive a copy of the value rather than a view. Overwriting the record therefore cannot
+ * affect a reader.
  */
 const copiedBytesMax = viewBytesMin;
 /** Number of keys whose versions are prefetched into the CPU cache in one batch. */
@@ -236,8 +238,9 @@ export class KeyTable {
   readonly #deletedKeys = new OrderedKeys();
   /**
    * End of the range in `#changes` whose deletions are still missing from `#deletedKeys`. These
-   * deletions come from a snapshot, and sorting them up front would take longer than the rest of
-   * the load. They are added later, by `reclaim` or by the first list operation that needs them.
+   * deletions were loaded from a snapshot, and sorting them up front would take longer than the
+   * rest of the load. Instead, the deletions are added to `#deletedKeys` later, by `reclaim` or by
+   * the first list operation that needs them.
    */
   #unindexedEnd = 0;
   #loader: VersionLoader | null = null;
@@ -247,8 +250,8 @@ export class KeyTable {
   /** One row for each write and deletion, in the order in which they happened. */
   readonly #changes = new RowQueue(Object.keys(columns).length);
   /**
-   * Position in `#changes` up to which old versions have been freed. The version that this change
-   * replaced is the next to be freed.
+   * Position in `#changes` up to which old versions have been freed. The next version to be freed
+   * is the one replaced by the change at this position.
    */
   #nextRelease = 0;
   /** Position in `#changes` of the first change after `#compactRevision`. */
@@ -292,8 +295,8 @@ export class KeyTable {
   }
 
   /**
-   * Makes the table store large values in `values` instead of its own memory. The table must be
-   * empty, and it cannot be scanned afterward.
+   * Makes the table store large values in `values` instead of in the table's own memory. The table
+   * must be empty when this method is called, and it cannot be scanned afterward.
    */
   useExternalValues(values: ExternalValues): void {
     assert(this.#revision === emptyRevision, "the table is empty");
@@ -319,9 +322,9 @@ export class KeyTable {
   }
 
   /**
-   * Returns a view of the key's current value, or undefined if the key does not exist. `peek`
-   * copies short values, but this method never copies. The next write can therefore overwrite the
-   * returned bytes, even if that write belongs to the same log entry.
+   * Returns a view of the key's current value, or undefined if the key does not exist. Unlike
+   * `peek`, this method does not copy short values. The next write can therefore overwrite the
+   * returned bytes, even while the same log entry is still being applied.
    */
   valueViewOf(key: string): Uint8Array | undefined {
     const record = this.#findLive(key);
@@ -537,8 +540,8 @@ export class KeyTable {
    * `historyBytes`.
    *
    * `bytes` is nonzero even for a new key, although such a write replaces no version. If new keys
-   * counted as zero bytes, a million of them could accumulate in the history, and a single later
-   * write would have to compact them all.
+   * counted as zero bytes, a million such changes could accumulate in the history. A single later
+   * write would then have to compact all of those changes.
    */
   #recordChange(record: SlabPointer, bytes: number): void {
     const revision = this.#revisionOf(record);
@@ -557,9 +560,9 @@ export class KeyTable {
   }
 
   /**
-   * Loads the newest version of each key into the CPU cache before the keys are written. In this
-   * tight loop, the CPU can overlap the cache misses. Without prefetching, each write would stall
-   * on its own miss. `hashes` contains the `bucketHash` of each key.
+   * Loads the newest version of each key into the CPU cache before the keys are written. Without
+   * prefetching, each write would stall on its own cache miss. In this method's tight loop, the CPU
+   * can instead overlap the misses. `hashes` contains the `bucketHash` of each key.
    */
   prefetchKeys(hashes: readonly number[]): void {
     const count = Math.min(prefetchCount, hashes.length);
@@ -688,8 +691,8 @@ export class KeyTable {
         this.heldBytes += this.#itemBytesOf(replaced);
         return this.#held.push([replaced]);
       }
-      // The version is unlinked from its key's chain before it is freed, because the running scan
-      // may still follow that chain to an older version.
+      // The running scan may still follow this key's chain of versions to reach an older version.
+      // The replaced version must therefore be unlinked from the chain before it is freed.
       const written = this.#changes.get(position, columns.written);
       this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
     }
@@ -736,8 +739,8 @@ export class KeyTable {
   /**
    * Frees some of the memory that no readable revision needs: first compacted versions, then
    * sparsely used slabs. After a snapshot is loaded, each call also rebuilds a small part of
-   * `#deletedKeys`. The call does not change the results of reads, but it invalidates existing
-   * views of values.
+   * `#deletedKeys`. Reads return the same results after a call, but any existing views of values
+   * become invalid.
    */
   reclaim(): void {
     this.#indexDeletedKeys(indexedPerReclaim);
@@ -794,8 +797,8 @@ export class KeyTable {
   // Snapshots
   //
   // A scan first returns the keys that have not changed since `compactRevision`, in sorted order.
-  // It then returns every change since that revision. Each change is preceded by the version that
-  // it replaced, unless the scan has already returned that version.
+  // The scan then returns every change since that revision. Before each change, the scan also
+  // returns the version that the change replaced, unless that version was returned earlier.
 
   /**
    * Starts a scan of all currently readable versions. The table may be modified while the scan
@@ -968,9 +971,9 @@ export class KeyTable {
   }
 
   /**
-   * Returns the record to write a key's next version into. This may be the record `newest` itself.
-   * The returned record still holds the old version's metadata, so the caller must write the new
-   * metadata and the value.
+   * Returns the record to write a key's next version into. The result may be the record `newest`
+   * itself. The returned record still holds the old version's metadata, so the caller must write
+   * the new metadata and the value.
    */
   #replaceRecord(newest: SlabPointer, valueLength: number): SlabPointer {
     const keyLength = this.#wordOf(newest, atKeyLength);
@@ -979,8 +982,9 @@ export class KeyTable {
     let record = newest;
     let replaced = newest;
     const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
-    // The old version is not moved if the running snapshot scan needs it. The moved copy could not
-    // be freed until the scan ends, so it would keep a whole append slab in memory.
+    // The old version stays in place if the running snapshot scan needs it. If the version were
+    // moved to an append slab, the copy could not be freed until the scan ended. That one copy
+    // would keep the whole slab in memory.
     if (fits && !this.#existedAtScanStart(newest)) {
       replaced = this.#slabs.append(oldBytes);
       this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });

@@ -140,8 +140,8 @@ export function listKeysReversed(keys: KeyTable, view: KeyView, operation: ListO
 }
 
 /**
- * Builds one page of a list reply. `candidates` must start inside the range, and the listing ends
- * at the first candidate outside it.
+ * Builds one page of a list reply. `candidates` must start inside the requested range. The listing
+ * ends at the first candidate outside that range.
  */
 function fillPage(
   view: KeyView,

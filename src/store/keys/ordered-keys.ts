@@ -16,8 +16,8 @@ import { emptyBytes, toBinaryString } from "../../base/bytes.ts";
 const blockBytesMax = 8192;
 
 /**
- * The key currently being searched for. A search reads its characters several times, which is
- * faster from a typed array than from a string.
+ * The key currently being searched for. A search reads the key's characters several times, and a
+ * typed array is faster to read than a string.
  */
 const sought = { characters: new Uint16Array(256), length: 0 };
 
@@ -152,14 +152,15 @@ class KeyBlock {
 
   /**
    * Compares the key at index `at` with the `sought` key. The result is negative if the stored key
-   * is less, 0 if they are equal, and positive otherwise. The magnitude of a nonzero result is the
-   * length of their common prefix plus one.
+   * is less, 0 if the two keys are equal, and positive otherwise. The magnitude of a nonzero result
+   * is the length of the keys' common prefix plus one.
    *
-   * The first `sharedBytes` bytes are known to match. A binary search uses this to skip the prefix
-   * that the sought key shares with both the lower and the upper bound of the search.
+   * The first `sharedBytes` bytes are known to match and are skipped. A binary search passes the
+   * length of the prefix that the sought key shares with both the lower and the upper bound of the
+   * search.
    *
-   * `~n` computes `-n - 1` without ever producing a negative zero, which would make the runtime use
-   * floating-point indexes.
+   * `~n` computes `-n - 1` without ever producing a negative zero. A negative zero would make the
+   * runtime use floating-point indexes.
    */
   compare(at: number, sharedBytes = 0): number {
     const bytes = this.#bytes;

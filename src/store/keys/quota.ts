@@ -51,8 +51,9 @@ export type SizedKeys = {
   quota: Capacity | null;
   /**
    * The store size at which the reserve (reserve.ts) begins, or null if the reserve has never been
-   * used. The value is recorded whenever a write uses the reserve. It normally equals the quota,
-   * but it is larger if the quota was lowered below the store's size.
+   * used. This size is recorded whenever a write uses the reserve. The recorded size normally
+   * equals the quota. However, if the quota was lowered below the store's size, the reserve begins
+   * above the quota.
    */
   reserveBase: number | null;
   /**
@@ -77,9 +78,9 @@ export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
 export type StoreFull = Extract<Reply, { kind: "store-full" }>;
 
 export function changeQuota(store: SizedKeys, quota: Capacity): void {
-  // Ordinary writes may have filled the store up to the old quota after `reserveBase` was last
-  // recorded. That data must not count as using the reserve, so the base is raised to at least the
-  // old quota.
+  // Ordinary writes may have filled the store up to the old quota since `reserveBase` was last
+  // recorded. The data from those writes must not count as using the reserve, so `reserveBase` is
+  // raised to at least the old quota.
   if (store.reserveBase !== null && store.quota !== null)
     store.reserveBase = Math.max(store.reserveBase, quotaBytesOf(store.quota));
   store.quota = quota;
@@ -134,10 +135,13 @@ type Excess = {
 /**
  * Returns true if the writes are allowed to exceed a named key's quota.
  *
- * A named key has one reserve for its locks. At feature level 4 and above, it has a second reserve
- * for its jobs. Job results and errors may fill only half of the job reserve, which leaves enough
- * space to pause a queue. Moving jobs between states is always allowed. A producer with a different
- * named key may have filled the queue, and workers must still be able to drain it.
+ * A named key has one reserve for its locks. At feature level 4 and above, the named key has a
+ * second reserve for its jobs. Job results and errors may fill only half of the job reserve, so
+ * that enough space remains to pause a queue.
+ *
+ * Moving jobs between states is always allowed. A producer with a different named key may have
+ * filled the queue beyond the workers' quota, and the workers must still be able to drain the
+ * queue.
  */
 function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Excess): boolean {
   const { keys, keyQuota, level } = store;
@@ -153,14 +157,14 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
 }
 
 /**
- * Returns true if the writes fit in the quotas even without counting any space that they free. This
- * quick check does not need to look up any keys.
+ * Returns true if the writes fit in the quotas even when any space freed by the writes is ignored.
+ * This quick check does not need to look up any keys.
  */
 function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   let bytes = 0;
   for (const [key, write] of writes) {
-    // This assumes the worst case of two leases per key. `refuseWrites` counts at most one TTL or
-    // lease for the key's old version and one for its new version.
+    // Assume the worst case of two leases per key. The full check in `refuseWrites` counts at most
+    // one TTL or lease for the key's old version, and at most one more for the new version.
     bytes += 2 * Math.max(leaseBytes, ttlBytes);
     if (write !== null) bytes += itemBytes(key.length, write.value.length);
   }
@@ -189,8 +193,9 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
     add(write, 1);
   }
   let growthBytes = keyGrowthBytes + addedTtls * ttlBytes;
-  // New leases add to the growth, and leases that lose their last key reduce it. A put that renews
-  // its key's TTL replaces one lease with another, so the two amounts cancel out.
+  // Each new lease adds to `growthBytes`, and each lease that ends by losing its last key is
+  // subtracted. A put that renews a key's TTL replaces one lease with another, so the two amounts
+  // cancel out.
   for (const [id, count] of addedKeys) {
     const lease = store.leases.byId.get(id);
     if (lease === undefined) growthBytes += leaseBytes;

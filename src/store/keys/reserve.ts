@@ -1,8 +1,9 @@
 /**
  * Decides which writes a full store still accepts, at feature level 3 and above. These writes use a
- * reserve of extra space above the quota. Each kind of write is assigned a share, and is rejected
- * once that fraction of the reserve is full. For example, job results are rejected once a quarter
- * of the reserve is full, so they cannot use up the space that locks need.
+ * reserve of extra space above the quota. Each kind of write has a share, and the store rejects
+ * that kind of write once that fraction of the reserve is full. For example, job results are
+ * rejected once a quarter of the reserve is full. Job results therefore cannot use up the space
+ * that locks need.
  */
 
 import { type LeaseId, noLease } from "../operations/command.ts";
@@ -62,8 +63,8 @@ export type KeyWrite = {
 export type KeyWrites = Iterable<readonly [key: string, write: KeyWrite]>;
 
 /**
- * Classifies the writes of a log entry by the share of the reserve that they may use. Returns null
- * if they may not use the reserve.
+ * Returns the share of the reserve that a log entry's writes may use, or null if the writes may not
+ * use the reserve at all.
  */
 export function reserveUseOf(
   writes: KeyWrites,

@@ -1,8 +1,8 @@
 /**
- * Retains the revisions of the last few minutes, even beyond the normal history limits. This is for
- * etcd clients, which compact on their own schedule and do not expect the store to compact
- * automatically. The extra revisions use the free part of the quota, and are compacted when live
- * keys need that space.
+ * Retains the revisions of the last few minutes, even beyond the normal history limits. Retention
+ * is meant for etcd clients, which compact on their own schedule and do not expect the store to
+ * compact automatically. The extra revisions use the free part of the quota and are compacted when
+ * live keys need that space.
  */
 import type { Millis, Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
@@ -45,8 +45,9 @@ export function limitHistory(store: RetainingStore): void {
   while (marks.length > 1 && marks[1]!.time + durationMs <= time) marks.shift();
   const first = marks[0]!;
   if (first.time + durationMs <= time) keys.limitHistory(first.revision);
-  // The history may use the free part of the quota. Deleting keys therefore makes space for their
-  // old versions, so watches and `prev_kv` can still read them.
+  // The history may use the free part of the quota. Deleting a key frees part of the quota, which
+  // makes space in the history for the key's old version. Watches and `prev_kv` can therefore still
+  // read that version.
   const freeBytes = quota === null ? Infinity : Math.max(0, quotaBytesOf(quota) - usedBytes(store));
   const { historyBytesMax, retainedBytesMax } = keys.limits;
   keys.limitHistoryBytes(Math.min(retainedBytesMax, historyBytesMax + freeBytes));

@@ -168,8 +168,8 @@ export class SlabAllocator {
   }
 
   /**
-   * Returns the records in one of the emptiest slabs. The caller should move them to newly
-   * allocated slots and free the old ones.
+   * Returns the records in one of the emptiest slabs. The caller should move each record to a newly
+   * allocated slot and free the old slot.
    */
   nextRecordsToMove(): readonly SlabPointer[] {
     if (this.#sparseSlabs.length === 0) this.#findSparseSlabs();
@@ -178,8 +178,9 @@ export class SlabAllocator {
   }
 
   /**
-   * Selects the slabs to defragment. For each slot size, the emptiest slabs are selected, as long
-   * as their records fit into the free slots of the other slabs.
+   * Selects the slabs to defragment. For each slot size, this method picks slabs starting with the
+   * emptiest. It stops when the records in the picked slabs would no longer fit into the free slots
+   * of the remaining slabs.
    */
   #findSparseSlabs(): void {
     const usedSlots = (slab: number): number => this.#slabInfo[slab]!.usedSlots;
@@ -217,9 +218,9 @@ export class SlabAllocator {
   }
 
   #releaseSlab(slab: number): void {
-    // Every overwrite of a large value releases a slab. Freeing the slab's buffer explicitly lets
-    // the next write reuse the memory. Otherwise, the buffer would stay allocated until the next
-    // full garbage collection.
+    // A large value has a slab to itself, so every overwrite of such a value releases a slab.
+    // Freeing the slab's buffer explicitly lets the next write reuse the memory. Otherwise, the
+    // buffer would stay allocated until the next full garbage collection.
     if (this.#slabInfo[slab]!.slotBytes > sharedSlabRecordBytesMax) freeBytes(this.bytes[slab]!);
     this.bytes[slab] = new Uint8Array(0);
     this.words[slab] = new Int32Array(0);
@@ -257,9 +258,9 @@ export class SlabAllocator {
 }
 
 /**
- * Returns the slot size for a record. There are four size classes per power of two, so that a small
- * value often fits in the slot of the value that it replaces. For records of 512 bytes or more,
- * there are sixteen classes per power of two, so that at most 6% of a slot is wasted.
+ * Returns the slot size for a record. Small records have four size classes per power of two. With
+ * classes this coarse, a new value often fits in the old value's slot. Records of 512 bytes or more
+ * have sixteen classes per power of two, so that at most 6% of a slot is wasted.
  */
 export function sizeClass(bytes: number): number {
   const step = 1 << Math.max(4, (bytes < 512 ? 29 : 27) - Math.clz32(bytes));

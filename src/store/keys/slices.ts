@@ -1,8 +1,8 @@
 /**
- * Splits large commands into slices. One command can change millions of keys, and the node must be
- * able to send heartbeats between slices. Slicing is not observable in the state, because the reply
- * is computed up front and nothing reads the store until the last slice has run
- * (replica/applier.ts).
+ * Splits large commands into slices. One command can change millions of keys, and slicing lets the
+ * node send heartbeats while it applies such a command. The reply is computed up front, and nothing
+ * reads the store until the last slice has run (replica/applier.ts). Clients therefore never see a
+ * partly applied command.
  */
 
 /** Default number of keys per slice. A slice of this size takes about 5 ms. */

@@ -98,8 +98,9 @@ export const atAuthor = 17;
 export const expiryWords = [atRevision + 1, atCreated + 1, atMilestoneRevision + 1] as const;
 
 /**
- * The columns of `KeyTable.#changes`, in the order in which `#recordChange` writes them. Compaction
- * uses only these columns and never has to read the version records.
+ * The columns of `KeyTable.#changes`, in the order in which `#recordChange` writes them. These
+ * columns hold everything that compaction needs, so compaction never has to read the version
+ * records.
  */
 export const columns = {
   revisionLow: 0,
@@ -124,14 +125,15 @@ export const uint32Range = 2 ** 32;
 export const milestoneDistance = 1024;
 
 /**
- * Bytes that `historyBytes` counts per version in addition to its key and value. This constant must
- * never change, because it determines which revisions are compacted.
+ * Bytes that `historyBytes` counts for each version in addition to the version's key and value.
+ * This constant must never change, because it determines which revisions are compacted.
  */
 export const versionOverheadBytes = 64;
 
 /**
- * Writes the metadata of the record that starts at word `at`. Link the record to its previous
- * version first, because the metadata shares a word with the milestone revision.
+ * Writes the metadata of the record that starts at word `at`. Part of the metadata shares a word
+ * with the milestone revision, which is set when the record is linked to its previous version. Link
+ * the record before calling this function, or linking would overwrite that metadata.
  */
 export function writeMetadata(words: Int32Array, at: number, metadata: KeyMetadata): void {
   const { revision, created, version, lease, leaseTag = 0, expiresAt } = metadata;

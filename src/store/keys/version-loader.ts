@@ -1,14 +1,15 @@
 /**
  * Loads the versions from a snapshot into an empty key table.
  *
- * The snapshot of a small, busy store is almost entirely history, so this code determines how fast
- * such a store starts. It runs before the JIT compiler has warmed up, so it works directly on the
- * arrays and allocates no objects.
+ * The snapshot of a small, busy store is almost entirely history, so the loader determines how fast
+ * such a store starts. The loader runs before the JIT compiler has warmed up. For speed, the loader
+ * therefore works directly on the arrays and allocates no objects.
  *
- * Most of the cost of a live key comes from hashing it and inserting it into the sorted keys, yet
- * most versions in the history are soon replaced. Each version therefore starts out *pending*. A
- * pending version is *activated* after `pendingVersionsMax` more versions have been loaded, or when
- * the snapshot ends. A version that is replaced before then is never activated.
+ * Most of the cost of loading a live key comes from hashing the key and inserting it into the
+ * sorted keys. That work would be wasted on most versions in the history, which are soon replaced.
+ * Each version therefore starts out *pending*. The loader does the work (*activates* the version)
+ * only after `pendingVersionsMax` more versions have been loaded, or when the snapshot ends. A
+ * version that is replaced before then is never activated.
  */
 import { type ByteRange, copyRange, emptyBytes } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
@@ -43,8 +44,9 @@ import {
 } from "./version-layout.ts";
 
 /**
- * Maximum number of pending versions, which are loaded but not yet added to the live keys. This
- * bounds the duration of `finish`, during which a running node cannot handle messages.
+ * Maximum number of pending versions, which are loaded but not yet added to the live keys. `finish`
+ * must process all pending versions, and a running node cannot handle messages during that call.
+ * This limit keeps the call short.
  */
 export const pendingVersionsMax = 16_384;
 
@@ -176,7 +178,8 @@ export class VersionLoader {
     const { bytes, from } = this.#key;
     const keyAt = byteOffset(record) + headerBytes;
     // The loop below copies whole words, so it may read and write up to 3 extra bytes. The
-    // destination slot always has space for them, but the source may end too soon.
+    // destination slot always has space for the extra bytes. However, the source may end too soon,
+    // in which case `copyRange` is used instead.
     if (length > loopBytesMax || from + length + 3 > bytes.length)
       return copyRange({ bytes, from, to: from + length }, slabs.bytes[slabIndex(record)]!, keyAt);
     const words = slabs.words[slabIndex(record)]!;
@@ -186,9 +189,9 @@ export class VersionLoader {
   }
 
   /**
-   * Stores a version's value outside the table. Activating a version requires its value, which the
-   * record will not contain. The version is therefore activated immediately, while the value is
-   * still available.
+   * Stores a version's value outside the table. Activating a version (adding it to the live keys)
+   * requires the value, but the version's record will not contain the value. This method therefore
+   * activates the version immediately, while the value is still available.
    */
   #addExternalValue(record: SlabPointer, version: VersionView, values: ExternalValues): void {
     const { bytes, to } = this.#key;

@@ -1,7 +1,7 @@
 /**
  * Remembers the TTLs of recently expired or revoked leases. A key version stores only its lease ID,
- * and a backup or export may read that version after the lease is gone. This is not replicated
- * state, so no command reads it and snapshots do not contain it.
+ * and a backup or export may need the TTL after the lease is gone. The remembered TTLs are not
+ * replicated state, so commands never read them and snapshots do not contain them.
  */
 import type { LeaseId } from "../operations/command.ts";
 

@@ -83,8 +83,9 @@ export function listLeasesAndTtls(
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const { after, limit } = page;
   const { leases, clock } = store;
-  // A client looks up the lease with ID N by listing with `after: N - 1` and `limit: 1`. Handling
-  // this case separately avoids a scan over all the TTLs that the caller is not allowed to see.
+  // A client looks up the lease with ID N by listing with `after: N - 1` and `limit: 1`. An
+  // ordinary listing might have to scan past many TTLs that the client is not allowed to see.
+  // Handling the lookup separately avoids that scan.
   const isLookup = limit === 1 && reader !== null && hasLease(leases, after + 1);
   const readable = reader?.readable;
   const ordinary = listLeases(leases, page, reader?.isVisible);
@@ -100,8 +101,9 @@ export function listLeasesAndTtls(
 }
 
 /**
- * Maximum number of consecutive TTLs that a listing skips because the caller may not see them.
- * After this many, the listing switches to scanning the caller's readable keys, which is faster.
+ * Maximum number of consecutive TTLs that a listing skips because they are hidden from the caller.
+ * Beyond this limit, scanning the keys that the caller may read is faster, so the listing switches
+ * to that method.
  */
 const hiddenTtlsMax = 10_000;
 

@@ -78,8 +78,8 @@ export function applyLeaseCommand(
 }
 
 /**
- * Renews a lease or a key's TTL and returns its duration in milliseconds. Returns null if it has
- * expired or does not exist.
+ * Renews a lease or a key's TTL and returns its duration in milliseconds. Returns null if the lease
+ * or TTL has expired or does not exist.
  */
 function renew(leases: Leases, id: LeaseId, context: EntryContext): number | null {
   const lease = leases.byId.get(id);
@@ -143,13 +143,13 @@ export function leaseForPut(
 }
 
 /**
- * Expires the leases in an "expire" command from the leader, and deletes their keys. A lease is
- * skipped if an earlier log entry has renewed it in the meantime.
+ * Expires the leases listed in an "expire" command from the leader, and deletes the keys attached
+ * to those leases. A lease is skipped if it was renewed after the leader proposed the command.
  *
- * One entry may delete only a limited number of keys (`storeLimits`). If the leases have more keys
- * than that, only some of the leases expire, and the leader proposes the rest again. The limit has
- * to be checked here, because earlier entries may have attached more keys after the leader made its
- * proposal.
+ * One log entry may delete only a limited number of keys (`storeLimits`). If the listed leases
+ * exceed that limit, only some of the leases expire. The leader then proposes the rest again.
+ * Earlier log entries may have attached more keys since the leader made its proposal, so the limit
+ * has to be checked when the command is applied.
  */
 export function expireLeases(
   store: Keyspace,

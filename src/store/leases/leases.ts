@@ -221,9 +221,9 @@ export function listLeases(
   isVisible?: (lease: Lease) => boolean,
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const later: LeaseId[] = [];
-  // A client looks up the lease with ID N by listing with `after: N - 1` and `limit: 1`. In that
-  // case there is no need to sort all leases. The loop stops at the first higher ID, which is
-  // enough to set `hasMore`.
+  // A client looks up the lease with ID N by listing with `after: N - 1` and `limit: 1`. Such a
+  // lookup does not need to sort all leases. One ID above N is enough to set `hasMore`, so the loop
+  // stops at the first such ID.
   const next = limit === 1 ? leases.byId.get(after + 1) : undefined;
   const isLookup = next !== undefined && isVisible?.(next) !== false;
   if (isLookup) later.push(after + 1);
@@ -241,8 +241,8 @@ export function listLeases(
 }
 
 /**
- * Returns one page of a lease's keys that are greater than `after`, in sorted order. If any such
- * keys exist, the page contains at least one.
+ * Returns one page of the lease's keys that sort after `after`, in ascending order. The page is
+ * empty only if no such key exists.
  */
 export function listLeaseKeys(
   leases: Leases,

@@ -1,11 +1,11 @@
 /**
  * Finds the expired keys that a request would see.
  *
- * A key whose TTL has expired still exists until a log entry deletes it. That normally takes one
- * round of replication, but can take seconds after a long downtime. No request may see the key in
- * the meantime. Simply hiding the key would make two reads at the same revision return different
- * results. Instead, a read waits until the key has been deleted, and a write is appended to the log
- * after the deletion. Requests for other keys do not wait.
+ * A key whose TTL has expired still exists until a log entry deletes it. The deletion normally
+ * takes one round of replication but can take seconds after a long downtime. No request may see the
+ * key in the meantime. If the store simply hid the key, two reads at the same revision could return
+ * different results. Instead, a read waits until the key has been deleted, and a write is appended
+ * to the log after the deletion. Requests for other keys do not wait.
  */
 import { noRevision } from "../../base/ids.ts";
 import { firstKey, type Keyspace } from "../keys/keyspace.ts";
@@ -91,8 +91,8 @@ function dueKeys({ leases: { ttls } }: Keyspace, now: number, countMax: number):
 
 /**
  * Yields the keys and ranges whose current state affects the operation's result. Rate limit keys
- * are left out. They store the time of each request, so a rate limit gives the same result whether
- * or not its expired key has been deleted.
+ * are left out. Such a key stores the time of each request, so the rate limit gives the same result
+ * whether or not the expired key has been deleted.
  */
 function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
   switch (operation.kind) {

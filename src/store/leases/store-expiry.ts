@@ -50,8 +50,8 @@ export class StoreExpiry implements MachineExpiry<StoreCommand, ReadOperation> {
 
   commandBefore(command: StoreCommand, time: Millis | null): Uint8Array | "wait" | null {
     if (command.kind !== "request") return null;
-    // If the time is unknown, all TTLs are treated as overdue. This is safe because the store
-    // rechecks each deadline when it applies the "expire" command.
+    // If the time is unknown, all TTLs are treated as overdue. No key expires early as a result,
+    // because the store rechecks each deadline when it applies the "expire" command.
     const now = time === null ? Number.MAX_SAFE_INTEGER : realTime(this.#store.clock, time);
     const leases = overdueTtls(this.#store, command.operation, now);
     if (leases === "many") return "wait";

@@ -80,12 +80,14 @@ export class TransactionLeases {
   }
 
   /**
-   * Prepares the leases before the transaction commits. Creates each new lease that has at least
-   * one key, and protects every lease in `attached` from removal until its new keys are written.
-   * The protection is needed because a lease created by a put is normally removed as soon as its
-   * last key is detached.
+   * Prepares the leases before the transaction commits, and creates each new lease that has at
+   * least one key.
    *
-   * If the new leases would exceed the lease limit, changes nothing and returns false.
+   * A lease created by a put is normally removed as soon as its last key is detached. The
+   * transaction could therefore remove a lease before attaching new keys to that lease. To prevent
+   * such a removal, this method protects every lease in `attached` until the new keys are written.
+   *
+   * If the new leases would exceed the lease limit, the method changes nothing and returns false.
    */
   prepare(attached: ReadonlyMap<LeaseId, readonly string[]>): boolean {
     const leases = this.#leases;

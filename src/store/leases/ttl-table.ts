@@ -1,11 +1,12 @@
 /**
- * Stores key TTLs, at feature level 3 and above. To clients, a TTL is a lease with an ID, which
- * several keys can share. Internally it is one row per key, kept in sorted blocks of numbers. A row
- * takes about 32 bytes and adds no work for the garbage collector.
+ * Stores key TTLs, at feature level 3 and above. To clients, a TTL looks like a lease with an ID,
+ * and several keys can share one TTL. Internally, the table has one row per key and keeps the rows
+ * in sorted blocks of numbers. A row takes about 32 bytes and adds no work for the garbage
+ * collector.
  *
  * A ROW consists of the lease ID, the key's `KeyTable.bucketHash`, the deadline on the real-time
  * scale (time/clock.ts), and the result of `packLength`. Rows are sorted by the first two columns.
- * The hashes and the block boundaries differ between nodes, but no result depends on them.
+ * The hashes and the block boundaries differ between nodes, but neither affects any result.
  */
 import { assert, must } from "../../base/assert.ts";
 import { idLimits } from "../../base/ids.ts";
@@ -154,8 +155,8 @@ export class TtlTable {
   }
 
   /**
-   * Detaches a key from a TTL by removing one of the key's rows. If the TTL has no rows left, it is
-   * removed and returned. Otherwise, returns null.
+   * Detaches a key from a TTL by removing one of the key's rows. If the TTL has no rows left, this
+   * method removes the TTL and returns it. Otherwise, the method returns null.
    */
   detach(lease: LeaseId, key: string): Ttl | null {
     const hash = this.#keys.hashOf(key);
@@ -191,8 +192,8 @@ export class TtlTable {
   }
 
   /**
-   * Shifts every deadline that is a fixed wall-clock time by `shiftMs`. This scans all rows, which
-   * is acceptable because clocks are rarely set back.
+   * Shifts every deadline that is a fixed wall-clock time by `shiftMs`. The method scans all rows,
+   * but it is needed only in the rare case that a clock is set back.
    */
   shiftFixedDeadlines(shiftMs: number): void {
     assert(!this.isHolding, "no TTL waits for its key between two commands");
@@ -404,8 +405,8 @@ const blockOf = (rows: Float64Array): Block => ({
 });
 
 /**
- * Returns the capacity to allocate for `count` rows, which is halfway between `count` and the
- * maximum allowed by `slackMax`. This leaves a margin in both directions, so repeatedly adding and
+ * Returns the capacity to allocate for `count` rows. The capacity is halfway between `count` and
+ * the maximum allowed by `slackMax`. With a margin in both directions, repeatedly adding and
  * removing a row does not resize the block.
  */
 const capacityFor = (count: number): number => Math.floor((count * (1 + slackMax)) / 2) + 1;

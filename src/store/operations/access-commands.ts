@@ -54,9 +54,9 @@ const grant: Schema<Grant> = struct({
 const grants = array(grant, Number.POSITIVE_INFINITY);
 
 /**
- * Returns true if a grant's start key is an incomplete form of one of the `namePrefixes`, as "q" is
- * of "queue/". Such grants are rejected, because a grant on the prefix "q" would also give access
- * to every queue.
+ * Returns true if a grant's start key is an incomplete form of one of the `namePrefixes`. For
+ * example, "q" is an incomplete form of "queue/". A grant on the prefix "q" would also give access
+ * to every queue, so such grants are rejected.
  */
 const isStartOfNamePrefix = ({ from }: Grant): boolean =>
   from !== "" && namePrefixes.some((prefix) => prefix !== from && prefix.startsWith(from));

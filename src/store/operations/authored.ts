@@ -37,8 +37,8 @@ export const commandOffset = (command: Uint8Array): number =>
     : 0;
 
 /**
- * Returns the principal's serial if the command was sent directly with its named key. Returns 0 if
- * it was sent with a child key or on the principal's behalf.
+ * Returns the principal's serial if the command was sent directly with the principal's named key.
+ * Returns 0 if the command was sent with a child key or on the principal's behalf.
  */
 export const directSerial = (command: Uint8Array): number =>
   command[1] === 0 && readU16(command, 10) === 0 ? readU48(command, 2) : 0;
