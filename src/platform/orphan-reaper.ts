@@ -1,6 +1,7 @@
 /**
- * The orphan reaper stops a command if this process is killed. It is a small shell script that runs
- * in its own session, so it survives signals sent to our process group.
+ * The orphan reaper stops a command that this process started, in case this process is killed. The
+ * reaper is a small shell script. It runs in its own session, so signals sent to our process group
+ * do not reach it.
  */
 import { closeSync, writeSync } from "node:fs";
 
@@ -26,17 +27,17 @@ export type OrphanReaper = {
  * The reaper's shell script. Its arguments are the grace period in seconds and the environment
  * variable that marks the command.
  *
- * The script reads two lines from a pipe. The first names the target (the process or process group
- * to stop), and the second reports that the target has exited. The pipe closes early if we are
- * killed:
+ * The script reads two lines from a pipe. The first line names the target (the process or process
+ * group to stop), and the second reports that the target has exited. If this process is killed, the
+ * pipe closes early:
  *
- * - If it closes after the first line, the script stops the target.
- * - If it closes before the first line, we were killed while starting the command. On Linux, the
- *   script then finds the command by its environment variable.
+ * - If the pipe closes after the first line, the script stops the target.
+ * - If the pipe closes before the first line, this process was killed while starting the command.
+ *   On Linux, the script then finds the command by its environment variable.
  *
  * `find_descendants` looks up the target's descendants in the process table, including any that
- * have left the process group. It stores them in `all` as "pid:start time" pairs, so that a reused
- * PID can be detected.
+ * have left the process group. The descendants are stored in `all` as "pid:start time" pairs, so
+ * that the script can detect a reused PID.
  */
 const script = `
 grace=$1 variable=$2

@@ -10,8 +10,8 @@ export const ownIdentity = (): string => `${pidNamespace()} ${statOf("self")?.st
 
 /**
  * Returns the state of a process, given its PID and the value that `ownIdentity` returned in that
- * process. "hidden" means that the process is in another container, where we cannot see it. Without
- * /proc, PID reuse cannot be detected.
+ * process. "hidden" means that the process runs in another container and is invisible to us. On a
+ * system without /proc, this function cannot detect that the PID has been reused.
  */
 export function stateOfProcess(pid: number, identity: string): "running" | "ended" | "hidden" {
   const [namespace, startedAt] = identity.split(" ");

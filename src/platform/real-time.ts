@@ -1,12 +1,12 @@
 /**
- * Timers and a clock that keep running when a test runner fakes the global ones. The client needs
- * them because the nodes are not affected by fake timers. With a frozen clock, the client would
- * never retry a request or renew its locks.
+ * Timers and a clock that keep running when a test runner fakes the global timers and clock. Fake
+ * timers do not affect the nodes, so the client has to keep running too. If the client's clock were
+ * frozen, the client would never retry a request or renew its locks.
  *
  * Most test runners replace the global functions, so it is usually enough to save the originals.
- * That fails in two cases: when the functions were replaced before this module was loaded, and on
- * Bun, which changes the behavior of the original functions. The timers then use
- * `Atomics.waitAsync`, which no test runner fakes, and the clock advances by counting these waits.
+ * However, the functions may have been replaced before this module was loaded, and Bun changes the
+ * behavior of the originals themselves. In these two cases the timers use `Atomics.waitAsync`,
+ * which no test runner fakes. The clock then advances by counting the completed waits.
  */
 
 const clockStepMs = 10;
@@ -53,12 +53,12 @@ export class RealTime {
 
   /**
    * Runs `callback` with `setImmediate`. All pending callbacks share a single `setImmediate` call.
-   * If one callback resolves a promise, the code that awaits that promise therefore resumes only
-   * after all the callbacks have run.
+   * If a callback resolves a promise, the code that awaits the promise therefore resumes only after
+   * all the callbacks have run.
    *
-   * This matters because Bun's `expect().rejects` waits in a nested event loop, which does not run
-   * the outer loop's remaining immediates. If another client were waiting for one of those
-   * immediates, it would stall forever.
+   * The order matters on Bun, where the resumed code may call `expect().rejects`. That call waits
+   * in a nested event loop, which does not run the outer loop's remaining immediates. If each
+   * callback had its own immediate, a client whose callback had not run yet would stall forever.
    */
   readonly defer = (callback: () => void): void => {
     if (this.#deferred.push(callback) > 1) return;

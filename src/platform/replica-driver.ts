@@ -1,7 +1,7 @@
 /**
  * Runs a replica. In each turn, the driver passes the collected inputs to `handle`, sends the
- * resulting datagrams, and then performs the disk effects. It sends first so that the followers
- * write to their disks in parallel with the leader. The driver itself makes no decisions.
+ * resulting datagrams and then performs the disk effects. Sending first lets the followers write to
+ * their disks in parallel with the leader. The driver itself makes no decisions.
  */
 
 import type { Clock } from "../base/clock.ts";
@@ -34,10 +34,10 @@ type ReplicaDriverOptions = {
 };
 
 /**
- * Once this many bytes of input are queued, the replica processes them immediately. The runtime
- * normally keeps reading a socket until it is empty. Without this limit, the receiver of a snapshot
- * would read a whole send window before processing any of it, so sender and receiver would
- * alternate instead of working concurrently.
+ * Once this many bytes of input are queued, the replica processes the input immediately. The
+ * runtime normally keeps reading a socket until no data is left. Without this limit, the receiver
+ * of a snapshot would read a whole send window before processing anything. Sender and receiver
+ * would then take turns instead of working concurrently.
  */
 const inboxBytesMax = 1 << 20;
 /**
@@ -118,16 +118,16 @@ export class ReplicaDriver {
     this.#performDiskEffects(now, effects.disk);
     this.#options.afterTurn?.();
     if (this.#inbox.length > 0) {
-      // A disk operation completed synchronously, so run the replica a second time right away. The
-      // exception is when the replica has just sent datagrams. In that case, go through the event
-      // loop first, so that the replica can handle the replies together with the disk result.
+      // A disk operation completed synchronously, so run the replica a second time right away.
+      // However, if the replica has just sent datagrams, go through the event loop first. The
+      // replica can then handle the replies together with the disk result.
       if (!isSecond && effects.datagrams.length === 0)
         return this.#turn(this.#options.clock.now(), true);
       this.#loop.schedule();
     }
-    // A `wakeAt` in the past means that the replica has more to do, such as applying entries, so
-    // its next turn is scheduled immediately. But after a turn without inputs we use the timer
-    // instead, so that such turns cannot form a busy loop.
+    // A `wakeAt` in the past means that the replica has more to do, such as applying entries. We
+    // normally schedule its next turn immediately. After a turn without inputs, however, we use the
+    // timer, so that such turns cannot form a busy loop.
     if (effects.wakeAt > now || inputs.length === 0) {
       this.#loop.dropEarlyTimer(now, effects.wakeAt);
       return effects.wakeAt;

@@ -79,8 +79,9 @@ const refreshMs = 1000;
 const cacheLimits = { hostsMax: 256, unusedMs: 10_000 } as const;
 
 /**
- * A non-blocking cache of host name lookups. Using a name starts a background lookup if its entry
- * is missing or stale. If the lookup fails, the last known addresses stay in use.
+ * A non-blocking cache of host name lookups. When a caller asks for a name whose entry is missing
+ * or stale, the cache starts a lookup in the background. If the lookup fails, the last known
+ * addresses stay in use.
  */
 export class HostResolver {
   readonly #hosts = new Map<string, ResolvedHost>();

@@ -96,9 +96,9 @@ const fileSystemTypes = { ext4: 0xef53, xfs: 0x58465342, overlay: 0x794c7630 } a
  * Returns true if the `statfs` result describes a file system that overwrites data in place, as
  * opposed to a copy-on-write file system.
  *
- * overlayfs reports its own type, but takes the other fields from the underlying file system. Those
- * fields are enough to recognize the copy-on-write file systems: Btrfs reports zero inodes, and ZFS
- * reports its record size (128 KiB by default) as the block size.
+ * For overlayfs, `type` does not reveal the underlying file system. However, the other fields come
+ * from that file system, and they are enough to recognize copy-on-write: Btrfs reports zero inodes,
+ * and ZFS reports its record size (128 KiB by default) as the block size.
  */
 function isInPlaceFileSystem({
   type,

@@ -16,8 +16,8 @@ export function currentPlatform() {
 }
 
 /**
- * Returns true if the system's C library is musl. Minimal systems may have no `ldd`, in which case
- * glibc is the more likely one.
+ * Returns true if the system's C library is musl. A minimal system may have no `ldd` to inspect. We
+ * then assume glibc, which is more likely than musl.
  */
 function usesMusl() {
   try {
@@ -35,10 +35,10 @@ function usesMusl() {
 export function runExecutable(executable) {
   const child = spawn(executable, process.argv.slice(2), { stdio: "inherit" });
   for (const signal of /** @type {const} */ (["SIGINT", "SIGTERM", "SIGHUP"])) {
-    // Forward the signal and keep waiting, because the executable stops its nodes before it exits.
-    // If a terminal sent Ctrl-C to both processes, the executable ignores the duplicate. Nothing is
-    // forwarded on Windows, where the console already notifies both processes and `kill` would
-    // terminate the executable immediately.
+    // Forward the signal and keep waiting, because the executable stops its nodes before exiting.
+    // If a terminal sent Ctrl-C to both this process and the executable, the executable ignores the
+    // duplicate signal. On Windows we forward nothing. The console already notifies both processes,
+    // and `kill` would terminate the executable immediately.
     process.on(signal, () => process.platform === "win32" || child.kill(signal));
   }
   child.on("error", ({ message }) => fail(`the executable cannot be started: ${message}`));

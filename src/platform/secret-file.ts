@@ -157,7 +157,7 @@ const badSecretError = (path: string, reason: string, suggestion: string): Opera
   });
 
 /**
- * Returns the keys from a secret file, and reloads them whenever the file changes. If the changed
+ * Returns the keys from a secret file and reloads them whenever the file changes. If the changed
  * file is invalid, the old keys stay in use and `onProblem` is called once.
  */
 export function followSecretFile(

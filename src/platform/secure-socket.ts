@@ -157,7 +157,7 @@ function withDirectRoute<Socket extends Network>(
 
 /**
  * The datagram size that fits a standard Ethernet MTU. A socket that cannot disable IP
- * fragmentation is limited to this size. Such a socket cannot discover the real MTU, because
+ * fragmentation is limited to this size. If such a socket tried to discover the real MTU, its
  * oversized probes would be fragmented and appear to succeed.
  */
 const ethernetBytes = 1452;

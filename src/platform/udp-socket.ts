@@ -65,8 +65,8 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
         events.onDatagram(sources.intern(host, port), bytes);
         if (events.keepsBytes === false) freeBytes(bytes);
       },
-      // Despite its type declarations, Bun passes only the error. EMSGSIZE is the result of an MTU
-      // probe and does not mean that a peer refused anything.
+      // Bun passes only the error, even though its type declarations list more arguments. An
+      // EMSGSIZE error comes from an MTU probe and does not mean that a peer refused anything.
       error: (...args: readonly unknown[]) => {
         if (!args.some((arg) => errorCode(arg) === "EMSGSIZE")) events.onConnectionRefused?.();
       },
@@ -151,8 +151,9 @@ const segmentBytesOf = ({ bytes, segmentBytes = 0 }: OutgoingDatagram): number =
   bytes.length > segmentBytes ? segmentBytes : 0;
 
 /**
- * Like `sendAll`, but with support for segmentation and MTU probes. Both are socket-wide options,
- * so they are set once for each run of consecutive datagrams that need the same settings.
+ * Like `sendAll`, but with support for segmentation and MTU probes. Both features need options that
+ * apply to the whole socket. The options are therefore set once for each run of consecutive
+ * datagrams that need the same settings.
  */
 function sendWithOffload(
   udp: BunUdpSocket,
@@ -183,9 +184,9 @@ function sendWithOffload(
 }
 
 /**
- * Sends the datagrams and returns how many the kernel rejected. They are sent in a single system
- * call, which takes a third less time than one call per datagram. The system call stops at the
- * first datagram that fails, and that datagram is then retried with `sendOne`.
+ * Sends the datagrams and returns how many the kernel rejected. All datagrams go out in a single
+ * system call, which takes a third less time than one call per datagram. If a datagram fails, the
+ * system call stops and `sendOne` retries that datagram.
  */
 function sendAll(udp: BunUdpSocket, datagrams: readonly OutgoingDatagram[]): number {
   let rejected = 0;
@@ -219,9 +220,9 @@ function sendMany(
 }
 
 /**
- * Sends one datagram and returns true on success. The send is retried if it fails with ECONNREFUSED
- * or EMSGSIZE, because these errors may belong to an earlier datagram. The kernel reports them by
- * failing the next send, even one to a different peer.
+ * Sends one datagram and returns true on success. When an earlier datagram causes ECONNREFUSED or
+ * EMSGSIZE, the kernel reports the error by failing the next send, even a send to a different peer.
+ * This function therefore retries after either error.
  */
 function sendOne(udp: BunUdpSocket, { to, bytes }: OutgoingDatagram): boolean {
   for (let attempt = 0; attempt <= pendingErrorsMax; attempt++) {
@@ -286,8 +287,8 @@ const descriptorOf = (socket: object): number =>
   "fd" in socket && typeof socket.fd === "number" ? socket.fd : -1;
 
 /**
- * Enlarges the socket's send and receive buffers. Bun has no API for this, so it needs the C
- * library. If that is unavailable, the default sizes remain.
+ * Enlarges the socket's send and receive buffers. Bun has no API for buffer sizes, so this function
+ * calls the C library. If the library is unavailable, the buffers keep their default sizes.
  */
 function enlargeBuffers(socket: object): ReceiveBuffer {
   const library = process.platform === "win32" ? winsock() : libc();
@@ -318,8 +319,8 @@ const memoryInfo = { level: 1, option: 55, sendBytes: 2, sendBytesMax: 3, count:
 
 /**
  * Returns true if more than a quarter of the send buffer is in use. We then stop answering
- * unauthenticated senders. Their addresses may be spoofed, and replies to nonexistent hosts could
- * fill the buffer.
+ * unauthenticated senders, whose addresses may be spoofed. If we kept answering, replies to
+ * nonexistent hosts could fill the buffer.
  */
 function isSendBufferFilling(socket: object): boolean {
   const library = process.platform === "linux" ? libc() : null;

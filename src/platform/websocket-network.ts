@@ -1,8 +1,8 @@
 /**
- * Tunnels datagrams through a WebSocket, for clients that cannot use UDP. A cluster's gateway
- * relays them (gateway/relay.ts describes the frame format). If a connection fails, does not open
- * or goes silent, the client connects to the next gateway. Datagrams may be lost in the meantime,
- * as on any network.
+ * Tunnels datagrams through a WebSocket, for clients that cannot use UDP. One of the cluster's
+ * gateways relays the datagrams (gateway/relay.ts describes the frame format). If a connection
+ * fails, does not open or goes silent, the client connects to the next gateway. As on any network,
+ * datagrams may be lost in the meantime.
  */
 
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";
@@ -61,8 +61,9 @@ export function decodeFrame(
 
 /**
  * Returns the candidate WebSocket URLs for a gateway such as `wss://boat.example`, most likely
- * first. A path in the URL is ambiguous. It could be the prefix under which a reverse proxy serves
- * the gateway, or the path of the WebSocket itself.
+ * first. There can be several candidates, because a path in the gateway's URL is ambiguous. The
+ * path could be the prefix under which a reverse proxy serves the gateway, or the path of the
+ * WebSocket itself.
  */
 function clientUrls(gateway: string): readonly string[] {
   const url = new URL(gateway);

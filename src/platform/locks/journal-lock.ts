@@ -1,11 +1,11 @@
 /**
- * The journal lock that is shared by embedded nodes and the executable (see socket-lock.ts), and
- * the seal that keeps earlier releases from opening a journal.
+ * The journal lock that embedded nodes and the executable share (see socket-lock.ts), and the seal
+ * that keeps earlier releases from opening a journal.
  *
- * Earlier releases lock the database `node1.lock.sqlite` with SQLite and do not see any other lock.
- * The executable takes that lock too (file-lock.ts), but an embedded node cannot. Instead, an
- * embedded node "seals" the journal: it replaces the database with a text file, which SQLite
- * refuses to open.
+ * Earlier releases use SQLite to lock the database `node1.lock.sqlite`, and they do not see any
+ * other lock. The executable takes the SQLite lock too (file-lock.ts), but an embedded node cannot.
+ * Instead, an embedded node "seals" the journal by replacing the database with a text file, which
+ * SQLite refuses to open.
  */
 import { linkSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -28,8 +28,8 @@ const sealText =
 
 /**
  * Returns true if the journal is sealed, meaning that its SQLite lock database has been replaced
- * with a text file. Checking the size is enough, because a real lock database is always empty. We
- * must not open the file, because closing it again would release this process's locks on it.
+ * with a text file. A real lock database is always empty, so checking the file's size is enough. We
+ * must not open the file, because closing a file releases all of this process's locks on that file.
  */
 export const isSealed = (folder: string, node: NodeId): boolean =>
   statSync(databasePath(folder, node), { throwIfNoEntry: false })?.size === sealText.length;
@@ -38,9 +38,9 @@ export const isSealed = (folder: string, node: NodeId): boolean =>
  * Seals the journal by putting a text file in place of its SQLite lock database. The caller must
  * hold the socket lock.
  *
- * An earlier release may have locked an existing database, so the database is overwritten only if
- * `replaces` is true. Returns false if an existing database prevented sealing. Throws system
- * errors.
+ * If the database already exists, a process that runs an earlier release may have locked it. The
+ * database is therefore overwritten only if `replaces` is true. Returns false if an existing
+ * database prevented sealing. Throws system errors.
  */
 export function seal(
   folder: string,
@@ -56,8 +56,8 @@ export function seal(
     writeFileSync(temporary, sealText, { mode: 0o600, flush: true });
     inheritOwner(temporary);
     if (replaces) {
-      // Remove any SQLite rollback journal that a killed process left behind. Otherwise SQLite
-      // would apply it and truncate our text file to zero bytes.
+      // A killed process may have left a SQLite rollback journal behind. If that journal stayed,
+      // SQLite would apply it and truncate our text file to zero bytes.
       rmSync(`${path}-journal`, { force: true });
       renameSync(temporary, path);
     } else linkSync(temporary, path);
@@ -108,9 +108,9 @@ export function nodeLockedError(
 export const useOtherFolder = "use another folder: --data FOLDER";
 
 /**
- * Returns the error for a journal that is locked by an application's embedded node. We recognize
- * this case because the journal is sealed. The error does not suggest killing the lock holder,
- * because another process of the application would take over.
+ * Returns the error for a journal that is locked by an application's embedded node. A sealed
+ * journal is the sign of such a lock holder. The error does not suggest killing the holder, because
+ * another of the application's processes would then take over the lock.
  */
 export function applicationLockedError(
   folder: string,

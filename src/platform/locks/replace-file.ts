@@ -5,8 +5,8 @@ import { errorCode } from "../../base/error.ts";
 const retry = { attemptsMax: 100, pauseMs: 10 } as const;
 
 /**
- * Renames `from` over `to`. Windows cannot replace a file while a reader or virus scanner has it
- * open, so there the rename is retried for up to a second. Throws system errors.
+ * Renames `from` over `to`. Windows cannot replace a file that a reader or virus scanner has open,
+ * so on Windows the rename is retried for up to a second. Throws system errors.
  */
 export function replaceFile({ from, to }: { readonly from: string; readonly to: string }): void {
   for (let attempt = 1; ; attempt++) {

@@ -75,8 +75,8 @@ export type LockOptions = {
 const holderName = /^(\d+)-(\w+)-\w+$/;
 
 /**
- * Tries to acquire the lock `name` in `folder`, and returns the current holder if it is taken.
- * Throws system errors, for example if the file system does not support sockets.
+ * Tries to acquire the lock `name` in `folder`. If the lock is already taken, returns its current
+ * holder. Throws system errors, for example if the file system does not support sockets.
  */
 export async function acquireSocketLock(
   folder: string,
@@ -149,11 +149,11 @@ export async function findHolder(
  * Connects to the holder of a lock and returns the socket. If no connection is made, the result is
  * one of:
  *
- * - "free" if nothing is listening. This is only a hint, because only `acquireSocketLock` decides
- *   who holds the lock.
+ * - "free" if nothing is listening. This result is only a hint, because only `acquireSocketLock`
+ *   decides who holds the lock.
  * - "no-socket" if the holder uses a regular file instead of a socket.
- * - "busy" if the holder has not accepted earlier connections, or does not accept this one before
- *   `signal` aborts.
+ * - "busy" if the holder has not accepted earlier connections, or does not accept our connection
+ *   before `signal` aborts.
  *
  * Throws system errors, for example if the lock belongs to another user.
  */
@@ -195,8 +195,8 @@ function release(server: Server | null, folder: string, socket: string): void {
     unlinkSync(join(folder, socket));
     rmdirSync(folder);
   } catch {
-    // Errors are harmless. Either the next holder has already taken over the folder, or it will
-    // remove our stale socket when it acquires the lock.
+    // A failed cleanup is harmless. Either the next holder has already taken over the lock folder,
+    // or that holder will remove our stale socket while acquiring the lock.
   }
   closeServer(server);
 }
@@ -277,9 +277,9 @@ async function isListening(path: string): Promise<boolean> {
     return true;
   } catch (error) {
     const code = errorCode(error);
-    // A suspended holder still has the lock, but its accept queue fills up. Bun reports a full
-    // queue as ECONNREFUSED, the same as for a holder that has exited. After that error, we
-    // therefore check whether the socket is still bound.
+    // A suspended holder still has the lock, but its accept queue fills up. Bun reports
+    // ECONNREFUSED both for a full queue and for a holder that has exited. To tell the two cases
+    // apart, we check whether the socket is still bound.
     if (code === "EAGAIN" || code === "ECONNRESET") return true;
     if (code === "ECONNREFUSED") return isUnixSocketBound(path) ?? false;
     if (code === "ENOENT" || code === "ENOTSOCK") return false;

@@ -1,8 +1,8 @@
 /**
- * When several processes share a data folder, the takeover lock selects which of them starts the
- * next node. The other processes then do not waste time loading a node that they could not run.
- * This lock is only an optimization, since the journal lock alone guarantees that a single process
- * runs the node.
+ * When several processes share a data folder, the takeover lock selects the process that starts the
+ * next node. The other processes then do not waste time loading a node that they could not run. The
+ * takeover lock is only an optimization, since the journal lock alone guarantees that a single
+ * process runs the node.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { acquireSocketLock, type FileLock, findHolder, type LockHolder } from "./socket-lock.ts";

@@ -1,7 +1,7 @@
 /**
- * The UDP socket that the npm package uses for clients and embedded nodes on Node.js and Deno. It
- * matches platform/udp-socket.ts, minus the options that need the C library. packaged/udp-socket.ts
- * chooses between the two at run time.
+ * The UDP socket that the npm package uses for clients and embedded nodes on Node.js and Deno. This
+ * socket works like the socket in platform/udp-socket.ts, but lacks the options that need the C
+ * library. packaged/udp-socket.ts chooses between the two implementations at run time.
  */
 
 import { createSocket, type Socket, type SocketOptions } from "node:dgram";
@@ -29,8 +29,8 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
     if (error !== null) refused += 1;
     if (errorCode(error) === "ECONNREFUSED") events.onConnectionRefused?.();
   };
-  // Reuse the address object while the sender stays the same. Higher layers cache their last lookup
-  // by object identity.
+  // Higher layers cache their last address lookup by object identity. To keep those caches
+  // effective, reuse the address object as long as the sender stays the same.
   let source: Address | null = null;
   socket.on("message", (bytes, { address, port }) => {
     if (source?.port !== port || source.host !== address)
@@ -68,7 +68,8 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
 
 /**
  * A `lookup` function that resolves numeric addresses synchronously. The default lookup is
- * asynchronous even for those, so a datagram sent just before `close` would be lost.
+ * asynchronous even for numeric addresses. If we used it, a datagram sent just before `close` would
+ * be lost.
  */
 const lookupName: NonNullable<SocketOptions["lookup"]> = (host, options, callback) => {
   if (host !== lastLookup.host) lastLookup = { host, family: isIP(host) };

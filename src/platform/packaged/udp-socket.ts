@@ -1,7 +1,7 @@
 /**
- * The npm package's implementation of the `#udp-socket` import. It avoids `node:dgram` on Bun,
- * because there each send to a closed port causes the next datagram to be lost. With that bug, a
- * single dead node would cut off communication with the other nodes.
+ * The npm package's implementation of the `#udp-socket` import. Bun's `node:dgram` has a bug: each
+ * send to a closed port causes the next datagram to be lost. A single dead node would then cut off
+ * communication with the other nodes, so this module avoids `node:dgram` on Bun.
  */
 import { openUdpSocket as openOnBun } from "../udp-socket.ts";
 

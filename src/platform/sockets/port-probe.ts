@@ -1,10 +1,10 @@
 /**
- * Checks whether a process is listening on a remote UDP port. It sends a datagram and waits for a
- * "port closed" error from the remote kernel.
+ * Checks whether a process is listening on a remote UDP port, by sending a datagram and waiting for
+ * a "port closed" error from the remote kernel.
  *
- * Each probed address gets its own short-lived, connected socket. With an unconnected socket, we
- * could not tell which address caused the error. On Node.js and on macOS, the error would not be
- * reported at all.
+ * Each probed address gets its own short-lived, connected socket. If the socket were unconnected,
+ * we could not tell which address caused the error. On Node.js and on macOS, an unconnected socket
+ * would not report the error at all.
  */
 import type { Socket } from "node:dgram";
 import { type Address, formatAddress } from "../../base/address.ts";
@@ -12,8 +12,8 @@ import { errorCode } from "../../base/error.ts";
 import { portProbeBytes } from "../../base/network.ts";
 
 /**
- * How long a probe socket stays open to wait for a refusal. Further probes of the same address
- * reuse it during that time.
+ * How long a probe socket stays open to wait for a "port closed" error. During that time, further
+ * probes of the same address reuse the socket.
  */
 const waitMs = 500;
 

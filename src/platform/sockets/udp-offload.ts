@@ -51,8 +51,8 @@ export class UdpOffload {
   }
 
   /**
-   * Calls `send` with segmentation offload enabled. The option is reset afterwards, because some
-   * kernels reject even short datagrams while it is set. `send` must not throw.
+   * Calls `send` with segmentation offload enabled, then disables the offload again. If the offload
+   * stayed enabled, some kernels would reject even short datagrams. `send` must not throw.
    */
   withSegments<T>(segmentBytes: number, send: () => T): T {
     this.#set(udpSegment, segmentBytes);
