@@ -1,7 +1,7 @@
 /**
  * Messages that report a node's recent activity: its events, the progress of its log and the
- * quality of its links. The gateway, the web UI and `cluster doctor` poll every node for this, each
- * time passing the cursor from the previous response.
+ * quality of its links. The gateway, the web UI and `cluster doctor` poll every node for its
+ * activity. Each request passes the cursor from the previous response.
  *
  * All times are in milliseconds on the node's monotonic clock. A response includes the node's
  * current time, so that times from different nodes can be compared (see
@@ -30,8 +30,8 @@ export const activityLimits = {
   /** Maximum number of events per response. The next request returns any that remain. */
   eventsMax: 512,
   /**
-   * Maximum number of log entries per response. Entries are selected starting from the newest,
-   * until either this count is reached or their total size reaches `entryBytesMax`.
+   * Maximum number of log entries per response. The node adds entries from newest to oldest, and
+   * stops at this count or when their total size reaches `entryBytesMax`.
    */
   entriesMax: 64,
   entryBytesMax: 256 << 10,
@@ -64,10 +64,10 @@ const activityEvent = union({
    * The progress of the log. To find out when an entry was appended, written to disk, committed or
    * applied, look for the first event in which the corresponding index has reached that entry.
    *
-   * The leader appends an entry in the same turn in which it receives the client's request, and
-   * answers the client when the entry is applied. A busy node does not record every step, but it
-   * always records all steps of every 1,024th entry (see `progressLimits` in
-   * replica/activity-recorder.ts).
+   * The leader appends an entry as soon as it receives the client's request (in the same replica
+   * turn). It answers the client when the entry is applied. A busy node does not record all of
+   * these steps for every entry, but it always does for every 1,024th entry (see `progressLimits`
+   * in replica/activity-recorder.ts).
    */
   progress: [
     1,
@@ -80,8 +80,8 @@ const activityEvent = union({
       commit: index,
       applied: index,
       /**
-       * For each follower, the last entry sent to it and the last entry that it has on disk. Empty
-       * unless this node is the leader.
+       * For each follower, the last entry sent to that follower and the last entry on its disk.
+       * Empty unless this node is the leader.
        */
       followers: array(
         struct({ node, sent: index, acknowledged: index }),
@@ -176,8 +176,8 @@ export type ActivityRequest = ValueOf<typeof activityRequestSchema>;
 export const activitySchema = struct({
   id: uint,
   /**
-   * The node's start time. If it differs from the previous response, the node has restarted and the
-   * client must reset its cursor to 0.
+   * The node's start time. If this time differs from the start time in the previous response, the
+   * node has restarted. The client must then reset its cursor to 0.
    */
   startedAt: time,
   /** The node's current time. */

@@ -23,8 +23,8 @@ const backupQuery = union({
   chunk: [1, { index, offset: uint }],
   /**
    * Requests the changes in a range of revisions. The node returns as many changes as fit in one
-   * response, starting at revision `from`. The first `skip` changes of that revision are left out,
-   * because the client already has them.
+   * response, starting at revision `from`. It leaves out the first `skip` changes of that revision,
+   * which the client has already received.
    */
   changes: [2, { from: revision, to: revision, skip: uint }],
   /**

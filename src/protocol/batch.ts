@@ -14,8 +14,8 @@ const batchLimits = { elementsMax: 4096 } as const;
  * every body.
  *
  * Elements that exceed `bodyBytesMax` are packed into separate bodies of up to `largeBodyBytes`. An
- * element that exceeds even that size gets a body of its own. The caller must send these large
- * bodies through the stream or in chunks.
+ * element that exceeds even `largeBodyBytes` gets a body of its own. The caller must send these
+ * large bodies through the channel's stream or in chunks.
  */
 export function packBatch<Element>(
   elements: readonly Element[],

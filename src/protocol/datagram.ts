@@ -36,9 +36,9 @@ export const datagramLimits = {
 } as const;
 
 /**
- * Returns a datagram's AES-GCM nonce, which is unrelated to the handshake nonce. It consists of
- * header bytes 2 to 13: version, kind, channel ID and datagram number. The returned array is
- * reused, so it is only valid until the next call.
+ * Returns a datagram's AES-GCM nonce, which consists of header bytes 2 to 13: version, kind,
+ * channel ID and datagram number. This nonce is unrelated to the handshake nonce. The returned
+ * array is reused and stays valid only until the next call.
  */
 export function nonceIn(datagram: Uint8Array, at = 0): Uint8Array {
   for (let byte = 0; byte < cipherNonceBytes; byte++) sharedNonce[byte] = datagram[at + 2 + byte]!;
@@ -198,8 +198,8 @@ export type DatagramToSend = {
   readonly body: Uint8Array;
   /**
    * Set this field to the current time to send the message through the channel's stream
-   * (stream/streams.ts). While the message is the oldest undelivered one, `Route.pendingSince`
-   * reports this time.
+   * (stream/streams.ts). `Route.pendingSince` reports this time as long as the message is the
+   * oldest undelivered message in the stream.
    *
    * If the channel has no stream, the message is dropped. A streamed message may be larger than a
    * datagram, and its body must never be modified.

@@ -80,8 +80,8 @@ const timesFeature = 4;
 export const identityBytes = 14;
 export const challengeBytes = handshakeAt + nonceBytes + macBytes + identityBytes + macBytes;
 /**
- * Size of a hello. It is longer than the challenge that answers it, so a spoofed source address
- * cannot be used to amplify traffic.
+ * Size of a hello message. A hello is longer than the challenge sent in reply, so an attacker
+ * cannot amplify traffic by sending hellos from a spoofed address.
  */
 export const helloBytes = challengeBytes + 2;
 export const openBytes = headerBytes + 1 + nonceBytes + macBytes + 8 + tagBytes;
@@ -158,8 +158,8 @@ export type OpenProof = {
 };
 
 /**
- * Returns the features that the initiator announced in its `open` message. Use this only for
- * channels that have a stream.
+ * Returns the features that the initiator announced in its `open` message. Call this function only
+ * for channels that have a stream.
  */
 export const featuresOf = ({
   knowsTimes = false,
@@ -205,8 +205,8 @@ export const ticketInOpen = (bytes: Uint8Array): Uint8Array | null =>
 
 /**
  * Authenticates an `open` message. Returns null if the sender does not have the given channel keys.
- * For a named key, also returns null if the `KeyInfo` in the message does not match the message's
- * ticket, from which the channel keys were derived.
+ * With a named key, the channel keys are derived from the ticket in the message. In that case, this
+ * function also returns null if the message's `KeyInfo` does not match the ticket.
  */
 export function verifyOpen(
   { id, toResponder }: ChannelKeys,

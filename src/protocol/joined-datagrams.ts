@@ -1,7 +1,8 @@
 /**
- * Handles buffers that contain several datagrams, which saves system calls. Linux splits such a
- * buffer when sending it (`UDP_SEGMENT`), and joins datagrams that arrive together from one sender
- * (`UDP_GRO`). All datagrams in a buffer except the last have the same size.
+ * Handles buffers that contain several datagrams. Such buffers save system calls. When sending,
+ * Linux splits a buffer into datagrams (`UDP_SEGMENT`). When receiving, it joins datagrams that
+ * arrive together from one sender (`UDP_GRO`). All datagrams in a buffer except the last have the
+ * same size.
  */
 import { readU16, readU48 } from "../base/little-endian.ts";
 import { type OutgoingDatagram, segmentLimits } from "../base/network.ts";
@@ -10,8 +11,8 @@ import { handshakeBytesOf, unknownBytes } from "./handshake.ts";
 import { partLengthAt } from "./stream/bursts.ts";
 
 /**
- * Appends a burst of datagrams to `outgoing`. If the burst directly follows the previous one in
- * memory and has the same destination and datagram size, the two are merged into one buffer.
+ * Appends a burst of datagrams to `outgoing`. The burst is merged into the previous burst's buffer
+ * if the two are adjacent in memory and have the same destination and datagram size.
  */
 export function addSegments(
   outgoing: OutgoingDatagram[],
@@ -41,29 +42,30 @@ export function addSegments(
 }
 
 /**
- * Returns the size of the first datagram in a received buffer. The size has to be inferred, because
- * the runtime does not pass on the value that the kernel reports.
+ * Returns the size of the first datagram in a received buffer. The kernel reports this size, but
+ * the runtime does not pass it on. We therefore infer the size from the bytes.
  *
- * A stream datagram states its own length, and a handshake message has a fixed length. For any
- * other datagram, we search for the start of the next one. A datagram starts with the magic and
- * version, followed by either a known channel ID or the code of a handshake message whose length
- * matches.
+ * A stream datagram states its own length, and a handshake message has a fixed length. In all other
+ * cases, we search for the start of the second datagram. A datagram starts with the magic number
+ * and version, followed by either a known channel ID or the code of a handshake message of the
+ * right length.
  */
 export function joinedDatagramBytes(
   bytes: Uint8Array,
   isChannelId: (id: number) => boolean,
 ): number {
   if (bytes[3] === streamCodes.stream) return partLengthAt(bytes, 0) ?? bytes.length;
-  // Handshake messages must be split by their fixed length. Searching for the next datagram would
-  // fail after an `open`, because the next datagram's channel ID is not known yet.
+  // Handshake messages must be split by their fixed length. The search below only recognizes known
+  // channel IDs. It would miss the datagram after an `open`, because that datagram's channel does
+  // not exist yet.
   const fixedBytes = handshakeBytesOf(bytes[3] ?? 0);
   if (fixedBytes !== undefined)
     return beginsDatagram(bytes, fixedBytes) ? fixedBytes : bytes.length;
   const first = datagramMagic & 0xff;
   for (let at = bytes.indexOf(first, unknownBytes); at > 0; at = bytes.indexOf(first, at + 1)) {
     if (!beginsDatagram(bytes, at)) continue;
-    // Skip a match that is too close to the start. It would imply more than `countMax` datagrams in
-    // the buffer, and the kernel never joins that many.
+    // Skip a match that is too close to the start. If the datagrams were that short, the buffer
+    // would hold more than `countMax` of them. The kernel never joins that many.
     if (at * segmentLimits.countMax < bytes.length) continue;
     const isHandshake = handshakeBytesOf(bytes[at + 3]!) === Math.min(at, bytes.length - at);
     if (isHandshake || isChannelId(readU48(bytes, at + 4))) return at;

@@ -112,8 +112,9 @@ export const packer = {
   },
   /**
    * Finishes a batch and returns it as an encoded MessagePack array. `elements` is the number of
-   * elements to include, and `to` is the offset at which they end. `last` is an optional, already
-   * encoded element to append. Anything written after `to` becomes the start of the next batch.
+   * elements to include, and `to` is the offset at which those elements end. `last` is an optional,
+   * already encoded element to append. Anything written after `to` becomes the start of the next
+   * batch.
    */
   endBatch(elements: number, to: number, last: Uint8Array | null = null): Uint8Array {
     const restEnd = end;
@@ -298,9 +299,9 @@ function readInteger(): number | null {
 }
 
 /**
- * Reads an integer that is encoded as float 64, as all integers from 2^32 up are. This case is
- * common, because every put contains a session ID of that size. A fast path therefore decodes the
- * bits directly, instead of reading a float and checking that it is an integer.
+ * Reads an integer that is encoded as float 64, the format for all integers of 2^32 or more. Such
+ * integers are common, because every put contains a session ID of that size. A fast path therefore
+ * decodes the bits directly, instead of reading a float and checking that it is an integer.
  */
 function readLargeInteger(): number | null {
   const high = readWord(offset);

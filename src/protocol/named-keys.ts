@@ -21,8 +21,8 @@ import { computeMac, deriveSubkey, macBytes, type RoleKey, toRoleKey } from "./e
 export const namedKeyLimits = {
   nameBytesMax: 64,
   /**
-   * Maximum size of a child key's encoded rights. They are sent in the handshake, which must fit in
-   * the smallest datagram.
+   * Maximum size of a child key's encoded rights. The rights are sent in a handshake message, and
+   * that message must fit in the smallest datagram.
    */
   childBytesMax: 768,
 } as const;
@@ -58,8 +58,8 @@ export const deriveChildKey = (namedKey: Uint8Array, child: Uint8Array): Uint8Ar
   deriveSubkey(namedKey, labels.child, childDigest(child));
 
 /**
- * Returns the ticket that identifies a key in a handshake: the key's ID followed by its child
- * digest, or by zeros if it is not a child key.
+ * Returns the ticket that identifies a key in a handshake. For a child key, the ticket is the key's
+ * ID followed by the child digest. For any other named key, zeros take the place of the digest.
  */
 export const ticketOf = ({ id, child }: KeyInfo): Uint8Array =>
   concat([fromHex(id)!, child === null ? new Uint8Array(macBytes) : childDigest(child)]);

@@ -1,13 +1,13 @@
 /**
  * The features that the process at the other end of a channel announced in its handshake
- * (handshake.ts). They tell us which messages that process can decode. They are grouped in one
- * object, so code that only passes them along does not change when a feature is added.
+ * (handshake.ts). The features determine which messages that process can decode. Grouping them in
+ * one object means that code that only passes them along needs no change when a feature is added.
  */
 
 export type PeerFeatures = {
   /**
-   * True if the process announced no features, which means that it runs one of the first releases.
-   * Those releases cannot decode some of the newer messages.
+   * True if the remote process announced no features. Such a process runs one of the first releases
+   * and cannot decode some of the newer messages.
    */
   readonly isFirstRelease: boolean;
   /**

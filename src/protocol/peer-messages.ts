@@ -44,8 +44,8 @@ import {
 } from "./schema.ts";
 
 /**
- * Returns true if the entry ID is valid. Either index and term are both nonzero, or both are 0,
- * which denotes the position before the first entry.
+ * Returns true if the entry ID is valid: its index and term must be either both nonzero or both 0.
+ * The ID (0, 0) denotes the position before the first entry.
  */
 const isEntryId = (id: EntryId): boolean => (id.index === 0) === (id.term === 0);
 const isEntry = (id: EntryId): boolean => id.index > 0 && id.term > 0;
@@ -59,9 +59,9 @@ const snapshot: Schema<SnapshotId> = struct({
 const chunk = bytes(Number.POSITIVE_INFINITY).where(({ length }) => length > 0);
 
 /**
- * The kinds of Raft messages that are encoded with a schema. Only the frequent messages are
- * excluded. A message body omits the kind, because the datagram header contains it. The body also
- * omits the sender and receiver, because the channel identifies them.
+ * The kinds of Raft messages that are encoded with a schema, which are all kinds except the most
+ * frequent. A message body omits the kind, because the datagram header contains it. The sender and
+ * receiver are omitted as well, since the channel identifies them.
  */
 type DeclaredKind = Exclude<
   MessageKind,
@@ -203,8 +203,8 @@ export function decodeMessage(
 }
 
 /**
- * Encodes a snapshot request. It produces the same bytes as the schema, but copies the chunk once
- * instead of twice.
+ * Encodes a snapshot request. This function produces the same bytes as the schema, but copies the
+ * chunk once instead of twice.
  */
 function encodeSnapshotRequest(request: BodyOf<"snapshot-request">): Uint8Array {
   packer.array(4, [request.term]);
@@ -299,9 +299,9 @@ function encodeEntries(
 }
 
 /**
- * Decodes all entries from `begin` to the end of `encoded`. Returns null unless their indexes are
- * consecutive and their terms never decrease. `previous` is the entry that precedes them, or null
- * if it is unknown.
+ * Decodes all entries from `begin` to the end of `encoded`. Returns null if their indexes are not
+ * consecutive or their terms decrease. `previous` identifies the entry before the first decoded
+ * entry, or is null if that entry is unknown.
  */
 function decodeEntries(
   encoded: Uint8Array,
@@ -325,9 +325,10 @@ function decodeEntries(
 // Identity exchange and divergence detection.
 
 /**
- * Messages of the identity handshake. A server asks its peers which incarnation (the random ID of
- * its data folder) they have recorded for it. If an answer differs from the server's current
- * incarnation, its data folder was wiped or replaced (see replica/identity-handshake.ts).
+ * Messages of the identity handshake. Each server has an incarnation, which is the random ID of its
+ * data folder. A server asks each peer which incarnation the peer has on record for the server. If
+ * an answer differs from the current incarnation, the server's data folder was wiped or replaced
+ * (see replica/identity-handshake.ts).
  */
 export const identityMessageSchema = union({
   request: [0, {}],
@@ -358,8 +359,8 @@ export const levelMessageSchema = union({
   // Asks the leader to slow down writes. Sent from feature level 3 on
   // (replica/snapshots/backlog.ts).
   "slow-writes": [9, { step: uint }],
-  // Sent in reply to a link probe, to tell the probing node that it is not a member. Used at every
-  // feature level (replica/failover/removal-monitor.ts).
+  // The reply to a link probe from a node that is not a member of the cluster. This message is used
+  // at every feature level (replica/failover/removal-monitor.ts).
   "not-a-member": [12, { index: integer<LogIndex>(0, idLimits.uint48Max) }],
   // Identifies the first entry of the leader's term. Sent before a snapshot, at every feature level
   // (replica/lost-commit-check.ts).
@@ -376,8 +377,8 @@ export type Announcement = Exclude<
 >;
 
 /**
- * The hash of the leader's store after it applied the entry at `index`. Followers compare it with
- * their own hash to detect divergence.
+ * The hash of the leader's store after the leader applied the entry at `index`. Each follower
+ * compares this hash with the hash of its own store to detect divergence.
  */
 export const storeHashSchema = struct({
   index: integer<LogIndex>(1, idLimits.uint48Max),
@@ -421,8 +422,8 @@ export const repairRequestSchema = union({
       previous: struct({ index, term: nullable(term) }),
       to: index,
       /**
-       * The entries that the damaged log still has after the missing ones, as ranges of indexes
-       * with the same term. The ranges are in ascending order and start at index `to` or later.
+       * The entries that the damaged log still has after the gap. Each range covers consecutive
+       * entries from one term. The ranges are in ascending order and start at index `to` or later.
        */
       knownEntries: array(termRange, termRangesMax + 1),
     },
@@ -447,8 +448,9 @@ const entries = bytes(Number.POSITIVE_INFINITY).convert<readonly Entry[]>(
 
 export const repairAnswer = union({
   /**
-   * The responder cannot supply the data. "lagging" means that its log has not reached the entries
-   * named in the request, and "damaged" that it cannot read its own copy.
+   * The responder cannot supply the data. "lagging" means that the responder's log has not reached
+   * the entries named in the request. "damaged" means that the responder cannot read its own copy
+   * of the data.
    */
   unavailable: [
     0,

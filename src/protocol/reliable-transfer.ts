@@ -1,15 +1,16 @@
 /**
  * Transfers messages that are larger than a datagram when no stream (stream/streams.ts) is
- * available. That happens if the other process runs a release without streams, or if no channel to
- * it is open yet. A message is split into chunks, which are acknowledged and retransmitted
- * individually. Each endpoint has one ReliableTransfer for peer messages and one for client
- * messages. These two groups use different datagram kinds and are authenticated with different
- * keys.
+ * available. There is no stream if the remote process runs a release without streams, or if no
+ * channel to that process is open yet. A message is split into chunks, which are acknowledged and
+ * retransmitted individually. Each endpoint has one ReliableTransfer for peer messages and one for
+ * client messages. These two groups use different datagram kinds and are authenticated with
+ * different keys.
  *
  * A message is delivered once and intact, or not at all, even if chunks are lost, duplicated or
  * reordered. Messages may overtake each other and other datagrams. The sender is not told whether a
- * message was processed. If it needs to know, the receiver must send a response. Transfer IDs start
- * at a random number, so that a transfer from before a restart is not mistaken for a new one.
+ * message was processed. If the sender needs to know, the receiver must send a response. Transfer
+ * IDs start at a random number, so that a transfer from before a restart is not mistaken for a new
+ * transfer.
  *
  * Pass every received datagram to `receive`. After calling any method, and whenever
  * `nextDeadline()` is reached, call `drainDatagrams()` and send the result.
@@ -49,8 +50,8 @@ export const transferLimits = {
   firstReleaseBytesMax: (1 << 20) + (1 << 17),
   chunksMax: 0xffff,
   /**
-   * Maximum number of chunks that one ack can list individually. These are the chunks that arrived
-   * after a missing chunk.
+   * Maximum number of chunks that one ack can list individually. An ack lists a chunk individually
+   * if an earlier chunk is still missing.
    */
   selectiveAcksMax: 64,
 } as const;
@@ -341,8 +342,8 @@ export class ReliableTransfer<Peer extends string | number> {
       if (body === null) continue;
       datagrams.push({ to, kind: this.#chunkKind, body });
       budget--;
-      // Serve the destinations round-robin by moving this one to the end of the map, where the loop
-      // will reach it again.
+      // Serve the destinations round-robin. Moving the current destination to the end of the map
+      // makes the loop visit it again after the other destinations.
       this.#outgoing.delete(to);
       this.#outgoing.set(to, transfers);
     }
@@ -375,9 +376,9 @@ export class ReliableTransfer<Peer extends string | number> {
   }
 
   /**
-   * Starts reassembling a new message. If the sender has reached its limits, its least recently
-   * active messages are discarded to make space. Returns null if all of the memory is in use for
-   * messages that other senders are still transmitting.
+   * Starts reassembling a new message. If the sender has reached the per-sender limits, this method
+   * makes space by discarding that sender's least recently active messages. Returns null if all of
+   * the memory is in use for messages that other senders are still transmitting.
    */
   #startMessage(key: string, from: Peer, chunk: Chunk, now: Millis): IncomingMessage<Peer> | null {
     const { messagesPerSenderMax, bytesPerSenderMax, messagesMax, bytesMax } = receiverLimits;
@@ -569,7 +570,8 @@ class OutgoingMessage {
       if (chunk.attempts === 1) this.#updateRoundTrip(now - chunk.sentAt);
     }
     // Each chunk has been acknowledged at some point, yet the receiver still reports the message as
-    // incomplete. It must have restarted and lost the earlier chunks, so send all chunks again.
+    // incomplete. The receiver must have restarted and lost the earlier chunks, so send all chunks
+    // again.
     if (this.#firstUnsent === this.#count && this.#inFlight.size === 0) this.#firstUnsent = 0;
     return false;
   }

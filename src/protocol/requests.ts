@@ -51,9 +51,9 @@ const readSchema = <Query>({
      */
     read: [0, { operation: query, consistency: oneOf({ linearizable: 0, stale: 1 }) }],
     /**
-     * A read that any node answers immediately if its state is at most `ageMsMax` old. Otherwise
-     * the node first requests a read index from the leader (dissertation 6.4). An `ageMsMax` of 0
-     * makes the read linearizable.
+     * A read that any node answers immediately if its state is at most `ageMsMax` old. If the state
+     * is older, the node first requests a read index from the leader (dissertation 6.4). An
+     * `ageMsMax` of 0 makes the read linearizable.
      */
     "bounded-staleness-read": [
       1,
@@ -111,17 +111,17 @@ const outcomeSchema = <Reply, Denial>(reply: Schema<Reply>, denial: Schema<Denia
      */
     busy: [2, {}],
     /**
-     * The node rejected the request because it cannot decode it, the client's role does not permit
-     * it, or it needs a higher feature level than the cluster has. A node that runs a different
-     * release might accept it.
+     * The node rejected the request for one of three reasons: the request cannot be decoded, is not
+     * permitted for the client's role, or needs a higher feature level than the cluster has. A node
+     * that runs a different release might accept the request.
      */
     refused: [3, { reason: oneOf({ malformed: 0, "not-permitted": 1, "level-too-low": 2 }) }],
     /** A later leader overwrote this attempt's log entry, so it will never commit. */
     replaced: [4, {}],
     /**
-     * The reply to a stale or bounded-staleness read. The data is at most `ageMs` milliseconds out
-     * of date: it includes every write that was committed before then. `ageMs` is null if the node
-     * has not completed a read index request since it started.
+     * The reply to a stale or bounded-staleness read. The data includes every write that was
+     * committed more than `ageMs` milliseconds ago. `ageMs` is null if the node has not completed a
+     * read index request since startup.
      */
     "stale-read": [5, { reply, index, term, ageMs: nullable(uint) }],
     /** The caller does not have permission for the request. This attempt had no effect. */
@@ -148,9 +148,9 @@ type RequestEncoding<Query, Reply, Denial> = {
    */
   readonly needsLeader?: (query: Query) => boolean;
   /**
-   * Compact encodings for frequent messages. They use `packer` and `unpacker` (messagepack.ts)
-   * directly. The `read…` functions receive a message's leading fields as arguments, because the
-   * caller has already consumed them, and read only the remaining fields.
+   * Compact encodings for frequent messages, implemented directly with `packer` and `unpacker`
+   * (messagepack.ts). The caller of a `read…` function has already consumed the message's leading
+   * fields and passes them as arguments. The function reads only the remaining fields.
    */
   readonly shortForms?: {
     readRequest(id: number, code: number, fieldCount: number | null): RequestOf<Query> | null;

@@ -1,7 +1,8 @@
 /**
  * The single entry point for sending a message of any size. A message that fits in a datagram is
- * sent as one. A larger message, or one whose order matters, goes through the channel's stream. If
- * there is no stream, a large message is split into chunks (reliable-transfer.ts).
+ * normally sent as a single datagram. Larger messages, and messages whose order matters, go through
+ * the channel's stream. If the channel has no stream, a large message is split into chunks
+ * (reliable-transfer.ts).
  */
 
 import type { Millis } from "../base/ids.ts";
@@ -75,11 +76,11 @@ export class Routes<To, Key extends string | number> {
   }
 
   /**
-   * Sends a message. Returns false if the message was dropped because too many others are already
+   * Sends a message. Returns false if the message was dropped because too many messages are already
    * queued. `body` must never be modified afterwards.
    *
-   * A small message is normally sent immediately. With `inOrder`, it is queued behind earlier
-   * messages instead, provided that the route preserves order.
+   * A small message is normally sent immediately. However, if `inOrder` is set and the route
+   * preserves order, the message is queued behind earlier messages.
    */
   send(to: To, kind: DatagramKind, body: Uint8Array, inOrder = false): boolean {
     const options = this.#options;
@@ -98,10 +99,10 @@ export class Routes<To, Key extends string | number> {
   }
 
   /**
-   * Returns the batch size in bytes to use for small requests or responses. A batch is normally
-   * allowed to exceed one datagram, because one streamed batch is cheaper than several datagrams.
-   * While the stream has a backlog, batches are limited to one datagram. They then bypass the
-   * stream and do not wait behind large messages.
+   * Returns the batch size in bytes to use for small requests or responses. A batch may normally
+   * exceed one datagram, because one streamed batch is cheaper than several datagrams. However, if
+   * the stream has a backlog, a streamed batch would wait behind large messages. Batches are then
+   * limited to one datagram, so that they bypass the stream.
    */
   batchBytesTo(to: To): number {
     const { bodyBytesMax } = this.#options;

@@ -187,8 +187,9 @@ export const nullable = <Value>(schema: Schema<Value>): Schema<Value | null> =>
   );
 
 /**
- * Declares a field that was added to an already released message. If the value is undefined, the
- * message keeps its old encoding, so earlier releases can still decode it.
+ * Declares a field that was added to an already released message. If the field's value is
+ * undefined, the message keeps its old encoding. Earlier releases can then still decode the
+ * message.
  */
 export const optional = <Value>(schema: Schema<Value>): Schema<Value | undefined> =>
   new Schema<Value | undefined>(

@@ -191,15 +191,15 @@ type Channel = {
   readonly order: number;
   readonly remote: Sender;
   /**
-   * The role key on which the channel is based. The channel is closed when this key is no longer
-   * accepted. Named keys are derived from the peer role key, so for a client with a named key, the
-   * server stores the peer key here.
+   * The role key on which the channel is based. The channel is closed when this process stops
+   * accepting the key. If the client uses a named key, the server stores the peer role key in this
+   * field, because named keys are derived from that key.
    */
   readonly roleKey: RoleKey;
   /**
    * Identifies the client's credential (see `Address.holder`). Set only on a server's channel to a
-   * client. The next field, `source`, caches the client's latest address with its `holder` set to
-   * this value.
+   * client. The next field, `source`, caches an `Address` object that combines the client's latest
+   * address with this value.
    */
   readonly holder: string | null;
   source: Address | null;
@@ -268,8 +268,9 @@ export type SecureChannelsOptions = {
    */
   readonly onDropped?: (reason: DropReason, address: Address) => void;
   /**
-   * Called when the process at `address` reports that it does not know our channel, which means
-   * that recent datagrams were lost. The report is unauthenticated and could be forged.
+   * Called when the process at `address` reports that it does not know our channel. The datagrams
+   * that we recently sent on the channel were therefore lost. However, the report is
+   * unauthenticated and could be forged.
    */
   readonly onChannelLost?: (address: Address) => void;
   /** Overrides `channelLimits.datagramsMax`. Only tests set it. */
@@ -434,8 +435,8 @@ export class SecureChannels {
       this.#channels.delete(channel.id);
       this.#close(channel);
       this.#stopSendingIn(channel);
-      // Invalidate all cookies. Otherwise a replayed `open` could recreate this channel if the role
-      // key became accepted again.
+      // Invalidate all cookies. If they stayed valid and the role key were accepted again later, a
+      // replayed `open` could recreate the channel that was just closed.
       this.#cookieKeysAt = distantPast;
     }
   }
@@ -492,8 +493,8 @@ export class SecureChannels {
     const isUnanswered =
       channel.openMessage !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
     // Close a channel that has run out of datagram numbers. We then answer the remote process's
-    // next datagram with `unknown`, which makes that process start a new handshake. A server cannot
-    // start a handshake with a client, so this is its only way to get a new channel.
+    // next datagram with `unknown`, and that process starts a new handshake. A server has no other
+    // way to get a new channel to a client, because it cannot start a handshake with a client.
     if (this.#isExhausted(channel)) this.#close(channel);
     if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
@@ -511,9 +512,9 @@ export class SecureChannels {
         ? channel.holder === null || channel.remote.role !== "named"
         : to.holder === channel.holder;
     if (!isForHolder) return this.#options.onDropped?.("unsent-other-key", to);
-    // Update the stream's destination, because a delayed datagram may have reset it to an old
-    // address. We cannot rely on the next incoming datagram to correct the address. If the remote
-    // process has switched to a different channel, nothing more will arrive on this one.
+    // Update the stream's destination, which a delayed datagram may have reset to an old address.
+    // We cannot wait for the next incoming datagram to correct the address. If the remote process
+    // has switched to a different channel, no more datagrams will arrive on this channel.
     channel.address = to;
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
     if (streamedAt === undefined)
@@ -721,10 +722,10 @@ export class SecureChannels {
   }
 
   /**
-   * Binds the channel to an address, and decides which channel to use for sending to that address.
-   * If a client is at the address, we use the channel on which its most recent datagram arrived. If
-   * a server is at the address, we use the newest channel. That way, a delayed datagram from before
-   * the server restarted cannot switch us back to its old channel.
+   * Binds the channel to an address and decides which channel to use for sending to that address.
+   * For a client, we use the channel on which its most recent datagram arrived. For a server,
+   * however, we use the newest channel. Otherwise a delayed datagram from before that server
+   * restarted could switch us back to its old channel.
    */
   #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.remote;
@@ -808,8 +809,9 @@ export class SecureChannels {
       .find((key) =>
         isSameMac(computeMac(key.bytes, bytes.subarray(0, macAt)), bytes.subarray(macAt)),
       );
-    // A challenge that does not announce streams comes from an old release. We use this to
-    // recognize the releases that do not support named keys, since none of them supports streams.
+    // A challenge that does not announce streams comes from an old release. The missing
+    // announcement lets us recognize the releases without named keys, since none of those releases
+    // supports streams.
     const isOld = this.#options.streams !== undefined && bytes[3] === codes.challenge;
     if (roleKey === undefined)
       return isOld && this.#role === "named" ? "no-named-keys" : "wrong-key";
@@ -896,8 +898,8 @@ export class SecureChannels {
   }
 
   /**
-   * Stops sending on the channel, and returns the destinations that were using it. Starts a new
-   * handshake with each of them, unless it is a client.
+   * Stops sending on the channel and returns the destinations that were using it. Starts a new
+   * handshake with each destination that is not a client.
    */
   #stopSendingIn(channel: Channel): readonly Address[] {
     const { me } = this.#options;
@@ -964,9 +966,9 @@ export class SecureChannels {
    * Evicts the least recently used channel if `channelsMax` has been reached. Returns true if there
    * is space for a new channel.
    *
-   * A channel is never evicted while its cookie may still be valid. Otherwise a replayed `open`
-   * would recreate it with the same keys and an empty `ReplayWindow`, and recorded datagrams would
-   * be accepted again.
+   * A channel is never evicted while its handshake cookie may still be valid. If it were, a
+   * replayed `open` could recreate the channel with the same keys and an empty `ReplayWindow`. The
+   * channel would then accept recorded datagrams a second time.
    */
   #makeRoom(): boolean {
     if (this.#channels.size < channelLimits.channelsMax) return true;
@@ -983,8 +985,8 @@ export class SecureChannels {
   }
 
   /**
-   * Removes the `Link` entry that points to this channel, if the channel belongs to a client. This
-   * ensures that a server never has more client links than channels.
+   * If the channel belongs to a client, removes the `Link` entry that points to the channel. As a
+   * result, a server never has more client links than channels.
    */
   #removeLink(channel: Channel): void {
     const { link } = channel;
@@ -999,8 +1001,9 @@ export class SecureChannels {
       const isStillValid = ageMs < 2 * channelLimits.cookieMs;
       const previous = isStillValid ? current : this.#randomBytes(32);
       this.#cookieKeys = [this.#randomBytes(32), previous];
-      // Count from the scheduled rotation time rather than from now. A late rotation must not
-      // extend the previous key's lifetime, because `#makeRoom` relies on cookies expiring on time.
+      // Count from the scheduled rotation time. If we counted from now, a late rotation would
+      // extend the lifetime of the previous cookie key. `#makeRoom` relies on cookies expiring on
+      // time.
       this.#cookieKeysAt = isStillValid
         ? addMs(this.#cookieKeysAt, channelLimits.cookieMs)
         : this.#now;
@@ -1020,8 +1023,8 @@ const roleInHandshake = (kind: Secret["kind"]): (typeof roles)[number] =>
 
 /**
  * Returns the keys that the initiator of a handshake might be using. In each result, `key` is the
- * candidate key and `roleKey` is the local role key that it is derived from. The two differ only
- * for a named key.
+ * candidate. For a named key, `roleKey` is the local role key from which `key` is derived.
+ * Otherwise `roleKey` is the same as `key`.
  */
 function acceptedKeys(
   keys: RoleKeys,
@@ -1065,7 +1068,7 @@ function decryptSealed(
 }
 
 /**
- * Scratch buffer for the authentication tag of a received datagram. It can be reused because the
- * cipher does not retain it.
+ * Scratch buffer for the authentication tag of a received datagram. The cipher keeps no reference
+ * to the buffer, so all datagrams can share it.
  */
 const receivedTag = new Uint8Array(tagBytes);

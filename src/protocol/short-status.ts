@@ -41,8 +41,8 @@ export type ShortStatus = {
 export const replayingRole = "replaying";
 
 /**
- * Formats the fields as s-expressions. They are returned in groups, because the full status inserts
- * other fields between them.
+ * Formats the fields of the short status as s-expressions. The result is split into groups, so that
+ * the full status can insert its other fields between the groups.
  */
 export function formatShortStatus(
   status: ShortStatus,
@@ -87,9 +87,9 @@ export function parseShortStatus(value: Sexp): ShortStatus | null {
 }
 
 /**
- * Parses a feature level field, or returns null if it is malformed. A missing field means the first
- * level: release 0.1.0 reports neither field, and a node that is repairing its journal omits
- * `level`.
+ * Parses a feature level field, or returns null if the field is malformed. A missing field is read
+ * as the first level. Release 0.1.0 reports neither `level` nor `supported-level`, and a node that
+ * is repairing its journal omits `level`.
  */
 function parseLevel(status: Sexp, name: "level" | "supported-level"): number | null {
   if (getField(status, name) === null) return firstLevel;

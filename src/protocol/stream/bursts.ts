@@ -101,8 +101,8 @@ export class BurstAssembler {
 
   /**
    * Adds the datagram at offset `at`, which `partLengthAt` must already have validated. `key`
-   * identifies its burst. If this completes the burst, returns the encrypted packet and its tag,
-   * which stay valid until the next call. Otherwise returns null.
+   * identifies the datagram's burst. If the datagram completes the burst, returns the encrypted
+   * packet with its tag, and otherwise null. The returned bytes stay valid until the next call.
    */
   add(key: number, bytes: Uint8Array, at: number): Uint8Array | null {
     const totalBytes = readU16(bytes, at + headerBytes);

@@ -27,15 +27,17 @@ const tuning = {
    */
   ratePeriod: { rounds: 5, ms: 500 },
   /**
-   * The minimum round-trip time is measured again once it is this old. For that measurement, the
-   * window is reduced for `roundTripRefreshMs` so that the queue at the bottleneck empties.
+   * The sender measures the minimum round-trip time again once the stored value is this old. For
+   * that measurement, it shrinks the congestion window for `roundTripRefreshMs` so that the queue
+   * at the bottleneck empties.
    */
   roundTripValidMs: 10_000,
   roundTripRefreshMs: 200,
   /**
-   * The first round-trip sample after an idle period replaces the stored minimum round-trip time if
-   * that minimum is at least this old. Such a sample is accurate, because the queue at the
-   * bottleneck is empty. This age limit is therefore shorter than `roundTripValidMs`.
+   * After an idle period, the first round-trip sample replaces the stored minimum round-trip time
+   * if that minimum is at least this old. The queue at the bottleneck is already empty at that
+   * point, so the sample is accurate. This age limit can therefore be shorter than
+   * `roundTripValidMs`.
    */
   idleRoundTripValidMs: 1000,
   roundTripMsMin: 0.05,
@@ -55,10 +57,10 @@ const tuning = {
    */
   initialQueueMsMax: 50,
   /**
-   * Reaction to an overflowing queue at the bottleneck. An overflow is assumed if one round trip
-   * loses at least `packets` packets and more than `fraction` of its bytes. The rate is then
-   * multiplied by `rateFactor`. The threshold is well above random loss, which burst sizing keeps
-   * near 5% (burst-size.ts).
+   * How the sender reacts to an overflowing queue at the bottleneck. The sender assumes an overflow
+   * if, within one round trip, it loses at least `packets` packets and more than `fraction` of the
+   * bytes. It then multiplies its rate by `rateFactor`. `fraction` is well above the rate of random
+   * loss, which burst sizing keeps near 5% (burst-size.ts).
    */
   overflow: { fraction: 0.2, packets: 4, rateFactor: 0.7 },
 } as const;

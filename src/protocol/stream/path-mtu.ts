@@ -1,8 +1,8 @@
 /**
- * Path MTU discovery as in RFC 8899. It finds the largest datagram size that the path can carry, by
- * sending padded packets with fragmentation disabled. It does not rely on ICMP, so it also works on
- * paths that silently drop large datagrams. It also detects when a path starts dropping a size that
- * worked before.
+ * Path MTU discovery as in RFC 8899. The sender finds the largest datagram size that the path can
+ * carry by sending padded packets with fragmentation disabled. This method does not rely on ICMP,
+ * so it works even on paths that silently drop large datagrams. The sender also detects when a path
+ * starts dropping datagrams of a size that worked before.
  */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import { type Ack, isAcknowledged } from "./packets.ts";

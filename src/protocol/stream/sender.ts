@@ -1,9 +1,10 @@
 /**
- * The sending half of a stream. It keeps messages until they are acknowledged, splits them into
- * packets, and retransmits lost bytes.
+ * The sending half of a stream. The sender splits messages into packets, retransmits lost bytes and
+ * keeps each message until the receiver has acknowledged it.
  *
- * Loss is detected as in QUIC (RFC 9002): a packet is lost if later packets are acknowledged. If no
- * acknowledgement arrives, the sender requests one with a small probe.
+ * Loss is detected as in QUIC (RFC 9002): an unacknowledged packet counts as lost once later
+ * packets have been acknowledged. If no acknowledgement arrives at all, the sender requests one
+ * with a small probe.
  */
 import { copyRange } from "../../base/bytes.ts";
 import { addMs, distantPast, type Millis, millis, minTime, noDeadline } from "../../base/ids.ts";
@@ -105,8 +106,8 @@ export class StreamSender {
   #isSuspended = false;
   #bytesSinceAckRequest = 0;
   /**
-   * The time at which the sender began waiting for an acknowledgement. It is reset by each
-   * acknowledgement, and when data is queued after an idle period.
+   * The time at which the sender began waiting for an acknowledgement. This time is reset whenever
+   * an acknowledgement arrives or data is queued after an idle period.
    */
   #waitingSince: Millis = distantPast;
 

@@ -26,8 +26,9 @@ export type Route = {
   /** The maximum number of undelivered bytes that a sender should have outstanding. */
   readonly windowBytes: number;
   /**
-   * Bytes that have not been delivered yet. `unsentBytes` is the part of them that has not been
-   * sent at all. This field and the following ones cover only the stream, not chunked transfers.
+   * The number of bytes that have not been delivered yet. `unsentBytes` counts the undelivered
+   * bytes that have not even been sent. This field and the fields below cover only the stream, not
+   * chunked transfers.
    */
   readonly pendingBytes: number;
   readonly unsentBytes: number;
@@ -52,18 +53,19 @@ export type Route = {
   /** Returns true if the most recently received bytes could belong to a message of this kind. */
   mayBeReceiving(kind: DatagramKind): boolean;
   /**
-   * Drops the queued messages whose transmission has not started, and pauses the rest. Sending
-   * resumes when the other process is heard from again, or when another message is queued for it.
+   * Drops the queued messages whose transmission has not started, and pauses the remaining
+   * messages. Sending resumes when we hear from the remote process again or queue another message
+   * for it.
    *
-   * Pausing avoids sending probes to a dead process. Such probes would cause ICMP errors, and a
-   * client cannot tell which node an ICMP error came from.
+   * If the stream were not paused, it would keep probing a process that may be dead. The probes
+   * would cause ICMP errors, and a client cannot tell which node an ICMP error came from.
    */
   cancelUnsent(): void;
 };
 
 /**
- * Returns the route through a destination's stream. Returns "first-release" if the other process
- * does not support streams, or null if there is no open channel to it.
+ * Returns the route through a destination's stream. Returns "first-release" if the destination does
+ * not support streams, or null if no channel to the destination is open.
  */
 export type StreamTo = (to: Address, receiver: NodeId | 0) => Route | "first-release" | null;
 

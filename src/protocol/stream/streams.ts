@@ -16,9 +16,8 @@ import { idleRoute, type Route, smallBatchBytes } from "./status.ts";
 export const streamBudgets = {
   /**
    * The number of bytes that may be sent in the first round trip, before anything is known about
-   * the path. Channels between servers get a larger window, because a large log entry delays all
-   * later writes until it has been sent. There are also only a few such channels, and they are
-   * long-lived.
+   * the path. Channels between servers get a larger window, because all later writes have to wait
+   * while a large log entry is being sent. These channels are also few and long-lived.
    */
   initialWindowBytes: { peer: 512 << 10, client: 128 << 10 },
   /** Maximum undelivered bytes per stream. A message that would exceed the limit is dropped. */
@@ -117,7 +116,8 @@ export class Stream<Channel> implements Route {
 
   /**
    * The time at which the stream began waiting for an acknowledgement or for missing incoming
-   * bytes. If it is waiting for both, this is the earlier time. `noDeadline` if it is not waiting.
+   * bytes. If the stream is waiting for both, returns the earlier time. If it is not waiting at
+   * all, returns `noDeadline`.
    */
   get silentSince(): Millis {
     const { sender, receiver } = this;
@@ -188,15 +188,16 @@ export class Streams<Channel> {
     const { receiver } = stream;
     const header = readPacketHeader(packet);
     if (header === null) return this.#host.onFailed(stream.channel);
-    // Always accept packets that continue a partially received message, because completing it frees
-    // its memory. Other packets can be dropped, since they will be retransmitted.
+    // Always accept a packet that continues a partially received message, because the message's
+    // memory is freed once the message is complete. Any other packet is safe to drop, since the
+    // sender will retransmit it.
     const isContinued = receiver.heldBytes > 0 && receiver.isInOrder(header);
     const isClientStream = stream.group === "client";
     if (!isContinued && isClientStream && !this.#makeRoom(now, "held", stream)) return;
     const isValid = receiver.onPacket(now, header, packet, onMessage);
-    // A packet that completes one message can also start a larger message, which increases memory
-    // use. Close a client's channel if this takes the client streams above twice their memory
-    // limit.
+    // A packet that completes one message can also start a larger message and thereby increase
+    // memory use. If that increase takes the client streams above twice their memory limit, close
+    // this client's channel.
     const growth = receiver.heldBytes - stream.counted.heldBytes;
     const isExcessive =
       isClientStream && growth > 0 && this.#clientBytes.held + growth > 2 * this.#clientBytesMax;
@@ -221,8 +222,8 @@ export class Streams<Channel> {
   }
 
   /**
-   * Makes all delayed acknowledgements due immediately. Call it before the process exits, or the
-   * senders will hold on to their last messages and keep probing.
+   * Makes all delayed acknowledgements due immediately. Call this method before the process exits.
+   * Otherwise the remote senders would hold on to their last messages and keep probing.
    */
   expediteAcks(now: Millis): void {
     for (const stream of this.#waiting) {
@@ -238,8 +239,8 @@ export class Streams<Channel> {
   }
 
   /**
-   * Notifies a stream that a datagram arrived on its channel. After a partition heals, this lets
-   * the stream resume without waiting out its backoff.
+   * Notifies a stream that a datagram arrived on its channel. When a network partition heals, the
+   * stream can then resume without waiting out its backoff.
    */
   onContact(stream: Stream<Channel>): void {
     if (stream.sender.onContact()) this.#onChanged(stream);
