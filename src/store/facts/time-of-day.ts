@@ -88,8 +88,8 @@ export function timeOfDayFact(
    */
   let own: { readonly term: Term; readonly offset: number } | null = null;
   /**
-   * The time of the last election or jump of the local clock. Responses to polls sent before this
-   * time are out of date and are ignored.
+   * The earliest send time of a poll whose responses are still valid. Earlier polls predate an
+   * election or a jump of the local clock, so responses to those polls are ignored.
    */
   let validFrom: Millis = distantPast;
   let askedAt: Millis = distantPast;
