@@ -1,6 +1,7 @@
 /**
- * The only runtime globals available to src/raft and the modules it imports, because its tsconfig
- * does not load any runtime's types. All of them are free of side effects.
+ * Declares the only runtime globals that src/raft and its imports can use. The tsconfig for
+ * src/raft loads no runtime's types, so no other globals are visible. None of the declared globals
+ * has side effects.
  */
 declare const Buffer: {
   from(bytes: Uint8Array): { toString(encoding: "base64"): string };

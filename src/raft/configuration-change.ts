@@ -109,7 +109,7 @@ function applyChange(
       const { id, address } = change.member;
       if (!isMember(draft, id)) return "unknown-member";
       // Addresses can be reused. If another member is still listed at the new address, that member
-      // must have moved or been lost, so clear its address.
+      // must have moved or been lost. Clear its outdated address.
       for (const other of memberInfo.values()) {
         if (other.id !== id && hasAddress(other, address)) forgetAddress(draft, other.id);
       }
@@ -185,8 +185,8 @@ const toConfiguration = ({ voters, learners, memberInfo }: ConfigurationDraft): 
   );
 
 /**
- * Returns the configuration with `memberInfo` filled in for its members. It also keeps the
- * incarnations of former members, up to `formerMembersMax` of them.
+ * Returns the configuration with `memberInfo` filled in for its members. The result also keeps the
+ * incarnations of up to `formerMembersMax` former members.
  */
 function withInfo(configuration: Configuration, known: readonly MemberInfo[]): Configuration {
   const members = new Set(memberIds(configuration));

@@ -1,6 +1,6 @@
 /**
  * Leader election (§5.2, §5.4.1) and pre-vote (dissertation 9.6). Servers that have a live leader
- * reject candidates, so a server that has lost contact with the leader cannot depose it
+ * reject candidates, so a server that has merely lost contact cannot depose the leader
  * (dissertation 4.2.3).
  */
 import { assert } from "../base/assert.ts";
@@ -32,11 +32,11 @@ export function onElectionTimeout(state: RaftState): void {
 }
 
 /**
- * Returns whether this server may start an election. A voter may always start one.
+ * Returns whether this server may start an election. A voter may always do so.
  *
- * A removed voter may also start one until its removal is committed. It might be the only server
- * that has the latest log entry, in which case no other server could win (dissertation 4.2.2). Its
- * own vote does not count in that election.
+ * A removed voter may also start an election until its removal is committed. The removed voter
+ * might be the only server that has the latest log entry, in which case no other server could win
+ * (dissertation 4.2.2). However, its own vote does not count in that election.
  */
 function canCampaign(state: RaftState): boolean {
   const { membership, settings, commitIndex } = state;
@@ -163,9 +163,9 @@ export function onVoteRequest(state: RaftState, m: VoteRequest): void {
 
 /** Decides whether to grant a vote (paper Fig. 2, RequestVote RPC, receiver rules 1 and 2). */
 function voteAnswer(state: RaftState, m: VoteRequest): VoteAnswer {
-  // `onMessage` normally adopts a higher term before this function runs. The only exception is when
-  // this server has a live leader (`shouldIgnoreVoteRequest`), so a term that is still higher here
-  // means that the leader is alive.
+  // `onMessage` normally adopts a message's higher term before this function runs. It skips that
+  // step only if this server has a live leader (`shouldIgnoreVoteRequest`). If the message's term
+  // is still higher than ours, the leader must therefore be alive.
   if (m.term > state.term) return "leader-alive";
   if (m.term < state.term) return "stale-term";
   if (state.votedFor !== null && state.votedFor !== m.from) return "already-voted";
@@ -214,7 +214,7 @@ export function onTimeoutNow(state: RaftState, m: TimeoutNow): void {
 
 /**
  * Returns whether a vote request with a higher term should be rejected without adopting that term.
- * This prevents a server that has lost contact with the leader from deposing it (dissertation
+ * The rejection keeps a server that has merely lost contact from deposing the leader (dissertation
  * 4.2.3).
  */
 export const shouldIgnoreVoteRequest = (state: RaftState, m: VoteRequest): boolean =>

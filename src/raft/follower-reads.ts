@@ -1,13 +1,13 @@
 /**
  * Linearizable reads on a follower (dissertation 6.4). The follower requests a read index from the
- * leader, and answers its clients as soon as it has applied that index.
+ * leader and answers its clients as soon as it has applied that index.
  *
- * One request covers all reads that arrived before it was sent. A later read needs a new request,
- * because the earlier index could miss a write that completed before the read began (P27).
+ * One request covers all reads that arrived before the request was sent. A later read needs a new
+ * request, because the earlier index could miss a write that completed before the read began (P27).
  *
- * A late response is still used, even if its request has already been retried. It completes the
- * reads covered by the original request. Otherwise no read would ever succeed if the leader took
- * longer than the retry interval to respond.
+ * The follower uses a late response even if it has already retried the request. That response
+ * completes the reads covered by the original request. If late responses were discarded, no read
+ * would ever succeed while the leader took longer than the retry interval to respond.
  */
 
 import { addMs, type Millis, type NodeId, noDeadline } from "../base/ids.ts";

@@ -54,9 +54,10 @@ export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
   }
   role.pace.intervalMs =
     isIdle && haveAllAnswered ? grown(timing, role.pace.intervalMs) : heartbeatMs;
-  // A follower may have gone silent during a long heartbeat interval. The leader therefore keeps
-  // its timeouts extended by `slackMs` until all followers respond or an election timeout has
-  // passed.
+  // During a long heartbeat interval, a follower may have gone silent without the leader noticing.
+  // The leader therefore keeps its timeouts extended by `slackMs`, even if the interval has
+  // returned to normal. The extension is updated only once all followers have responded or an
+  // election timeout has passed.
   if (haveAllAnswered || state.now >= addMs(role.pace.slowedAt, timing.electionMsMax))
     role.pace.slackMs = role.pace.intervalMs - heartbeatMs;
   if (role.pace.intervalMs > heartbeatMs) role.pace.slowedAt = state.now;
@@ -65,8 +66,8 @@ export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
 
 /**
  * Returns how many milliseconds later than normal the leader's next heartbeat may arrive. A
- * follower calls this on every heartbeat, before it updates the time of its last contact with the
- * leader.
+ * follower calls this function on every heartbeat, before updating the time of its last contact
+ * with the leader.
  */
 export function leaderSlackAfter(state: RaftState): number {
   const { timing, idles } = state.settings;

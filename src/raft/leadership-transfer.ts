@@ -1,6 +1,6 @@
 /**
- * Leadership transfer (dissertation 3.10). The leader stops accepting commands, waits until the
- * target has the entire log, and then sends it TimeoutNow.
+ * Leadership transfer (dissertation 3.10). The leader stops accepting commands and waits until the
+ * target has the entire log. It then sends TimeoutNow to the target.
  */
 import { assert, must } from "../base/assert.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -86,8 +86,8 @@ export function bestTransferTarget(state: RaftState): NodeId | null {
 
 /**
  * Advances a leadership transfer. Once the target has the entire log, the leader sends TimeoutNow
- * and resends it every heartbeat interval. It cancels the transfer at the deadline. Called once per
- * batch of inputs.
+ * in every heartbeat interval. If the transfer has not finished by its deadline, the leader cancels
+ * it. Called once per batch of inputs.
  */
 export function continueTransfer(state: RaftState, role: Leader): void {
   const { transfer } = role;

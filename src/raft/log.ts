@@ -34,8 +34,8 @@ export type TermRange = { readonly from: LogIndex; readonly to: LogIndex; readon
 
 /**
  * Maximum number of `TermRange`s in a repair request. A server with a damaged journal uses these
- * ranges to tell its peers which entries it still has. A request may exceed this limit by one
- * range, which describes the server's last entry.
+ * ranges to tell its peers which entries it still has. A request may contain one extra range that
+ * describes the server's last entry.
  */
 export const termRangesMax = 8;
 
@@ -74,8 +74,8 @@ export class Log {
   /** The entry before the first one in this log. */
   base: EntryId;
   /**
-   * Index of the last entry. Only this class may modify it. It is a field rather than a getter
-   * because each replica turn reads it about 20 times.
+   * Index of the last entry. Only this class may modify the index. Each replica turn reads it about
+   * 20 times, so it is a field rather than a getter.
    */
   lastIndex: LogIndex;
   /** The value of `lastTime` while the log has no entries. */

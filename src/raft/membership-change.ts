@@ -1,13 +1,13 @@
 /**
  * Membership changes using joint consensus (dissertation 4.3).
  *
- * The leader appends the joint configuration C-old,new, which takes effect immediately. Once both
- * majorities have committed it, the leader appends C-new. A change that does not affect the voters
- * skips the joint configuration.
+ * The leader appends the joint configuration C-old,new, which takes effect immediately. Once
+ * majorities of both the old and the new voters have committed C-old,new, the leader appends C-new.
+ * A change that does not affect the voters skips the joint configuration.
  *
- * Only one change can be in progress at a time. A new leader must commit an entry of its own term
- * before it starts a change, because until then it cannot know whether its predecessor's change is
- * committed (P19).
+ * Only one change can be in progress at a time. A new leader cannot know whether its predecessor's
+ * change is committed until it has committed an entry of its own term. It must therefore commit
+ * such an entry before starting a change (P19).
  */
 import { assert } from "../base/assert.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -126,8 +126,8 @@ const formatVoterChange = (from: Configuration, to: Configuration): string => {
 
 /**
  * Advances a membership change. Once the joint configuration is committed, the leader appends
- * C-new. Once C-new is committed, the leader steps down if it is no longer a voter. Called once per
- * batch of inputs, and returns whether this server is still the leader.
+ * C-new. Once C-new is committed, a leader that is no longer a voter steps down. Returns whether
+ * this server is still the leader. Called once per batch of inputs.
  */
 export function continueMembershipChange(state: RaftState, role: Leader): boolean {
   const { membership, commitIndex } = state;

@@ -1,7 +1,7 @@
 /**
- * Tracks the active configuration, which is the latest one in the log. A configuration takes effect
- * as soon as it is appended, whether or not it is committed (dissertation 4.1). If its entry is
- * truncated, the previous configuration takes effect again.
+ * Tracks the active configuration, which is the latest configuration in the log. A configuration
+ * takes effect as soon as its entry is appended, without waiting for the commit (dissertation 4.1).
+ * If that entry is truncated, the previous configuration takes effect again.
  */
 import { assert, must } from "../base/assert.ts";
 import type { LogIndex, NodeId } from "../base/ids.ts";
@@ -11,10 +11,9 @@ export const membershipLimits = {
   /** Maximum total number of voters, outgoing voters and learners. */
   membersMax: 62,
   /**
-   * Maximum number of former members that the configuration remembers. Their incarnations are kept
-   * so that their IDs cannot be reused. The number is limited because the configuration must fit in
-   * a journal segment's header. Beyond the limit, the former members with the lowest IDs are
-   * forgotten.
+   * Maximum number of former members that the configuration remembers. Keeping a former member's
+   * incarnation prevents its ID from being reused. However, the configuration must fit in a journal
+   * segment's header. Beyond this limit, the former members with the lowest IDs are forgotten.
    */
   formerMembersMax: 1000,
 } as const;

@@ -23,8 +23,8 @@ export type VoteAnswer =
   | "leader-alive";
 
 /**
- * Pre-candidate to voters: asks whether they would vote for the sender in `term`, which is its
- * current term + 1 (dissertation 9.6). This message never changes any server's term.
+ * Pre-candidate to voters: asks whether they would vote for the sender in `term`, which is the
+ * sender's current term + 1 (dissertation 9.6). This message never changes any server's term.
  */
 export type PreVoteRequest = Envelope & {
   readonly kind: "pre-vote-request";
@@ -99,15 +99,15 @@ export type Heartbeat = Envelope & {
    */
   readonly round: number;
   /**
-   * The leader's cluster time, rounded down. If the receiver becomes leader, it may resume the
-   * clock from this value (see `initialClusterTime`).
+   * The leader's cluster time, rounded down. If the receiving follower later becomes leader, it may
+   * resume cluster time from this value (see `initialClusterTime`).
    */
   readonly clusterTime: Millis;
 };
 
 /**
- * Follower to leader: acknowledges a heartbeat. Before sending it, the follower waits for its term
- * to be on disk, but not for its entries.
+ * Follower to leader: acknowledges a heartbeat. The follower's term must be on disk before this
+ * response is sent, but the follower's log entries need not be.
  */
 export type HeartbeatResponse = Envelope & {
   readonly kind: "heartbeat-response";

@@ -1,10 +1,11 @@
 /**
  * Compact storage for old log entries, which have been applied and are rarely read.
  *
- * The log retains hundreds of thousands of entries for lagging followers. As objects, they would
- * use three times as much memory, and the garbage collector would scan them over and over. Instead,
- * each block of entries stores all of its bodies in one byte array, plus two 32-bit numbers per
- * entry. Reading an entry creates a new object that is equal to the original.
+ * The log retains hundreds of thousands of entries for lagging followers. If these entries were
+ * kept as objects, they would use three times as much memory, and the garbage collector would scan
+ * them over and over. Instead, each block stores the bodies of all its entries in one byte array,
+ * plus two 32-bit numbers per entry. Reading an entry creates a new object that is equal to the
+ * original.
  */
 import { assert, must } from "../base/assert.ts";
 import { addMs, type LogIndex, type Millis, type Term } from "../base/ids.ts";
@@ -37,8 +38,8 @@ export class PackedEntries {
   readonly entriesPerBlock: number;
   readonly #blocks: Block[] = [];
   /**
-   * The most recently dropped blocks. Their arrays are reused, because allocating new ones would
-   * trigger full garbage collections.
+   * The most recently dropped blocks. New blocks reuse their arrays, because allocating fresh
+   * arrays would trigger full garbage collections.
    */
   #spareBlocks: Block[] = [];
   /** Number of entries that have been dropped from the first block. */
@@ -63,9 +64,9 @@ export class PackedEntries {
   }
 
   /**
-   * Looks up the block that ends at `offset`, and returns its unpacked entries and the total size
-   * of its packed bodies. Returns null if no block ends there or if part of the block has been
-   * dropped.
+   * Looks up the block that ends at `offset`. Returns the block's unpacked entries and the total
+   * size of its packed bodies. Returns null if no block ends at `offset`, or if part of the block
+   * has been dropped.
    */
   blockEndingAt(
     offset: number,

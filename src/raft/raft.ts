@@ -56,8 +56,9 @@ export type RaftInput =
   /** Time has passed. */
   | { readonly kind: "tick" }
   /**
-   * The leader has been idle since its last input, and no leases exist. Cluster time therefore
-   * advances by the full elapsed time, instead of by at most two heartbeat intervals.
+   * The leader has been idle since its last input, and no leases exist. Cluster time normally
+   * advances by at most two heartbeat intervals per input, but this input advances it by the full
+   * elapsed time.
    */
   | { readonly kind: "idled" }
   /**
@@ -82,8 +83,8 @@ export type RaftInput =
       readonly kind: "change-membership";
       readonly target: Configuration;
       /**
-       * Addresses of the members being removed. They still vote in the joint configuration, so the
-       * other members must be able to reach them.
+       * Addresses of the members being removed. These members still vote in the joint
+       * configuration, so the remaining members must be able to reach them.
        */
       readonly leaving: readonly MemberInfo[];
     }
@@ -216,9 +217,9 @@ function flush(state: RaftState, { routeTo, mayIdle = false }: Flush): void {
   if (!isStillLeader) return;
   if (routeTo !== undefined)
     for (const [id, progress] of role.followers) progress.route = routeTo(id);
-  // Check for overdue appends on every flush rather than at `nextHeartbeatAt`. Reads start extra
-  // heartbeat rounds, and each round postpones `nextHeartbeatAt`. Under a constant read load,
-  // `nextHeartbeatAt` would therefore never be reached.
+  // Check for overdue appends on every flush. Reads start extra heartbeat rounds, and each round
+  // postpones `nextHeartbeatAt`. If we checked only at `nextHeartbeatAt`, a constant read load
+  // would keep the check from ever running.
   resendOverdue(state, role);
   noteWork(state, role, mayIdle);
   if (state.now >= role.nextHeartbeatAt) sendHeartbeats(state, role);

@@ -1,9 +1,9 @@
 /**
  * Linearizable reads on the leader using ReadIndex (dissertation 6.4), which needs no log entry.
  *
- * The leader records its commit index and starts a heartbeat round. If a quorum responds, no newer
- * leader existed when the round began, so the read can be served as soon as the recorded index has
- * been applied. Reads that arrive during a round share the next one.
+ * The leader records its commit index and starts a heartbeat round. A response from a quorum proves
+ * that no newer leader existed when the round began. The read can then be served as soon as the
+ * recorded index has been applied. Reads that arrive during a round share the next round.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex, NodeId } from "../base/ids.ts";

@@ -1,9 +1,9 @@
 /**
  * Log replication (§5.3), the commit index (§5.4.2) and heartbeats.
  *
- * In the paper, a heartbeat is an empty AppendEntries RPC. Here it is a separate message, so that a
- * follower can respond before its entries are synced, and so that heartbeats never queue behind
- * large appends.
+ * In the paper, a heartbeat is an empty AppendEntries RPC. This implementation uses a separate
+ * message instead. A follower can therefore respond before its entries are synced, and heartbeats
+ * never queue behind large appends.
  */
 import { assert, must } from "../base/assert.ts";
 import type { LogIndex, Millis, NodeId } from "../base/ids.ts";
@@ -107,8 +107,8 @@ function truncateConflict(state: RaftState, from: LogIndex, m: AppendRequest): v
 
 /**
  * Builds the rejection of an append. `hint` is the entry at which the leader should probe next (see
- * `AppendAnswer`). If this server has already compacted that entry, it uses `log.base` as the hint
- * instead. `log.base` is committed, so the leader has it in its log or snapshot.
+ * `AppendAnswer`). If this server has already compacted that entry, the hint is `log.base` instead.
+ * `log.base` is committed, so the leader's log or snapshot must contain it.
  */
 const rejectAppend = ({ log }: RaftState, m: AppendRequest): AppendAnswer => ({
   kind: "rejected",
@@ -126,9 +126,9 @@ export function onHeartbeat(state: RaftState, m: Heartbeat): void {
   const kind = "heartbeat-response";
   const { from: to, round } = m;
   const from = state.settings.me;
-  // Round numbers restart at 1 in each term, so a stale heartbeat is answered with round 0. If we
-  // echoed its round, the sender could mistake it for a round of the current term and use it to
-  // confirm reads.
+  // Answer a heartbeat from an earlier term with round 0. Round numbers restart at 1 in each term.
+  // If we echoed the stale round number, the sender could mistake it for a round of the current
+  // term and wrongly confirm reads.
   if (m.term < term) return send(state, { kind, from, to, term, round: 0, matchIndex: noIndex });
   onLeaderContact(state, m.from, leaderSlackAfter(state));
   state.commitIndex = maxIndex(state.commitIndex, minIndex(m.commitIndex, state.confirmedIndex));
@@ -176,8 +176,8 @@ function onAppendAccepted(state: RaftState, progress: Progress, index: LogIndex)
 }
 
 /**
- * Starts the learner's next catch-up round if it has reached the target of the current one
- * (dissertation 4.2.1).
+ * Starts a learner's next catch-up round if the learner has reached the target index of the current
+ * round (dissertation 4.2.1).
  */
 function finishCatchUpRound(state: RaftState, matchIndex: LogIndex, round: CatchUp): void {
   if (matchIndex < round.targetIndex) return;
@@ -257,8 +257,8 @@ function resetProgress(state: RaftState, m: HeartbeatResponse, progress: Progres
 }
 
 /**
- * Records that the log is on this server's disk up to `last`. The leader only counts its own copy
- * of an entry toward a quorum once it is on disk (dissertation 10.2.1).
+ * Records that the log is on this server's disk up to `last`. The leader counts its own copy of an
+ * entry toward a quorum only once that copy is on disk (dissertation 10.2.1).
  */
 export function onDurable(state: RaftState, last: EntryId): void {
   // The entries may have been truncated and replaced while the disk was writing them (P12).
@@ -269,8 +269,8 @@ export function onDurable(state: RaftState, last: EntryId): void {
 
 /**
  * Advances the commit index to the highest entry stored on a quorum (paper Fig. 2, last rule for
- * leaders). The leader only counts replicas for entries of its own term. Earlier entries are
- * committed along with them (§5.4.2, Fig. 8; P1).
+ * leaders). The leader counts replicas only for entries of its own term. Committing such an entry
+ * also commits all earlier entries (§5.4.2, Fig. 8; P1).
  */
 function advanceCommitIndex(state: RaftState): void {
   const { role } = state;
@@ -301,9 +301,9 @@ export function replicate(state: RaftState, role: Leader): void {
  * Returns whether to delay the next append to a spare follower. A follower is spare if its
  * acknowledgment was not needed for the last commit.
  *
- * A commit needs only the fastest followers, so under load the others receive fewer, larger
- * appends. This saves messages and syncs. If a fast follower stalls, a spare follower responds
- * first and takes its place.
+ * A commit needs only the fastest followers. Under load, the leader therefore sends fewer, larger
+ * appends to the spare followers, which saves messages and syncs. If a fast follower stalls, a
+ * spare follower responds first and takes over the fast follower's role.
  */
 function holdBackIfSpare(state: RaftState, role: Leader, progress: Progress): boolean {
   if (!progress.route.keepsOrder || !progress.isSpare || progress.nextIndex > state.log.lastIndex)
@@ -320,9 +320,9 @@ function sendProbe(state: RaftState, to: NodeId, progress: Progress): void {
 }
 
 /**
- * Switches a follower to snapshot mode if the entry at `nextIndex` has been compacted, and returns
- * whether it did. No append can be built in that case, because the term of its `previous` entry is
- * unknown.
+ * Switches a follower to snapshot mode if the entry at `nextIndex` has been compacted. The leader
+ * cannot build an append in that case, because it no longer knows the term of the preceding entry.
+ * Returns true if the follower was switched.
  */
 function switchToSnapshotIfCompacted(state: RaftState, to: NodeId, progress: Progress): boolean {
   if (progress.nextIndex > state.log.base.index) return false;
@@ -361,9 +361,9 @@ function sendAppend(state: RaftState, to: NodeId, progress: Progress): LogIndex 
   const last = addToIndex(index, entries.length);
   let bytes = 0;
   for (const entry of entries) bytes += estimatedEntryBytes(entry);
-  // The transport has to split this append into datagrams, and it transmits only one such append at
-  // a time. Appends waiting in a long queue would time out. To keep the queue short, each split
-  // append counts as at least half of the in-flight byte limit.
+  // The transport has to split this append into datagrams, and it transmits only one split append
+  // at a time. If many split appends were queued, they would time out while waiting. To keep the
+  // queue short, each split append counts as at least half of the in-flight byte limit.
   if (isSplit) bytes = Math.max(bytes, inflightBytesMax / 2);
   progress.inflight.push({ lastIndex: last, bytes, sentAt: state.now });
   progress.inflightBytes += bytes;
@@ -398,10 +398,10 @@ export function sendHeartbeats(state: RaftState, role: Leader): void {
  * Treats appends that were not acknowledged in time as lost. The leader goes back to probing and
  * resumes after `matchIndex`. A lost probe is retried at the same index.
  *
- * A route that preserves order is handled differently. There, the timeout starts only once the
- * appends have been delivered. A timeout then most likely means that the follower has the entries,
- * but its disk is slow or its response was lost. The probe therefore starts after the entries
- * already sent. If the follower does not have them after all, it rejects the probe.
+ * On a route that preserves order, however, the timeout starts only once the appends have been
+ * delivered. A timeout then most likely means that the follower has the entries, but its disk is
+ * slow or its response was lost. The probe therefore starts after the entries already sent. If
+ * those entries are missing after all, the follower rejects the probe.
  */
 export function resendOverdue(state: RaftState, role: Leader): void {
   for (const progress of role.followers.values()) {

@@ -42,8 +42,9 @@ export function becomeFollower(state: RaftState, leader: NodeId | null): void {
   }
   if (role.kind === "follower" && role.leader === leader) return;
   state.role = { kind: "follower", leader };
-  // A leader has no election timer running, so it starts one now. A candidate that lost keeps the
-  // random timeout that it picked when its election began (§5.2).
+  // A leader runs no election timer, so a leader that steps down must start the timer now. In
+  // contrast, a candidate that lost keeps the random timeout that it picked when its election began
+  // (§5.2).
   if (role.kind === "leader") resetElectionTimer(state);
   if (leader === null) return;
   const { me } = state.settings;
@@ -94,13 +95,13 @@ export function becomeLeader(state: RaftState): void {
 }
 
 /**
- * Returns the cluster time that a new leader starts from. This is the time in the last heartbeat,
- * provided that the heartbeat is from the same term as the last log entry. Otherwise it is the last
- * entry's timestamp.
+ * Returns the cluster time that a new leader starts from. If the last heartbeat is from the same
+ * term as the last log entry, the leader uses the time in that heartbeat. Otherwise it uses the
+ * last entry's timestamp.
  *
  * A heartbeat from another term cannot be used, because an older leader's cluster time may have
- * been ahead of its successor's. Resuming from the older leader's time would make the leases
- * granted by the successor expire too early.
+ * been ahead of its successor's. If the new leader resumed from the older leader's time, the leases
+ * granted by that successor would expire too early.
  */
 export function initialClusterTime({ log, lastClusterTime: { term, time } }: RaftState): Millis {
   return term === log.lastTerm && time > log.lastTime ? time : log.lastTime;
@@ -157,8 +158,8 @@ const countedHeartbeatsMax = 2;
  * intervals.
  *
  * A running leader receives an input in every heartbeat interval, so a longer gap means that the
- * process was suspended or its clock jumped. Clients could not renew their leases during that gap,
- * so the leases must not expire because of it.
+ * process was suspended or its clock jumped. Clients had no chance to renew their leases during
+ * such a gap. The cap keeps the gap from expiring those leases.
  */
 export function advanceClusterTime(state: RaftState, role: Leader, elapsedMs: number): void {
   role.clusterTime = clusterTimeAfter(state, role, elapsedMs);

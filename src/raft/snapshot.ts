@@ -1,8 +1,8 @@
 /**
  * Raft's handling of snapshots (paper section 7; dissertation ch. 5): compacting the log, and
- * installing a snapshot received from the leader. The replica writes, sends and receives the files.
- * Snapshot messages still pass through here, because they carry a term and show that the leader is
- * alive.
+ * installing a snapshot received from the leader. The replica, not Raft, writes, sends and receives
+ * the snapshot files. Snapshot messages still pass through this module, because they carry a term
+ * and show that the leader is alive.
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex } from "../base/ids.ts";

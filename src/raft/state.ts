@@ -54,8 +54,8 @@ export type FollowerRoute = {
   readonly appendBytesMax: number;
   /**
    * A higher size limit for appends whose first entry alone exceeds `appendBytesMax`. The transport
-   * has to split such an append anyway, so the leader may as well add more entries to it. A value
-   * at or below `appendBytesMax` has no effect.
+   * has to split such an append anyway, so the leader may as well include more entries. A value at
+   * or below `appendBytesMax` has no effect.
    */
   readonly splitBytesMax: number;
   /** Maximum total size of unacknowledged appends. */
@@ -96,8 +96,9 @@ export type InflightAppend = {
 /** The leader's view of one follower. */
 export type Progress = {
   /**
-   * Highest log index that the follower has on disk and that matches our log. It is reset to 0 if a
-   * heartbeat response shows that the follower has restarted and may have lost entries.
+   * Highest index up to which the follower's log is on disk and matches our log. The leader resets
+   * this index to 0 if a heartbeat response shows that the follower has restarted and may have lost
+   * entries.
    */
   matchIndex: LogIndex;
   /** Index of the next entry to send. Always greater than `matchIndex`. */
@@ -128,8 +129,8 @@ export type Progress = {
    */
   deliveringAt: Millis;
   /**
-   * True if this follower was not needed for the last commit. Other followers were faster, so the
-   * entries were already committed when it acknowledged them.
+   * True if this follower was not needed for the last commit. Faster followers had already formed a
+   * quorum by the time this follower acknowledged the entries.
    */
   isSpare: boolean;
   lastAppendAt: Millis;
@@ -277,8 +278,8 @@ export type InflightRequests = {
   readonly leader: NodeId;
   readonly term: Term;
   /**
-   * The time since which the follower has been waiting for the leader. This is when the first
-   * request was sent, or when the leader last responded.
+   * The time since which the follower has been waiting for the leader: either when the follower
+   * sent its first read index request, or when the leader last responded.
    */
   waitingSince: Millis;
   /**
@@ -317,20 +318,21 @@ export type RaftState = {
   readonly membership: Membership;
   commitIndex: LogIndex;
   /**
-   * Highest index up to which an append from the current leader has confirmed that the two logs
-   * match. Later entries may conflict with the leader's log, so a heartbeat must not commit them.
+   * Highest index up to which this server's log is known to match the current leader's log, as
+   * confirmed by an append from that leader. Later entries may conflict with the leader's log, so a
+   * heartbeat must not commit them.
    *
-   * This index is not persisted, because it may not be valid after a crash. If a truncation had not
-   * reached the disk yet, the conflicting entries reappear after the restart.
+   * This index is not persisted, because a crash can invalidate it. If the server crashes before a
+   * truncation reaches the disk, the conflicting entries reappear after the restart.
    */
   confirmedIndex: LogIndex;
   /**
    * The latest cluster time that this server has received from a leader, and that leader's term.
-   * When this server becomes leader, it resumes cluster time from this value, provided that its
-   * last log entry is from the same term. Otherwise it resumes from the last entry's timestamp.
+   * When this server becomes leader, it resumes cluster time from `time` if its last log entry is
+   * from `term`. Otherwise it resumes from the last entry's timestamp.
    *
-   * Without this field, leases would never expire in a cluster that has frequent leader changes and
-   * no writes.
+   * Without this field, every new leader would resume from the last entry's timestamp. Leases would
+   * then never expire in a cluster that has frequent leader changes and no writes.
    */
   lastClusterTime: { readonly term: Term; readonly time: Millis };
   /** Highest log index that has been synced to this server's disk. */
@@ -454,8 +456,8 @@ export function knownLeader(state: RaftState): NodeId | null {
 }
 
 /**
- * Returns the initial replication state for a follower. The leader starts with `nextIndex` just
- * past its last entry and corrects it by probing (paper Fig. 2).
+ * Returns the initial replication state for a follower. `nextIndex` starts just past the leader's
+ * last entry, and the leader then finds the correct value by probing (paper Fig. 2).
  */
 export const initialProgress = (state: RaftState): Progress => ({
   matchIndex: noIndex,

@@ -39,8 +39,8 @@ export type MemberInfo = {
 
 /**
  * A log entry. `time` is in cluster time, which is the total number of milliseconds during which
- * the cluster has had a leader. The leader sets this timestamp on each entry, and it never
- * decreases along the log (dissertation 6.3). Cluster time is the only clock that the state machine
+ * the cluster has had a leader. The leader sets `time` on each entry, and these timestamps never
+ * decrease along the log (dissertation 6.3). Cluster time is the only clock that the state machine
  * uses.
  */
 export type Entry =
