@@ -1,6 +1,6 @@
 /**
- * Implements the "schedule" and "take" steps, which keep keys sorted by the time at which they are
- * due. All numbers in the keys are fixed-width hexadecimal.
+ * Implements the "schedule" and "take" steps, which keep keys sorted by due time. All numbers in
+ * the keys are fixed-width hexadecimal.
  *
  * ```
  * scheduled key      PREFIX due-revision-position
@@ -10,17 +10,18 @@
  * clock value        now clusterTime revision   (as of the clock's last write)
  * ```
  *
- * `position` orders the keys created by one transaction. "take" changes only the `due` part of a
- * stamp.
+ * `due-revision-position` is the key's *stamp*. `position` orders the keys created by one
+ * transaction. "take" changes only the `due` part of a stamp.
  *
  * At feature level 3 and above, a `due` of at least `realTimeMin` is on the real-time scale, which
- * includes downtime (time/clock.ts). One prefix can hold keys on both time scales.
+ * includes downtime (time/clock.ts). A lower `due` is measured by the *clock key*, a key that
+ * stores a clock that advances with cluster time. If there is no clock key, the lower `due` is
+ * plain cluster time. One prefix can hold keys on both time scales.
  *
- * A lower `due` is measured by the *clock key*, a key that stores a clock and advances with cluster
- * time. If there is no clock key, `due` is plain cluster time. Only level 2 steps create a clock
- * key. It keeps due times valid after a restore into a cluster with a different cluster time. A
- * restore is detected because the key's revision no longer matches the revision in its value, and
- * the clock then resumes from the stored `now`.
+ * Only level 2 steps create a clock key. The clock key keeps due times valid after a restore into a
+ * cluster with a different cluster time. After a restore, the clock key's revision no longer
+ * matches the revision in its value. When a step sees this mismatch, the clock resumes from the
+ * stored `now`.
  */
 
 import { emptyBytes, fromBinaryString } from "../base/bytes.ts";

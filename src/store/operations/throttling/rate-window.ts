@@ -9,11 +9,11 @@
  *
  * At feature level 3 and above, each window duration has its own list of admissions, followed by
  * "/" and the duration. For example, `900:1 0:2/1000|900:1/60000` holds a one-second window and a
- * one-minute window. Below level 3, all windows share one list with no duration, so a request with
- * a short window discards admissions that a longer window still needs.
+ * one-minute window. Below level 3, however, all windows share one list with no duration. At those
+ * levels, a request with a short window discards admissions that a longer window still needs.
  *
  * At level 4 and above, the value for a queue's rate limit starts with the limit, as in
- * `limit=10 900:1/1000`. This lets a reader tell whether the window is full.
+ * `limit=10 900:1/1000`. With the limit in the value, a reader can tell whether the window is full.
  */
 import { fromBinaryString, toBinaryString } from "../../../base/bytes.ts";
 import { secondLevelLimits } from "../limits.ts";
