@@ -1,15 +1,15 @@
 /**
  * Makes all authorization decisions for clients. Every client message passes through `admit`.
- * Because permissions can be revoked or expire at any time, they are checked again when a write is
+ * Permissions can be revoked or expire at any time, so the gate checks them again when a write is
  * proposed, a read is answered or a watch event is sent.
  *
- * The permissions of named keys are stored in the state machine, which may lag behind the log. This
- * has two consequences:
+ * The permissions of named keys are stored in the state machine, which may lag behind the log. The
+ * lag has two consequences:
  *
- * - A key that seems unknown may have just been created. Before rejecting the key, the server
- *   therefore applies everything that was committed before it first saw the key.
- * - A server that has not heard from its leader for `staleMsMax` may have missed a revocation, so
- *   it stops serving data to clients that use named keys.
+ * - A key that seems unknown may have just been created. Before rejecting such a key, the server
+ *   therefore applies everything that was committed before the key's first use on this server.
+ * - A server that has not heard from its leader for `staleMsMax` may have missed a revocation. That
+ *   server therefore stops serving data to clients that use named keys.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -142,8 +142,8 @@ export class AccessGate {
 
   /**
    * Returns `message` if the verdict permits it, and null otherwise. A denial is sent to the client
-   * as an ordinary response. This works for every kind of query, because clients identify all
-   * queries by attempt ID.
+   * as an ordinary response. An ordinary response works for every kind of query, because clients
+   * match all responses to their queries by attempt ID.
    */
   #unlessRefused(from: Address, id: number, verdict: Verdict, message: ClientMessage) {
     if (verdict === "permitted") return message;
@@ -168,8 +168,8 @@ export class AccessGate {
   }
 
   /**
-   * Returns true if acting on behalf of this name does not restrict a request, so that the request
-   * keeps its sender's permissions. For example, this is the case for an etcd client while
+   * Returns true if a request made on behalf of the given name simply keeps its sender's
+   * permissions, with no further restrictions. An example is a request from an etcd client while
    * authentication is disabled.
    */
   isAnyone(onBehalfOf: string): boolean {
@@ -232,8 +232,8 @@ export class AccessGate {
     const denial =
       access === undefined ? denyNamedCaller(caller) : access.check(caller, this.#unixMs);
     if (denial !== null) return this.#confirm(caller, denial);
-    // This call is made only for its side effect, which is to refresh the read index early. The
-    // client's first watch or stale read then does not have to wait for a read index.
+    // We ignore the result of this call, and only want its side effect of refreshing the read index
+    // early. The client's first watch or stale read then does not have to wait for a read index.
     this.#isCurrent();
     return "permitted";
   }

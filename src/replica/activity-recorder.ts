@@ -48,8 +48,8 @@ export const progressLimits = {
 const keptEvents = { progress: 8192, others: 1024 } as const;
 
 /**
- * Ring buffer of the most recent events of one category. Each event is stored with its sequence
- * number, which is shared across categories.
+ * Ring buffer of the most recent events of one category. Each event is stored with a sequence
+ * number, and all categories share one sequence.
  */
 class RecentEvents {
   readonly #capacity: number;

@@ -1,12 +1,13 @@
 /**
  * Handles operator requests: membership changes, leadership transfers and feature level upgrades.
  *
- * Requests are idempotent, because each one describes the desired end state. The response says
- * whether that state has been reached, what the request is waiting for, or why it was rejected. The
- * handler keeps no per-request state.
+ * Each request describes the desired end state and is therefore idempotent. The response says
+ * whether that state has been reached, what the request is waiting for, or why the request was
+ * rejected. The handler stores nothing about a request.
  *
- * A request also includes the configuration index or term that the operator last saw, and is
- * rejected if that has changed. A delayed duplicate therefore has no effect.
+ * A request also includes the configuration index or term that the operator last saw. If that index
+ * or term is no longer current, the handler rejects the request. A delayed duplicate therefore has
+ * no effect.
  */
 
 import { unreachable } from "../base/assert.ts";
@@ -101,11 +102,11 @@ export class AdminHandler {
 
   /**
    * Returns true if the command changes a member's address and the member has not yet responded at
-   * the new address. New addresses are verified because two wrong addresses could be enough for the
-   * cluster to lose its quorum.
+   * the new address. Without this verification, two wrong addresses could be enough for the cluster
+   * to lose its quorum.
    *
-   * `canCheck` selects the members to verify. This server can verify only the members that it
-   * exchanges heartbeats with.
+   * `canCheck` selects the members to verify, because this server can verify a member only if the
+   * two exchange heartbeats.
    */
   #hasUnconfirmedMove(command: AdminCommand, canCheck: (id: NodeId) => boolean): boolean {
     if (command.kind !== "change") return false;

@@ -195,8 +195,8 @@ export const replayOptions = <Machine extends StateMachine>(
 });
 
 /**
- * Returns the state to start from after opening the journal. This is the replayed state if there is
- * one, otherwise the snapshot's state, otherwise a new state machine.
+ * Returns the state to start from after opening the journal. In order of preference, the result is
+ * the state from replaying the log, the snapshot's state, or a new state machine.
  */
 export function recoveredState<Machine>(
   { snapshot, base, replayed }: RecoveredJournal<Machine>,

@@ -3,14 +3,13 @@
  * state.
  *
  * A backup client can download a snapshot file. That file is the only consistent copy of the store
- * that compaction cannot remove, and serving it takes no memory. Every role may download a
- * snapshot, even though a snapshot reveals more than ordinary reads do. It contains cached replies,
- * and values that have since been deleted or compacted.
+ * that compaction cannot remove, and serving the file takes no memory. A snapshot reveals more than
+ * ordinary reads do, because it contains cached replies and values that have since been deleted or
+ * compacted. Even so, every role may download a snapshot.
  *
- * A node cannot distinguish a backup from other reads, and does not know whether the backup's files
- * were written. The backup client therefore reports what it has stored. The node keeps the latest
- * report only in memory, because the client may have the reader role, which cannot write to the
- * log.
+ * A node cannot distinguish a backup from other reads, nor can it know whether the backup's files
+ * were written. The backup client therefore reports what it has stored. The client may have the
+ * reader role, which cannot write to the log, so the node keeps the latest report only in memory.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";
@@ -111,8 +110,8 @@ export class BackupServer {
   }
 
   /**
-   * Stops retaining superseded snapshots for backups when disk space is running low, because no
-   * disk space is reserved for those snapshots. Called once per replica turn.
+   * Releases superseded snapshots when disk space is running low. Those snapshots are kept only for
+   * backups, and no disk space is reserved for them. Called once per replica turn.
    */
   protectDisk(): void {
     const { snapshots, hasDiskRoom } = this.#options;

@@ -87,11 +87,11 @@ export class ClientService implements ApplyListener {
    * time has been established since the server started.
    *
    * Whenever the store catches up to a read index, this field is set to the time when that index
-   * was requested. Heartbeats cannot be used for this purpose, because the network can delay them
-   * indefinitely.
+   * was requested. The arrival time of a heartbeat would not work, because the network can delay a
+   * heartbeat indefinitely.
    *
    * The time comes from the monotonic clock, which stops while the host is suspended. After a
-   * suspension, the store is therefore staler than reported.
+   * suspension, the store is therefore staler than this field suggests.
    */
   #upToDateAt: Millis | null = null;
   /**
@@ -217,8 +217,8 @@ export class ClientService implements ApplyListener {
    * Tries to attach a read to the same client's preceding write, so that the read needs no
    * heartbeat round. Returns true on success.
    *
-   * This is safe because the write's entry is appended after the read arrived. Committing the entry
-   * therefore proves that no newer leader existed when the read arrived.
+   * Skipping the round is safe because the write's entry is appended after the read has arrived.
+   * Committing the entry therefore proves that no newer leader existed when the read arrived.
    */
   #attachToWrite(read: PendingRead): boolean {
     if (this.#lastWrite === null) return false;
@@ -245,8 +245,8 @@ export class ClientService implements ApplyListener {
 
   /**
    * Returns true if a read can be served without contacting the leader. A read must go through the
-   * leader if it would see state that appears to have expired. This server cannot decide on its own
-   * whether the state really has expired, because its clock may be wrong.
+   * leader if it would see state that appears to have expired. This server's clock may be wrong, so
+   * the server cannot decide on its own whether the state really has expired.
    */
   #mayReadLocally(caller: Caller, operation: unknown): boolean {
     if (!this.#gate.mayReadLocally(caller)) return false;
@@ -276,8 +276,8 @@ export class ClientService implements ApplyListener {
 
   /**
    * Validates, authorizes and throttles a write, then queues it to be proposed. Validation must
-   * come first, because a committed entry that cannot be decoded or needs a higher feature level
-   * would halt every server.
+   * come first. If an undecodable write, or a write that needs a higher feature level, were
+   * committed, it would halt every server.
    */
   #proposeWrite(origin: RequestOrigin, caller: Caller, sent: Uint8Array): void {
     const { pendingWrites } = this;
@@ -343,7 +343,7 @@ export class ClientService implements ApplyListener {
 
   /**
    * Deduplicates a retried session registration. Returns true if the retry will share the response
-   * of the earlier attempt, so it must not be proposed again.
+   * of the earlier attempt. In that case, the caller must not propose the retry.
    */
   #attachRegistration(origin: RequestOrigin, nonce: number): boolean {
     const earlier = this.#registrations.find(origin.from, nonce);
@@ -471,9 +471,10 @@ export class ClientService implements ApplyListener {
     const { machine, isSettled } = this.#applier;
     const { operation, heldAt = this.#clusterTime } = read;
     const isLate = this.#clusterTime > heldAt + heldReadMsMax;
-    // A new leader appends an entry that updates the store's clock. However, it may give a follower
-    // a read index before it has appended that entry. Until the entry is applied, the follower
-    // therefore also uses its own wall clock to check for expired state.
+    // A new leader appends an entry that updates the store's clock. However, the leader may give a
+    // follower a read index before appending that entry, so the follower's store may have an
+    // outdated clock. Until the entry is applied, the follower therefore also uses its own wall
+    // clock to check for expired state.
     const { role, term } = this.#state;
     const isTimeKnown = role.kind === "leader" || this.#timeSetInTerm === term || isLate;
     const unixMs = isTimeKnown ? undefined : this.#unixMs;

@@ -30,8 +30,8 @@ export function describeReplica(options: {
   waiting: { writes: number; reads: number; messages: number };
   machine: readonly Sexp[];
   /**
-   * Additional status fields. They come from the state machine's service and from the per-member
-   * information, such as capacity, that the members announce (fact-keeper.ts).
+   * Additional status fields. Some come from the state machine's service. The rest describe
+   * information that each member announces about itself, such as its capacity (fact-keeper.ts).
    */
   service: readonly Sexp[];
   counters: Counters;

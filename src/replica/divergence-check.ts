@@ -1,13 +1,13 @@
 /**
- * Detects servers whose stores differ even though they have applied the same log.
+ * Detects servers that have applied the same log but have different stores.
  *
- * The leader periodically sends its store's hash together with its last applied index. Each
- * follower compares that hash with its own once it has applied the same index. A mismatch indicates
- * a bug, faulty memory or a different software version. The follower cannot repair any of these, so
- * it shuts down.
+ * The leader periodically sends its store's hash together with its last applied index. Once a
+ * follower has applied the same index, it compares the leader's hash with its own. A mismatch
+ * indicates a bug, faulty memory or a different software version. The follower cannot fix any of
+ * these causes, so it shuts down.
  *
- * If the leader's store is the incorrect one, the followers shut down and the leader loses its
- * quorum. The hashes alone do not show which store is correct. To find out, compare the logs
+ * If the error is in the leader's store, the followers shut down and the leader loses its quorum.
+ * The hashes alone do not show which store is correct. To find out, compare the logs
  * (`inspect --diff`) and replay them (`inspect --at`).
  */
 import type { LogIndex, Millis, NodeId } from "../base/ids.ts";
@@ -59,7 +59,7 @@ export class DivergenceCheck {
     if (this.awaitedIndex <= applied) this.awaitedIndex = noIndex;
     if (theirs.index < applied) return this.#counters.add("late-hashes");
     // A comparison is already pending, so ignore the newer hash. If every new hash replaced the
-    // pending one, a follower that lags far behind would never complete a comparison.
+    // pending hash, a follower that lags far behind would never complete a comparison.
     if (theirs.index > applied && this.awaitedIndex !== noIndex) return;
     this.awaitedIndex = theirs.index;
     this.#expected = { peer, hash: theirs.hash };

@@ -29,8 +29,8 @@ export const diskFailedError = (error: DiskError): OperatorError =>
   });
 
 /**
- * Error for a snapshot from the leader that cannot be loaded. Its checksums were valid when it was
- * received, so the local disk is the likely cause.
+ * Returns the error for a snapshot that was received from the leader but cannot be loaded. The
+ * snapshot's checksums were valid on arrival, so the local disk is the likely cause.
  */
 export const receivedSnapshotError = (
   file: string,

@@ -2,8 +2,9 @@
  * Records per-member information, such as a member's capacity, in the replicated log. Each such
  * piece of information is called a *fact*, and the state machine defines which facts exist.
  *
- * Each member announces its facts to the other members. The leader compares the announcements with
- * its state machine and proposes a command if they differ.
+ * Each member announces its facts to the other members. The leader compares the announced values
+ * with the values in its state machine. If a value differs, the leader proposes a command to update
+ * the state machine.
  */
 import { addMs, distantPast, type FeatureLevel, type Millis, type NodeId } from "../base/ids.ts";
 import type { Sexp } from "../base/sexpr.ts";
@@ -16,7 +17,8 @@ import type { TimerProposer } from "./timer-proposer.ts";
 
 /**
  * Intervals between announcements. Announcements need no timer of their own, because the replica
- * already runs on every heartbeat, and at least about once a second unless it is asleep.
+ * already runs on every heartbeat. Unless it is asleep, the replica runs at least about once a
+ * second.
  */
 const timing = { announceMs: 900, urgentAnnounceMs: 20, urgentForMs: 2000 } as const;
 
@@ -30,8 +32,8 @@ export type Fact<Message extends Announcement = Announcement> = {
   readonly kind: Message["kind"];
   /**
    * The feature levels that this fact (a kind of per-member information) requires. Members announce
-   * the fact once the cluster has reached level `announced`. The leader records it in the log once
-   * the cluster has reached level `proposed`.
+   * the fact once the cluster has reached level `announced`. The leader records the fact in the log
+   * once the cluster has reached level `proposed`.
    */
   readonly levels: { readonly announced: FeatureLevel; readonly proposed: FeatureLevel };
   /**
@@ -136,9 +138,10 @@ export class FactKeeper {
   }
 
   /**
-   * If client requests depend on this keeper's fact (see `Precondition`), proposes the command that
-   * records the fact in the log. Returns false if the requests must wait. Called once per replica
-   * turn, before client requests are handled.
+   * Some per-member information must be in the log before client requests are handled (see
+   * `Precondition`). If this keeper manages such information, this method proposes the command that
+   * records it. Returns false if the requests must wait. Called once per replica turn, before the
+   * requests are handled.
    */
   prepareRequests(now: Millis): boolean {
     const { applier, proposer, state } = this.#options;

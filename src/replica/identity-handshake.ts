@@ -1,28 +1,28 @@
 /**
- * Prevents an initial member from voting or acknowledging entries until every other initial member
- * has stored its incarnation (the random ID of its journal).
+ * Prevents an initial member from voting or acknowledging entries until all other initial members
+ * have stored that member's incarnation (the random ID of its journal).
  *
- * A server whose disk was wiped has a new incarnation, and has forgotten its votes and
- * acknowledgements. Any member that has stored the old incarnation rejects the wiped server. A
- * member that never saw the old incarnation would accept it, and the two could form a majority that
- * lacks a committed entry (P16).
+ * A server whose disk was wiped has a new incarnation and has forgotten its votes and
+ * acknowledgements. Any member that has stored the old incarnation rejects the wiped server.
+ * However, a member that never saw the old incarnation would accept the wiped server. Together, the
+ * two could form a majority that lacks a committed entry (P16).
  *
- * To rule this out, a cluster needs all of its members for the first start, although any majority
- * is enough afterward. As a result, wiped servers also cannot form a second cluster as long as one
- * initial member still has its data.
+ * To rule out such a majority, a cluster needs all of its members for the first start, although any
+ * majority is enough afterward. As a result, wiped servers also cannot form a second cluster as
+ * long as one initial member still has its data.
  *
  * After a membership change, the configuration includes every member's incarnation, so all servers
- * learn the incarnations from the log. A permanently lost server therefore blocks the others only
- * until the first membership change.
+ * learn the incarnations from the log. A permanently lost server therefore blocks the other
+ * servers' handshakes only until the first membership change.
  *
  * A server that joins later needs no confirmation. Its votes and acknowledgements count only under
- * a configuration that already contains its incarnation. This holds even if that configuration has
- * not reached the new server's own log yet.
+ * a configuration that already contains its incarnation. The new server is therefore identified
+ * even before that configuration reaches its own log.
  *
- * In the handshake, a server asks each unconfirmed peer which incarnation that peer has on record
- * for it. The peer responds only after its record is durable, so that a crash cannot invalidate the
- * response. Once all peers have confirmed, the server adds its own incarnation to the list of peers
- * in its journal.
+ * In the handshake, a server asks each unconfirmed peer which incarnation the peer has on record
+ * for the server. The peer responds only after that record is durable, so that a crash cannot
+ * invalidate the response. Once all peers have confirmed, the server adds its own incarnation to
+ * the list of peers in its journal.
  */
 import { addMs, type Millis, type NodeId, noDeadline } from "../base/ids.ts";
 import type { NodeEvent } from "../base/node-event.ts";
@@ -148,8 +148,8 @@ export class IdentityHandshake {
 
   /**
    * Returns true if Raft may handle this incoming message. This server does not request votes until
-   * all peers have confirmed its incarnation. Any vote that arrives before then was meant for an
-   * earlier incarnation, and is dropped.
+   * all peers have confirmed its incarnation. A vote that arrives before then must have been meant
+   * for an earlier incarnation and is dropped.
    */
   mayReceive(message: Message): boolean {
     return message.kind !== "vote-response" || this.#unconfirmedPeers.length === 0;

@@ -2,9 +2,9 @@
  * Decides when to raise the cluster's feature level (machine/feature-level.ts), and which commands
  * and new members the level allows.
  *
- * Servers ask each other for the highest level they support. A release that predates feature levels
- * ignores this request and drops any append that contains a "level" entry, so it never acknowledges
- * that entry or any command after it.
+ * Servers ask each other for the highest level they support. A server whose release predates
+ * feature levels ignores this request. Such a server also drops any append that contains a "level"
+ * entry, so it never acknowledges that entry or any later command.
  *
  * The leader raises the level in two cases:
  *
@@ -89,9 +89,9 @@ export class LevelKeeper {
       peer.level ??= level;
       return transport.sendLevelMessage(from, { kind: "response", level: supportedLevel, askedAt });
     }
-    // Ignore outdated responses. A response echoes the send time of its request. If that time is
-    // later than our last request, the request must have been sent before this server restarted, so
-    // ignore that response too.
+    // A response echoes the time at which we sent the request. Ignore the response if we already
+    // have the answer to a later request. Also ignore it if the time is later than our last
+    // request, because such a time must date from before this server restarted.
     if (askedAt < peer.confirmedAt || askedAt > peer.askedAt) return;
     peer.level = level;
     peer.confirmedAt = askedAt as Millis;
@@ -102,8 +102,8 @@ export class LevelKeeper {
    * Chooses the starting feature level of a new cluster. Called once per replica turn.
    *
    * The initial members exchange their levels during the identity handshake, so the first leader
-   * usually knows them all by the time it is elected. If a member has still not responded one
-   * election timeout later, the cluster stays at level 1.
+   * usually knows every member's level by the time it is elected. If a member has still not
+   * responded one election timeout later, the cluster stays at level 1.
    */
   advanceFounding(now: Millis, isConfirmingIdentities: boolean): void {
     if (!this.#isFounding) return;
@@ -128,7 +128,7 @@ export class LevelKeeper {
 
   /**
    * Returns the feature level as of the last log entry, whether or not that entry is committed.
-   * This scans all unapplied entries, so call it only at startup.
+   * This method scans all unapplied entries, so call it only at startup.
    */
   levelInLog(): FeatureLevel {
     const { state, applier } = this.#options;
@@ -153,7 +153,7 @@ export class LevelKeeper {
 
   /**
    * Checks, on the leader, that a joining node supports the cluster's feature level. Returns null
-   * if the node may join, or else the response to its request.
+   * if the node may join. Otherwise returns the response to send for the join request.
    */
   checkNewMember(now: Millis, id: NodeId, address: Address | null): AdminOutcome | null {
     const { state, transport } = this.#options;

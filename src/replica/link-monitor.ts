@@ -2,9 +2,9 @@
  * Measures packet loss and round-trip time on the network links from the other members to this
  * server.
  *
- * Once a second, each member sends a numbered probe to every other member, which replies to it.
- * Followers exchange no other messages, so without these probes a broken link between two followers
- * would go unnoticed until the next election.
+ * Once a second, each member sends a numbered probe to every other member, and the recipient
+ * replies. Followers exchange no other messages. Without these probes, a broken link between two
+ * followers would therefore go unnoticed until the next election.
  */
 import { addMs, type Millis, type NodeId } from "../base/ids.ts";
 import type { LinkReport } from "../protocol/activity.ts";

@@ -1,6 +1,6 @@
 /**
- * Throttles client writes while any server has a large backlog (snapshots/backlog.ts). This is
- * needed because clients can write faster than a snapshot can be saved or sent.
+ * Throttles client writes while any server has a large backlog (snapshots/backlog.ts). Without
+ * throttling, clients could write faster than a snapshot can be saved or sent.
  *
  * Large, small and coordination writes each have their own rate limit, so one kind cannot starve
  * another.
@@ -85,8 +85,9 @@ export class LogThrottle {
     const period = this.#period;
     if (step < period.step) period.paidAt = { large: now, small: now, coordination: now };
     period.step = step;
-    // Upkeep writes, such as deletes, are exempt from throttling only if they are small. Even a
-    // transaction that only deletes keys can have large values in its conditions.
+    // Upkeep writes, such as deletes, are exempt from throttling only if they are small. The size
+    // check is needed because even a transaction that only deletes keys can have large values in
+    // its conditions.
     const isSmall = bytes <= smallBytesMax;
     if (isSmall && kind.isUpkeep === true) return true;
     const smallLane = kind.isCoordination === true ? "coordination" : "small";

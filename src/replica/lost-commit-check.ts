@@ -1,17 +1,17 @@
 /**
  * Detects when the leader is missing entries that another server has committed.
  *
- * Raft rules this out (§5.4, Leader Completeness), but it can happen if a disk loses writes that
- * were already synced. Raft never compares committed entries. Without this check, a follower would
- * therefore append the leader's entries on top of conflicting entries, or replace its log with the
- * leader's snapshot.
+ * Raft's guarantees rule out such a loss (§5.4, Leader Completeness), unless a disk loses writes
+ * that were already synced. Raft itself never compares committed entries. Without this check, a
+ * follower would therefore append the leader's entries on top of conflicting entries, or replace
+ * its log with the leader's snapshot.
  *
  * A follower that detects such a conflict may hold the only copy of some acknowledged writes. To
- * keep those writes from being overwritten, it stops participating in Raft and reports the problem
- * until it is shut down.
+ * keep those writes from being overwritten, the follower stops participating in Raft and reports
+ * the problem until it is shut down.
  *
- * Followers that run an earlier release may not have this check. The leader therefore also looks
- * for signs of lost commits in heartbeat responses, and reports them.
+ * Followers that run an earlier release may not have this check. The leader therefore also reports
+ * any signs of lost commits that it finds in heartbeat responses.
  */
 import { bytesEqual } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -78,11 +78,11 @@ export class LostCommitCheck {
    * Lets a follower check for lost commits before it receives a snapshot. Called before each
    * outgoing message.
    *
-   * A snapshot does not contain the terms of the entries that it replaces, so a follower could
-   * install it without noticing a conflict with its own committed entries. Before the first chunk,
-   * the leader therefore sends the index and term of the first entry of its term, for the follower
-   * to compare with its log. The leader skips this message if the follower is known to have that
-   * entry.
+   * A snapshot does not contain the terms of the entries that it replaces. A follower could
+   * therefore install a snapshot without noticing a conflict with its own committed entries. To
+   * expose such a conflict, the leader precedes the first chunk with the index and term of the
+   * first entry in the current term. The follower compares that entry with its own log. The leader
+   * skips this extra message if the follower is known to have the entry.
    */
   beforeSend(message: Message): void {
     const { role, term } = this.#state;
@@ -109,8 +109,9 @@ export class LostCommitCheck {
     if (count <= 0) return this.#conflictsWith(previous);
     const theirs = entries[count - 1]!;
     if (this.#conflictsWith(theirs)) return true;
-    // If a disk has also lost a vote, two leaders may have been elected in the same term. Their
-    // entries can then have the same index and term, so compare the contents as well.
+    // If a disk has also lost a vote, two leaders may have been elected in the same term. Those
+    // leaders can create different entries with the same index and term, so compare the entries'
+    // contents as well.
     return theirs.index > log.base.index && !hasSameContent(log.entryAt(theirs.index), theirs);
   }
 

@@ -84,8 +84,8 @@ export type ServerCodec = {
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
     /**
-     * Returns the features that the client supports. It is a function so that the lookup can be
-     * skipped, since few responses depend on the client's features.
+     * Returns the features that the client supports. Few responses depend on those features, so
+     * passing a function lets most responses skip the lookup.
      */
     features: () => PeerFeatures,
     trailer: Uint8Array | null,
@@ -114,9 +114,9 @@ export type MachineService = {
   serve(now: Millis): void;
   nextDeadline(): Millis;
   /**
-   * The maximum staleness of the state machine that the service can tolerate, or null if it
-   * currently has no such limit. Whenever `ServiceHost.ageMs` exceeds this value, the replica
-   * requests a new read index.
+   * The maximum staleness of the state machine that the service can tolerate, or null if the
+   * service currently has no such limit. Whenever `ServiceHost.ageMs` exceeds this value, the
+   * replica requests a new read index.
    */
   readonly ageMsMax: number | null;
   limitUses(): readonly MeasuredUse[];
@@ -135,7 +135,7 @@ export type ServiceHost<Machine> = {
   /** Returns an upper bound on the state machine's staleness, or null if no bound is known. */
   readonly ageMs: (now: Millis) => number | null;
   /**
-   * Checks read permissions. The service must call this before every message that it sends to a
+   * Checks read permissions. The service must call this function before sending each message to a
    * restricted caller (see access-gate.ts).
    */
   readonly checkReads: <Denial extends AnyDenial>(

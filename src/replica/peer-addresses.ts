@@ -1,13 +1,14 @@
 /**
  * Chooses the addresses to use when sending datagrams to another server.
  *
- * While a peer is responding, datagrams go to the address that the peer's own datagrams come from.
- * That address can be trusted, because only the peer can produce valid datagrams and they cannot be
- * replayed (protocol/secure-channels.ts).
+ * While a peer is responding, this server sends to the source address of the peer's datagrams. That
+ * address can be trusted, because only the peer can produce valid datagrams and replayed datagrams
+ * are rejected (protocol/secure-channels.ts).
  *
  * The addresses in the log and in the local settings are only hints for finding a peer that has
- * gone silent. A peer can move while other servers are down, so either hint may be outdated, and
- * both are tried. This is safe because a channel can only be established with the intended server.
+ * gone silent. A peer can move while other servers are down, so either hint may be outdated. This
+ * server therefore tries both. Trying a wrong address is safe, because a channel can only be
+ * established with the intended peer.
  */
 import { type Address, addressesEqual, formatAddress, type ResolveHost } from "../base/address.ts";
 import { addMs, distantPast, type Millis, millis, type NodeId } from "../base/ids.ts";
@@ -93,9 +94,9 @@ export class PeerAddresses {
   }
 
   /**
-   * Returns the address to use for a stream to the peer. This is the first address at which the
-   * peer is currently responding or, if the peer is silent, the address from which it was last
-   * heard.
+   * Returns the address to use for a stream to the peer. If the peer is currently responding,
+   * returns the first address at which it responds. If the peer is silent, returns the address from
+   * which it was last heard.
    */
   streamTargetOf(peer: NodeId): Address | null {
     let latest: Source | null = null;
@@ -204,8 +205,9 @@ export class PeerAddresses {
 
   /**
    * Returns true if the peer is responding at the address that it has announced. Until the peer
-   * responds there, this server sends each datagram for the peer to both the announced address and
-   * the usual address. The extra copies stop unless the caller keeps calling this method.
+   * responds at that address, this server sends each datagram for the peer to both the announced
+   * address and the usual address. The extra copies are sent only as long as the caller keeps
+   * calling this method.
    */
   confirm(peer: NodeId, announced: Address): boolean {
     return this.#resolved([announced]).some((address) => {

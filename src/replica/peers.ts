@@ -1,17 +1,18 @@
 /**
- * Tracks the addresses and incarnations of the other servers.
+ * Tracks the addresses and incarnations of the other servers. peer-addresses.ts chooses the
+ * addresses to send to.
  *
- * A server whose data folder was wiped has a new incarnation and has forgotten its votes, so its
- * messages are rejected (P16, P33). Such a server may only ask which incarnation we have on record
- * for it (identity-handshake.ts).
+ * A peer whose data folder was wiped has a new incarnation and has forgotten its votes, so we
+ * reject its messages (P16, P33). Such a peer may only ask which incarnation we have on record for
+ * it (identity-handshake.ts).
  *
  * Incarnations in the current configuration take precedence. If the configuration has no
- * incarnation for a member, this server uses the one that it has seen itself. peer-addresses.ts
- * chooses the addresses to send to.
+ * incarnation for a member, this server uses the incarnation that it has seen itself.
  *
  * Messages from non-members are also accepted (dissertation 4.1), because a new server has no
- * configuration yet, and a lagging server may not know that its leader is a member. This is safe
- * because votes and acknowledgements only count if the configuration includes their sender.
+ * configuration yet, and a lagging server may not know that its leader is a member. Accepting these
+ * messages is safe, since a vote or acknowledgement counts only if the configuration includes its
+ * sender.
  */
 import type { Address } from "../base/address.ts";
 import { formatAddress, isWildcard } from "../base/address.ts";
@@ -102,7 +103,7 @@ export class Peers {
 
   /**
    * Returns the incarnation that this server has seen for the peer, ignoring the configuration.
-   * Returns null if it has not seen one.
+   * Returns null if this server has not seen any incarnation of the peer.
    */
   knownIncarnation(peer: NodeId): number | null {
     return this.#incarnations.get(peer) ?? null;
@@ -125,9 +126,9 @@ export class Peers {
   }
 
   /**
-   * Returns the address that clients should use for a peer, which may contain a hostname. In order
-   * of preference, this is the peer's announced client-facing address, the address it is responding
-   * from, or its configured address.
+   * Returns the address at which clients should contact a peer. The address may contain a hostname.
+   * In order of preference, the result is the client-facing address that the peer has announced,
+   * the address from which the peer is responding, or the peer's configured address.
    */
   addressText(peer: NodeId | null): string | null {
     if (peer === null) return null;
@@ -154,10 +155,10 @@ export class Peers {
     if (expected != null && expected !== incarnation) return refused;
     this.addresses.onDatagram(peer, from);
     if (member === undefined || this.#incarnations.has(peer)) return known;
-    // Store an initial member's incarnation even if it is already in the configuration, because
-    // that member may be waiting for our confirmation (identity-handshake.ts). Members that joined
-    // later need no confirmation. Storing their incarnations too would make the journal's peer list
-    // grow forever.
+    // Store an initial member's incarnation even if the configuration already contains it, because
+    // that member may be waiting for our confirmation (identity-handshake.ts). In contrast, members
+    // that joined later need no confirmation. If we stored their incarnations too, the journal's
+    // peer list would grow forever.
     const isNeeded = member.incarnation === null || this.#configured.has(peer);
     return isNeeded ? this.#recordIncarnation(member, incarnation) : known;
   }

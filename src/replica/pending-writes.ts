@@ -68,8 +68,8 @@ export class PendingWrites {
   readonly #writes = new SequentialMap<PendingWrite>();
   #writeCount = 0;
   /**
-   * The pending writes of each session, by sequence number. Most sessions have only one, which is
-   * stored directly so that each write does not allocate a `Map`.
+   * The pending writes of each session, by sequence number. Most sessions have only one pending
+   * write. That write is stored directly, which avoids allocating a `Map` for every write.
    */
   readonly #bySession = new Map<SessionId, PendingWrite | Map<number, PendingWrite>>();
   #writeBytes = 0;
@@ -88,8 +88,9 @@ export class PendingWrites {
   }
 
   /**
-   * Returns true if another pending write fits within the limits. Preferred writes, such as lease
-   * renewals, get twice the byte limit so that other writes cannot crowd them out.
+   * Returns true if another pending write fits within the limits. To keep other writes from
+   * crowding out preferred writes, such as lease renewals, the byte limit is doubled for a
+   * preferred write.
    */
   hasCapacityForWrite(isPreferred = false): boolean {
     const bytesMax = isPreferred ? 2 * this.#writeBytesMax : this.#writeBytesMax;
@@ -107,8 +108,8 @@ export class PendingWrites {
     const write = known instanceof Map ? known.get(sequence) : known;
     if (write?.sequence !== sequence || write.term !== term) return false;
     assert(this.#writes.get(write.index) === write, "bySession contains only pending writes");
-    // A retry sent with a different access key must go through the log, because only `apply` can
-    // decide whether that sender may see the reply.
+    // A retry that uses a different access key than the pending write must go through the log. Only
+    // `apply` can decide whether the retry's sender may see the reply.
     if (write.origin.from.holder !== origin.from.holder) return false;
     write.origin = origin;
     return true;
@@ -116,8 +117,9 @@ export class PendingWrites {
 
   /**
    * Adds a pending write. An older write whose entry was truncated may still be waiting at the same
-   * index. The outcome of the older write is unknown, because another server may still commit it.
-   * It is therefore dropped without a response, and its client retries after a timeout.
+   * index. Another server may still commit the truncated entry, so the older write's outcome is
+   * unknown. The older write is therefore dropped without a response, and its client retries after
+   * a timeout.
    */
   addWrite(write: PendingWrite): void {
     const { index } = write;
@@ -136,9 +138,9 @@ export class PendingWrites {
   /**
    * Removes and returns the write that is waiting at `index`.
    *
-   * Truncating an entry does not remove its pending write, because another server may still have
-   * the entry, become leader and commit it (paper Fig. 8). A write is only known to have failed
-   * when an entry from a different term is applied at its index.
+   * Truncating an entry does not remove its pending write. Another server may still have the entry
+   * and could commit it after becoming leader (paper Fig. 8). A write is known to have failed only
+   * when an entry from a different term is applied at the write's index.
    */
   removeWrite(index: LogIndex): PendingWrite | null {
     const write = this.#writes.remove(index);
@@ -147,9 +149,9 @@ export class PendingWrites {
   }
 
   /**
-   * Drops the pending writes up to index `upTo` after a snapshot has been installed. There is no
-   * way to tell whether the snapshot includes them, so they get no response. Clients retry them
-   * with the same request ID.
+   * Drops the pending writes up to index `upTo` after a snapshot has been installed. This server
+   * cannot tell whether the snapshot includes those writes, so it sends no responses. Each client
+   * then retries its write with the same request ID.
    */
   dropWrites(upTo: LogIndex): void {
     for (const { index } of this.#writes) if (index <= upTo) this.removeWrite(index);

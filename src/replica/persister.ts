@@ -2,9 +2,9 @@
  * Writes the durable Raft state to the journal: the term, the vote, log entries, and the snapshot
  * file to restart from.
  *
- * The persister detects changes itself, so no handler can forget to persist one. It compares the
- * term and vote with the values it last recorded, and collects the entries that the log marks as
- * unrecorded.
+ * The persister detects changes itself, so no handler can forget to persist a change. To find
+ * changes, the persister compares the term and vote with the last recorded values and collects the
+ * entries that the log marks as unrecorded.
  *
  * At most one fsync is in flight at a time. A vote or acknowledgement is sent only after the state
  * that it reports has been synced.
@@ -19,9 +19,9 @@ import type { Journal, JournalPosition } from "../storage/journal.ts";
 import type { PendingActivation, SnapshotManager } from "./snapshots/manager.ts";
 
 /**
- * If no write follows an fsync within this time, a trailer is appended to the journal. The trailer
- * proves that the last write was durable, so that later corruption of that write is not mistaken
- * for a torn write.
+ * If no write follows an fsync within this time, the persister appends a trailer to the journal.
+ * The trailer proves that the last write was durable. If that write is corrupted later, recovery
+ * will not mistake the damage for a torn write.
  */
 const idleTrailerMs = 200;
 
@@ -85,9 +85,9 @@ export class Persister {
   }
 
   /**
-   * Returns the messages that can be sent now: first the earlier messages whose fsync has
-   * completed, then those in `messages` that do not depend on an fsync. The rest are queued in the
-   * durability gate.
+   * Returns the messages that can be sent now. The result starts with the previously held messages
+   * whose fsync has completed, followed by the elements of `messages` that do not depend on an
+   * fsync. The other elements of `messages` are queued in the durability gate.
    */
   releaseMessages(messages: readonly Message[]): readonly Message[] {
     const released = this.durabilityGate.release(this.#journal.durable);

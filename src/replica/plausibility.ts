@@ -1,11 +1,11 @@
 /**
  * Rejects messages that contain values no healthy server could send, such as a term near 2^48
- * caused by a bit flip. Terms never decrease, so a corrupt term would be permanent, and no election
- * is possible once the maximum term is reached.
+ * caused by a bit flip. Terms never decrease, so a corrupt term would be permanent if it were
+ * accepted. Once the maximum term was reached, no further election would be possible.
  *
  * The term, the log index and the cluster time may each exceed a fixed baseline only by a limited
- * amount. The baseline is the first value that this server saw. Because it never moves, a faulty
- * server cannot get around the limits by increasing its values gradually.
+ * amount. The baseline is the first value that this server saw. Because the baseline never moves, a
+ * faulty server cannot get around the limits by increasing its values gradually.
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Message } from "../raft/message.ts";
@@ -41,8 +41,8 @@ export class PlausibilityCheck {
   accepts(state: RaftState, message: Message): boolean {
     const { log, settings } = state;
     const known = this.#firstKnown;
-    // Use the log's last term as the baseline, not the current term, because a new server can start
-    // an election before it has heard from the cluster.
+    // Use the log's last term as the baseline. The current term would be unreliable, because a new
+    // server can start an election and raise its own term before it has heard from the cluster.
     known.term ||= log.lastTerm;
     known.index ||= log.lastIndex;
     known.clusterTime ||= log.lastTime;

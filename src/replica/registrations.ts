@@ -3,7 +3,8 @@
  * deduplicate retries.
  *
  * A registration has no request ID, and every registration entry in the log creates a new session.
- * The leader therefore recognizes a retry by its sender and nonce, and does not propose it again.
+ * If a retry were proposed, it would create a second session. The leader therefore recognizes a
+ * retry by its sender and nonce and does not propose it.
  */
 import type { Address } from "../base/address.ts";
 import type { OutcomeOf } from "../protocol/requests.ts";

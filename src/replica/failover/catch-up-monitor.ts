@@ -1,10 +1,11 @@
 /**
- * Supports safe rolling restarts. If an operator stops the next node while the previously restarted
- * node is still catching up, writes stall until the restarted node has caught up.
+ * Supports safe rolling restarts. A restarted node needs time to catch up with the leader. If an
+ * operator stops the next node during that time, writes stall until the restarted node has caught
+ * up.
  *
- * To help operators avoid this, a follower reports through `/readyz` whether it has caught up since
- * it started. In addition, a leader logs a warning if writes are waiting for a follower to receive
- * a snapshot.
+ * To help operators avoid the stall, a follower reports through `/readyz` whether it has caught up
+ * since it started. In addition, a leader logs a warning if writes are waiting for a follower to
+ * receive a snapshot.
  */
 import { addMs, type Millis, type NodeId, type Term } from "../../base/ids.ts";
 import { tallyVotes } from "../../raft/quorum.ts";

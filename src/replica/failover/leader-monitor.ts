@@ -2,13 +2,13 @@
  * Detects that the leader's process has exited, long before the election timeout expires.
  *
  * When a heartbeat is overdue, the follower sends a probe to the leader's port. If no process is
- * listening there, the kernel on that host refuses the probe, and Raft starts an election
- * (raft/closed-port.ts). A leader that is slow, frozen or partitioned causes no refusal, so it
- * still gets the full election timeout.
+ * listening on that port, the kernel on the leader's host refuses the probe. Raft then starts an
+ * election (raft/closed-port.ts). In contrast, a leader that is slow, frozen or partitioned causes
+ * no refusal, so it still gets the full election timeout.
  *
- * A refusal can also come from a firewall, or be forged. To detect such false refusals, the
- * follower probes each new leader immediately. If the leader sends a message after a refusal,
- * refusals are ignored for the rest of its term.
+ * A refusal can also be forged or come from a firewall. To detect such false refusals, the follower
+ * probes each new leader immediately. If a message from the leader arrives after a refusal, the
+ * follower ignores refusals for the rest of the term.
  *
  * Linux rate-limits the refusals that it sends to another host, allowing a burst of six and then
  * one per second. Requests from clients on the follower's host could use up that burst long before
@@ -168,8 +168,8 @@ export class LeaderMonitor {
   }
 
   /**
-   * Returns true if a new leader is expected shortly, so that client requests should be held until
-   * they can be redirected to it.
+   * Returns true if a new leader is expected shortly. The caller should then hold client requests
+   * until they can be redirected to the new leader.
    */
   awaitsLeader(now: Millis): boolean {
     return now < this.#holdUntil && knownLeader(this.#options.state) === null;

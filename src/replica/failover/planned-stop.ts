@@ -1,12 +1,12 @@
 /**
  * Graceful shutdown, designed so that no client has to wait for a timeout.
  *
- * A leader first transfers its leadership, and keeps running until it knows who the new leader is.
- * Requests that arrive in the meantime are held and then redirected.
+ * A leader first transfers its leadership and keeps running until it knows the new leader. Requests
+ * that arrive in the meantime are held and then redirected.
  *
- * Finally, every server tells its recent clients that it is stopping and which node is the leader.
- * If the outgoing leader's vote decides the election, it notifies the clients as soon as it has
- * voted.
+ * Finally, the stopping server (leader or not) tells its recent clients that it is stopping and
+ * which node is the leader. If the outgoing leader's vote decides the election, the outgoing leader
+ * notifies its clients right after voting.
  */
 import type { Address } from "../../base/address.ts";
 import {
@@ -117,8 +117,8 @@ export class PlannedStop {
 
   /**
    * Tells clients which node will be the next leader, if this server's vote decided the election.
-   * Clients can then reach the new leader while it is committing its first entry, which saves a
-   * round trip and an fsync.
+   * Clients can then contact the new leader while its first entry is still being committed. The
+   * early notice saves them the wait for a round trip and an fsync.
    *
    * The vote itself is always sent before this notice, because this method is called only when no
    * messages are waiting for an fsync.

@@ -1,9 +1,9 @@
 /**
  * Detects that this server has been removed from its cluster.
  *
- * The leader stops sending to a server as soon as it appends the entry that removes that server, so
- * the removed server usually never receives the entry. However, the removed server keeps sending
- * link probes to the members (link-monitor.ts), and they reply with a "not-a-member" notice.
+ * As soon as the leader appends the entry that removes a server, it stops sending to that server.
+ * The removed server therefore usually never receives the entry. However, the removed server keeps
+ * sending link probes (link-monitor.ts), and the members reply with a "not-a-member" notice.
  */
 import type { LogIndex, NodeId } from "../../base/ids.ts";
 import { memberIds } from "../../raft/membership.ts";
@@ -19,8 +19,8 @@ type RemovalMonitorOptions = {
 export class RemovalMonitor {
   readonly #options: RemovalMonitorOptions;
   /**
-   * The latest "not-a-member" notice. `from` is the member that sent it, and `index` is a committed
-   * log index at which this server is not in the configuration.
+   * The latest "not-a-member" notice. `from` is the member that sent the notice. `index` is a
+   * committed log index at which the configuration does not include this server.
    */
   #notice: { readonly index: LogIndex; readonly from: NodeId } | null = null;
   #isRemoved = false;

@@ -2,13 +2,13 @@
  * Decides when an idle leader may send fewer heartbeats (raft/heartbeat-pace.ts), and when a
  * single-node cluster may sleep, running no periodic turns at all.
  *
- * Cluster time normally advances by at most two heartbeat intervals between turns, so that a
- * process pause or clock jump cannot expire a lease. For that reason, a leader never idles while
- * any lease exists.
+ * Cluster time normally advances by at most two heartbeat intervals between replica turns, so that
+ * a process pause or clock jump cannot expire a lease. An idle leader's turns can be further apart
+ * than that, so a leader never idles while any lease exists.
  *
  * When there are no leases, the full idle time is added to cluster time, provided that the wall
- * clock shows the same elapsed time. Without this, cluster time would fall behind, and the next
- * request would have to wait for a log entry that sets the time.
+ * clock shows the same elapsed time. If the idle time were not added, cluster time would fall
+ * behind. The next request would then have to wait for a log entry that sets the time.
  */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import { timeLevel } from "../../machine/feature-level.ts";
@@ -18,7 +18,7 @@ import type { Applier } from "../applier.ts";
 
 /**
  * How long a single-node cluster stays awake after its last activity. Some tasks run only once a
- * second, and this delay lets them process the latest changes before the node goes to sleep.
+ * second, and this delay lets those tasks process the latest changes before the node goes to sleep.
  */
 const awakeMs = 2500;
 
@@ -30,8 +30,8 @@ type IdlePolicyOptions = {
 
 export class IdlePolicy {
   /**
-   * True if the replica does not need to run periodically. It then wakes up only when an input
-   * arrives, or when a deadline set by the state machine or for a disk operation is reached.
+   * True if the replica does not need to run periodically. A sleeping replica wakes up only for an
+   * input, a deadline set by the state machine, or the deadline of a disk operation.
    */
   isAsleep = false;
   /** True if the replica was asleep before the current turn. */
@@ -51,7 +51,7 @@ export class IdlePolicy {
 
   /**
    * Adds the time spent idle to cluster time, provided that the wall clock and the monotonic clock
-   * agree on its duration. Must be called before any other step in a replica turn.
+   * agree on how long the node was idle. Must be called before any other step in a replica turn.
    */
   beginTurn(now: Millis, turn: { readonly unixMs: number; readonly hasInput: boolean }): void {
     const { state, step } = this.#options;

@@ -1,12 +1,13 @@
 /**
  * Repairs a corrupt journal before the server starts (see "Repair" in
- * docs/internals/file-format.md). It fetches missing entries from the other members, and also
- * answers their repair requests. It does not participate in Raft, so it never votes, acknowledges
- * entries or starts an election.
+ * docs/internals/file-format.md). The repairing replica fetches missing entries from the other
+ * members and answers their repair requests. It does not participate in Raft, so it never votes,
+ * acknowledges entries or starts an election.
  *
- * Like the regular replica, it is deterministic and synchronous: it takes datagrams and the time as
- * input, and returns effects. The repair is complete when `repairedJournal` is not null. The caller
- * then writes that journal and starts the regular replica.
+ * Like the regular replica, the repairing replica is deterministic and synchronous. It takes
+ * datagrams and the time as input and returns effects. The repair is complete when
+ * `repairedJournal` is not null. The caller then writes that journal and starts the regular
+ * replica.
  */
 
 import type { Address } from "../../base/address.ts";
@@ -107,8 +108,8 @@ export class RepairingReplica {
   #retryAt: Millis;
   #progressLogAt: Millis;
   /**
-   * The peers that do not have the data requested in this round. Each is stored with the reason it
-   * gave and the number of times it has reported the data as unavailable.
+   * The peers that do not have the data requested in this round. For each peer, the map stores the
+   * peer's reason and the number of times that the peer has reported the data as unavailable.
    */
   #unavailable = new Map<
     NodeId,
@@ -314,8 +315,8 @@ export class RepairingReplica {
         return true;
       case "conflict":
         // Ignore a reported conflict at an index that this server has already committed. Committed
-        // entries never conflict, so one of the two logs must be wrong, but there is no way to tell
-        // which.
+        // entries never conflict, so either our log or the peer's log must be wrong. However, we
+        // cannot tell which log to trust.
         if (
           answer.committedEntry.index <= log.commitIndex ||
           answer.committedEntry.index < gap.from
@@ -425,8 +426,8 @@ export class RepairingReplica {
 
   /**
    * Schedules the repair to fail once every peer has repeatedly reported that it does not have the
-   * missing data. The repair keeps waiting as long as any peer has not responded, because that peer
-   * might still have the data.
+   * missing data. If a peer has not responded yet, it might still have the data, so the repair
+   * keeps waiting.
    */
   #failIfUnavailable(): void {
     const { otherMembers } = this.#salvage;
