@@ -7,7 +7,7 @@
  * lag has two consequences:
  *
  * - A key that seems unknown may have just been created. Before rejecting such a key, the server
- *   therefore applies everything that was committed before the key's first use on this server.
+ *   therefore applies everything that was committed before the key's first use on this connection.
  * - A server that has not heard from its leader for `staleMsMax` may have missed a revocation. That
  *   server therefore stops serving data to clients that use named keys.
  */
