@@ -3,15 +3,15 @@
  * timeout.
  *
  * If the leader is silent and its port is reported as closed, a follower forgets that leader. The
- * follower then grants pre-votes, and soon starts a pre-vote of its own. The report is only a hint,
- * and anyone can forge it. Followers that have not received the hint still reject the pre-vote, so
- * a new term only starts if a quorum has lost the leader. Raft's safety does not depend on when an
- * election starts.
+ * follower then grants pre-votes and soon starts a pre-vote of its own. The report is only a hint
+ * that anyone can forge. However, followers that have not received the hint still reject the
+ * pre-vote, so a new term starts only if a quorum has lost the leader. Raft's safety does not
+ * depend on when an election starts.
  *
  * All followers receive the hint at about the same time, so their pre-votes could collide even with
  * a randomized timeout. The followers therefore start their pre-votes one after another, in order
- * of node ID. If two pre-candidates still compete, a pre-candidate backs off in favor of a rival
- * with a more up-to-date log or a lower ID.
+ * of node ID. If two pre-votes still overlap, a pre-candidate backs off when its rival has a more
+ * up-to-date log or a lower ID.
  */
 import { addMs, distantPast, minTime } from "../base/ids.ts";
 import { isLessUpToDate } from "./log.ts";
