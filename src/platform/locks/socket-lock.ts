@@ -1,24 +1,25 @@
 /**
- * A lock that needs no native code and that the kernel releases when its holder exits. The lock is
+ * A lock that needs no native code. The kernel releases the lock when its holder exits. The lock is
  * a folder that contains a listening Unix socket. Connecting to the socket succeeds while the
- * holder is alive, even from another container, and is refused after a crash or reboot.
+ * holder is alive, even from another container. After a crash or reboot, the connection is refused.
  *
  *   .node1.lock/4711-9f3a61c2-5be07d14a3c9   the holder's socket: PID, boot ID, random number
  *
  * To acquire the lock, a process listens on a socket in a private folder, then renames that folder
  * to the lock's name. The rename succeeds only if the lock folder is empty or missing, so only one
- * contender wins. Any process may remove a socket that refuses connections. This is safe because
- * socket names are never reused, so the name cannot belong to a later holder. The PID in a socket's
- * name is used only for error messages.
+ * contender wins. Any process may remove a socket that refuses connections. Socket names are never
+ * reused, so the removal cannot hit the socket of a later holder. The PID in a socket's name is
+ * used only for error messages.
  *
  * Users copy the executable's data folders with scripts, and tools such as `fs.cp` fail on sockets.
- * So a holder that also has the SQLite lock creates a regular file instead of a socket. The file
- * identifies the holder's process (process-identity.ts). The SQLite lock ensures that there is only
- * one such holder at a time.
+ * A holder that also has the SQLite lock therefore creates a regular file instead of a socket. The
+ * file identifies the holder's process (process-identity.ts). The SQLite lock ensures that there is
+ * only one such holder at a time.
  *
  * On macOS, a refused connection does not prove that the holder has exited, because a suspended
- * holder with a full accept queue also refuses connections. A holder on macOS therefore also opens
- * the lock folder with `O_EXLOCK`. The kernel releases that lock, too, when the holder exits.
+ * holder with a full accept queue also refuses connections. A holder on macOS therefore also locks
+ * the folder by opening it with `O_EXLOCK`. The kernel releases this second lock, too, when the
+ * holder exits.
  *
  * On Windows the lock is a named pipe, because only one process can own a given pipe name.
  */
