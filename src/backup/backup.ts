@@ -45,7 +45,10 @@ export type BackupStatus = {
 type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWritten"> & {
   readonly target: BackupTarget;
   readonly limits?: Partial<BackupLimits>;
-  /** The monotonic clock. Both `clock` and `unixMs` default to the system clocks. */
+  /**
+   * `clock` provides monotonic time and `unixMs` provides wall-clock time. Both default to the
+   * system's clocks.
+   */
   readonly clock?: Clock;
   readonly unixMs?: () => number;
 };
@@ -57,8 +60,8 @@ type BackupOptions = Pick<BackupContext, "source" | "keepMs" | "report" | "onWri
 const listingShare = 1 / 100;
 const failedCopyShare = 1 / 4;
 /**
- * The maximum fraction of its time that the backup spends reading users and named keys. The backup
- * normally reads them on every poll for changes, but does so less often if the reads are slow.
+ * The maximum fraction of time spent reading users and named keys. The backup process normally
+ * reads them each time it polls for changes, but reads them less often if the reads are slow.
  */
 const accessShare = 1 / 10;
 
@@ -130,8 +133,8 @@ export class Backup {
   }
 
   /**
-   * Removes obsolete files to free space. A `TargetError` is ignored, because the target may forbid
-   * deletes and still accept a new full copy.
+   * Removes obsolete files to free space. Ignores a `TargetError`, because a target that forbids
+   * deletes may still accept a new full copy.
    */
   async #freeSpace(backup: StoreBackup): Promise<void> {
     await backup.removeObsolete(this.#target).catch((error) => {
@@ -154,8 +157,8 @@ export class Backup {
       this.#context.report({ kind: "following", from: nextRevision(backup.fetched) });
       const end = await this.#runLoops(backup);
       const isReplaced = end instanceof StoreChangedError || end instanceof OtherStoreError;
-      // The old store is gone, so the changes in the backup's queue could never be fetched again.
-      // Keep trying to write those changes to the target.
+      // If the store was replaced, the changes that the backup has fetched but not yet saved can
+      // never be fetched again. Keep trying to write them to the backup target.
       while (isReplaced && backup.queuedBytes > 0 && !this.#isAborted()) {
         if (!(await this.#attempt("store", (target) => backup.store(target))))
           await this.#sleep(this.#context.limits.retryMs);
@@ -179,9 +182,9 @@ export class Backup {
   /**
    * Opens the backup, waiting until the cluster and the target are available.
    *
-   * `hasFollowed` is true if the cluster's store was replaced while the backup was running. A
-   * replacement usually means that the old data was lost. In that case, this method also waits for
-   * the backup to be restored into the cluster.
+   * `hasFollowed` is true if the cluster's store was replaced while the backup was running, which
+   * usually means that the old data was lost. If `hasFollowed` is true, this method also waits
+   * until the backed-up data has been restored into the cluster.
    */
   async #start(hasFollowed: boolean): Promise<StoreBackup> {
     const { source, limits } = this.#context;
@@ -318,7 +321,8 @@ export class Backup {
       this.#errors.set(work, error);
     };
     let retries = 0;
-    // An occasional single retry is normal with S3, so the first one is not reported as a failure.
+    // With S3, it is normal for a request to need one retry now and then, so the first retry is not
+    // reported as a failure.
     const onRetry = (error: OperatorError): void => void (++retries > 1 && onFailure(error));
     try {
       source.throwIfAborted();

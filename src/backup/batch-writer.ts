@@ -88,14 +88,14 @@ export class BatchWriter {
   #inFlight: InFlight[] = [];
   #failure: { readonly error: unknown } | null = null;
   /**
-   * The store's revision is known to be higher than this value, which is initially -1. `jumpOver`
-   * therefore has nothing to do for an input revision at or below this value.
+   * A revision that the store is known to have passed, initially -1. `jumpOver` does not need to
+   * raise the store's revision if its argument is at or below this value.
    */
   #jumpedOver = -1;
   #isLevelTooLow = false;
   /**
-   * The store's revision at the time when a request to raise it (a revision jump) was denied for
-   * lack of permission. Null if no request was denied.
+   * If a request to raise the store's revision (a revision jump) was denied for lack of permission,
+   * this is the store's revision at that time. Otherwise null.
    */
   #deniedAt: number | null = null;
   #knownRevision = 0;
@@ -104,8 +104,8 @@ export class BatchWriter {
   readonly jobKeys: JobKeys;
 
   /**
-   * If `onlyAdds` is set, existing keys are never overwritten, and all changes must be puts. `live`
-   * protects the keys that running applications own.
+   * If `onlyAdds` is set, existing keys are never overwritten, and all changes must be puts. Pass
+   * `live` to protect keys that belong to running applications, such as lock entries and queues.
    */
   constructor(
     destination: Destination,
@@ -120,9 +120,9 @@ export class BatchWriter {
   }
 
   /**
-   * Maximum number of keys in a batch. The maximum is lower at feature level 1 if `onlyAdds` is
-   * set. The transaction must then check that each key is absent, and level 1 limits the number of
-   * terms in a transaction's condition.
+   * Maximum number of keys in a batch. With `onlyAdds`, the transaction needs one comparison per
+   * key to check that the key is absent. Feature level 1 limits the number of comparisons, so such
+   * batches are smaller at that level.
    */
   get batchKeysMax(): number {
     const { txnOperationsMax, compareNodesMax } = firstLevelLimits;
@@ -155,9 +155,9 @@ export class BatchWriter {
   }
 
   /**
-   * Raises the destination store's revision and next lease ID. Otherwise, the destination could
-   * reuse a revision or lease ID that the saved cluster has already issued. Call this method before
-   * each write.
+   * Raises the destination store's revision and next lease ID, so that the destination does not
+   * reuse a revision or lease ID that the source cluster has already issued. Call this method
+   * before each write.
    */
   async jumpOver(knownRevision: number): Promise<void> {
     this.#knownRevision = Math.max(this.#knownRevision, knownRevision);
@@ -178,8 +178,8 @@ export class BatchWriter {
 
   /**
    * Sends a batch without waiting for it to commit. Throws if an earlier batch has failed.
-   * `from.cluster` is the ID of the saved cluster, or null if unknown. `from.revision` is the saved
-   * revision.
+   * `from.cluster` is the ID of the cluster that the data came from, or null if it is unknown.
+   * `from.revision` is the revision at which the data was saved.
    */
   async write(
     given: readonly KeyChange[],

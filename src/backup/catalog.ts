@@ -41,11 +41,13 @@ export class Catalog {
   /** The full copies. This list and `changes` are both sorted by revision. */
   readonly fulls: readonly BackupFile[];
   readonly changes: readonly BackupFile[];
-  /** Changes files that are redundant because another file covers all of their revisions. */
+  /**
+   * The redundant "changes" files. A file is redundant if another file covers all of its revisions.
+   */
   readonly merged: readonly BackupFile[];
   /**
-   * The files that hold users and named keys, oldest first. `files` does not include them, because
-   * a revision's keys can be restored without them.
+   * The files that hold users and named keys, oldest first. They are listed separately from `files`
+   * because they are not needed to restore the key-value data at a given revision.
    */
   readonly access: readonly BackupFile[];
 

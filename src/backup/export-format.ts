@@ -46,7 +46,10 @@ import { withExpiry } from "../store/operations/times.ts";
 const formatName = "rusty-boat";
 export const exportVersion = 1;
 
-/** A lease in the saved cluster. `id` and `ttlMs` are 0 if the input does not contain them. */
+/**
+ * A lease in the cluster that was backed up or exported. `id` and `ttlMs` are 0 if the input does
+ * not contain them.
+ */
 export type SavedLease = {
   readonly id: LeaseId;
   readonly ttlMs: number;

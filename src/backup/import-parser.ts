@@ -36,8 +36,8 @@ type ForeignFormat = Exclude<ImportFormat, "rusty-boat">;
 export type ImportRecord = ExportLine | { readonly kind: "response" };
 
 /**
- * The numbers of records that an import mentions in its notes and warnings. Each foreign format
- * (etcd or Consul) has a count. So does each kind of data that the import drops or cannot interpret
+ * Record counts for an import's notes and warnings. There is one count for each foreign format
+ * (etcd or Consul), and one for each kind of data that is dropped or cannot be interpreted
  * reliably.
  */
 export type ImportRemarks = Record<
@@ -66,7 +66,7 @@ export class ImportParser {
     namespaces: 0,
     readAsText: 0,
   };
-  /** The highest revision of the saved store seen in any record so far. */
+  /** The highest revision of the source store that any record has mentioned so far. */
   knownRevision = 0;
   readonly #format: ImportFormat | undefined;
   /**

@@ -128,9 +128,9 @@ export class JobKeys {
   }
 
   /**
-   * Notifies idle workers that schedules or running jobs were added to their queue. To wake the
-   * workers, this method writes a key that they watch. The method then deletes that key right away,
-   * so that the store ends up with exactly the keys of the input.
+   * Notifies idle workers that schedules or running jobs were added to their queue. It wakes them
+   * by writing a key that they watch. The key is deleted again right away, so that the store ends
+   * up with only the restored or imported keys.
    */
   async wakeWorkers(): Promise<void> {
     if (!canWakeWorkers(this.#destination)) return;

@@ -81,8 +81,8 @@ export class JsonRecords {
       if (nesting.depth === 0 || (isLineEnd && nesting.isInString)) {
         yield this.#finish(record.text + text.slice(from, at + 1), record.line);
       } else if (nesting.isInString && character !== "\\") {
-        // Almost all of an import is plain string content, which a regex search skips many times
-        // faster than this loop.
+        // Most of the input is ordinary text inside strings. A regex search skips that text many
+        // times faster than this loop would.
         notPlain.lastIndex = at + 1;
         at = (notPlain.exec(text)?.index ?? text.length) - 1;
       } else if (character === "[" && nesting.depth === 2 && !nesting.isInString) {
@@ -98,7 +98,10 @@ export class JsonRecords {
     if (this.#record.text.length > recordCharactersMax) yield* this.end();
   }
 
-  /** Ends the input and yields the truncated final record, if there is one. */
+  /**
+   * Called at the end of the input. If the last record is incomplete, yields the part that was
+   * read.
+   */
   *end(): Generator<JsonRecord> {
     if (this.#record !== null) yield this.#finish(this.#record.text, this.#record.line);
   }

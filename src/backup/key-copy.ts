@@ -41,8 +41,8 @@ export class KeyExamples {
 }
 
 /**
- * Counts the keys that receive the fallback TTL, `unknownTtlMs`. The fallback applies to a key that
- * has no absolute expiry time and whose lease has an unknown TTL.
+ * Counts the keys that receive the fallback TTL, `unknownTtlMs`. A key receives it if its lease's
+ * TTL is unknown and the key has no absolute expiry time.
  */
 export class UnknownTtls {
   readonly #keys = new KeyExamples();

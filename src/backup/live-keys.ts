@@ -141,9 +141,13 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
   }
 
   /**
-   * Handles each change according to its key. This method skips the keys that running applications
-   * own. It writes the keys of unused queues and rate limits itself and returns all ordinary keys
-   * for the caller to write. Calls must not overlap.
+   * Divides the changes into three categories by key:
+   *
+   * - Keys that belong to running applications are skipped.
+   * - Keys of queues and rate limits that are not in use are written by this method.
+   * - Ordinary keys are returned for the caller to write.
+   *
+   * Calls to this method must not overlap.
    */
   async sort(changes: readonly Item[], origin: Origin): Promise<Sorted<Item>> {
     const sorted: Sorted<Item> = { rest: [], written: [], revisions: [] };
@@ -164,8 +168,8 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
         if (value === null) this.#leaveOut({ kind: "queue", name: queue, changes: [change] });
         else add(queuesPrefix + queue, "queue", queue, change);
       } else if (lease === undefined) {
-        // An input that omits leases can still contain lock entries. If a key without a lease is
-        // named like a lock entry, we therefore write the key only conditionally.
+        // The input may omit leases, so a key without a lease can still be a lock entry. If the
+        // key's name looks like a lock entry, use a conditional write.
         if (lock !== null && value !== null && sparesAll) add(key, "lock", lock, change);
         else sorted.rest.push(change);
       } else if (sparesAll && isRateLimit(change)) {
@@ -206,9 +210,9 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
   }
 
   /**
-   * Writes the groups in one transaction, each under its own condition. Returns the groups that
-   * must be retried. A group needs a retry if an earlier, interrupted import has already written
-   * part of its queue.
+   * Writes several groups of keys in one transaction, with a separate condition for each group.
+   * Returns the groups that must be retried. A retry is needed if a group belongs to a queue that
+   * an earlier, interrupted import has partly written.
    */
   async #write(
     candidates: readonly Group<Item>[],
@@ -243,8 +247,9 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
   }
 
   /**
-   * Builds the conditional write for one group, or returns null if there is nothing to write. In
-   * the result, `queue` is the queue's progress after the write.
+   * Builds the conditional write for one group of keys, or returns null if there is nothing to
+   * write. The result's `queue` field records how much of the queue will have been imported once
+   * the write succeeds.
    */
   #stepOf(group: Group<Item>, { revision, nameOf = (key) => key }: Origin, sorted: Sorted<Item>) {
     const { kind, name } = group;

@@ -31,7 +31,7 @@ export type Loaded = {
   readonly store: StoreId;
   /** The saved store's clock offset (see `BackupSource.leadMs`). */
   readonly leadMs: number;
-  /** A wall-clock time by which the store had reached the revision. */
+  /** A wall-clock time at or before which the store reached the restored revision. */
   readonly timeMs: number;
   /** The highest revision in the backup. */
   readonly lastRevision: Revision;
@@ -51,9 +51,9 @@ const precisionMs = 2000;
  */
 const attemptsMax = 5;
 /**
- * The maximum number of consecutive revisions without changes that is considered normal. A revision
- * has no changes if its transaction creates and deletes the same key. A longer run of such
- * revisions is assumed to come from a revision jump, an operation that skips revisions.
+ * If more than this many consecutive revisions have no changes, we assume that a revision jump
+ * skipped them. Shorter runs are normal. A transaction that creates and deletes the same key
+ * produces a revision with no changes.
  */
 const unchangedRevisionsMax = 100;
 
@@ -157,9 +157,9 @@ async function lastRevisionBy(
 }
 
 /**
- * Throws if the changes file that precedes `file` is missing. A gap in the revisions does not prove
- * that a file is missing, because those revisions may never have been backed up. This function
- * therefore looks for the predecessor that the header of `file` identifies.
+ * Throws if the changes file that precedes `file` is missing. The predecessor is looked up from the
+ * header of `file`. A gap in the revisions would not prove that a file is missing, because those
+ * revisions may never have been backed up.
  */
 async function checkPrevious(
   target: BackupTarget,
@@ -201,8 +201,7 @@ async function loadRevision(
   const found = { cluster: 0, timeMs: 0, leadMs: 0 };
   let bytes = 0;
   /**
-   * The nearest revisions on either side of the requested revision that are known to have existed:
-   * `before <= revision <= after`.
+   * The closest known revisions on either side of the requested one: `before <= revision <= after`.
    */
   const near = { before: 0, after: Number.POSITIVE_INFINITY };
   const noteRevision = (known: number): void => {
@@ -221,8 +220,9 @@ async function loadRevision(
           found.leadMs = block.leadMs ?? 0;
         }
         if (block.kind !== "page") continue;
-        // Clients can reuse a lease ID with a different TTL. A page after the requested revision
-        // may therefore fill in a missing TTL, but must never overwrite a known TTL.
+        // A page that is newer than the requested revision may supply a missing TTL, but must never
+        // overwrite a known one. By that time, a client may have reused the lease ID with a
+        // different TTL.
         for (const { lease, ttlMs } of block.leases)
           if (reached < revision || !copy.ttls.has(lease)) copy.ttls.set(lease, ttlMs);
         noteRevision(block.to);
@@ -274,8 +274,8 @@ async function loadRevision(
 }
 
 /**
- * Returns the consecutive changes files that cover the revisions after `after`, up to `to` or the
- * first gap.
+ * Returns the sequence of changes files that covers the revisions from `after + 1` through `to`. If
+ * a revision is missing from the backup, the sequence ends before that gap.
  */
 function changesBetween(catalog: Catalog, after: number, to: Revision): readonly BackupFile[] {
   const files: BackupFile[] = [];

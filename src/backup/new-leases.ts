@@ -4,11 +4,10 @@
  * If the destination is the original cluster, a saved lease may still be alive. Such a lease is
  * reused, because its owner is still renewing it.
  *
- * Every other saved lease needs a new lease. No client knows the new lease's ID, so the store must
- * remove the lease automatically when the lease's last key is deleted. To create such a lease, we
- * write the first key with a TTL and then attach the other keys to the resulting lease. The first
- * key and the lease are created atomically, so an interruption never leaves behind a lease without
- * keys.
+ * Every other saved lease is replaced by a new one. No client knows the new ID, so the store must
+ * remove the lease automatically once its last key is deleted. To get such a lease, we write the
+ * first key with a TTL and then attach the other keys to the resulting lease. The first key and the
+ * lease are created atomically, so an interruption never leaves behind a lease without keys.
  */
 import { type LeaseId, type ListedLease, noLease } from "../store/operations/command.ts";
 import type { Destination } from "./destination.ts";
@@ -24,7 +23,8 @@ export class NewLeases {
   readonly #destination: Destination;
   readonly #bySaved = new Map<LeaseId, NewLease>();
   /**
-   * Pending writes that create a new lease by writing its first key, indexed by the saved lease ID.
+   * The pending writes that are creating new leases, keyed by the saved lease ID. A new lease is
+   * created by writing its first key.
    */
   readonly #creating = new Map<LeaseId, Promise<unknown>>();
   readonly #adopted = new Set<LeaseId>();
@@ -52,9 +52,9 @@ export class NewLeases {
   }
 
   /**
-   * Returns a function that tests whether a lease in the destination corresponds to a saved lease.
-   * The function also matches a lease that an earlier, interrupted attempt created, and records
-   * that lease for use with the saved lease's remaining keys.
+   * Returns a predicate that tests whether a lease in the destination corresponds to a saved lease.
+   * The predicate also accepts a lease created by an earlier, interrupted attempt. That lease is
+   * then reused for the rest of the saved lease's keys.
    *
    * `cluster` is the ID of the saved cluster, or null if unknown.
    */
@@ -74,11 +74,12 @@ export class NewLeases {
   }
 
   /**
-   * Returns the destination lease that corresponds to the `saved` lease, or null if the destination
-   * lease has expired.
+   * Returns the lease in the destination store that corresponds to `saved`, or null if that lease
+   * has expired.
    *
-   * If there is no corresponding lease yet, calls `create` and returns "created". `create` must
-   * write the key and return the key's new lease, or `noLease` if it wrote nothing.
+   * If there is no corresponding lease yet, this method calls `create` and returns "created".
+   * `create` must write the key that needs the lease and return the new lease's ID. It must return
+   * `noLease` if it wrote nothing.
    */
   async find(
     saved: SavedLease,
@@ -102,9 +103,9 @@ export class NewLeases {
   }
 
   /**
-   * Records that `lease` no longer exists in the cluster. If the lease's TTL has not elapsed yet,
-   * the lease cannot have expired. It must have been removed because all its keys were overwritten.
-   * In that case, the next key with the same saved lease receives a new lease.
+   * Records that `lease` no longer exists in the cluster. If its TTL has not elapsed yet, it cannot
+   * have expired, so it must have been removed because all of its keys were overwritten. In that
+   * case, a new lease is created for the next key that had the same lease in the backup.
    */
   onEnded({ id, ttlMs, expiresAt }: SavedLease, lease: LeaseId): void {
     const known = this.#bySaved.get(id) ?? { id };

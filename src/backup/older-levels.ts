@@ -1,7 +1,7 @@
 /**
- * Fallbacks for backups, restores and imports on clusters with an older feature level. No other
- * file in this folder checks the level. A function in this file returns null or false only if it
- * has not changed anything.
+ * Fallbacks for backups, restores and imports on clusters with an older feature level. This is the
+ * only file in this folder that checks the level. When one of these functions returns null or
+ * false, it has not changed anything.
  */
 import type { NodeStatus } from "../client/status/node-status.ts";
 import type { Connection } from "../connection/connection.ts";
@@ -21,7 +21,7 @@ type Cluster = {
   expect<Kind extends Reply["kind"]>(operation: Operation, kind: Kind): Promise<ReplyOf<Kind>>;
 };
 
-// Reads. Support depends on the release that the responding node runs.
+// Read requests. Whether a read is supported depends on the responding node's release.
 
 /**
  * Returns whether a node can answer backup requests. Any node that supports feature level 2 can
@@ -52,7 +52,7 @@ export const orNoTime = (read: Promise<TimeReply | null>): Promise<TimeReply | n
 export const orNoHash = (read: Promise<UserAnswer>): Promise<UserAnswer | null> =>
   ifSupported(read);
 
-// Writes. Support depends on the cluster's feature level.
+// Helpers for writes that not every feature level supports.
 
 /**
  * Returns whether the cluster enforces its quota. At level 1, nodes report a quota but do not
@@ -67,8 +67,8 @@ export const canAddPrincipals = ({ connection }: Cluster): boolean =>
 export const hasKeyQuotas = ({ connection }: Cluster): boolean => connection.supports("key-quotas");
 
 /**
- * Returns whether queue workers can be notified that their queue was restored. Workers watch the
- * key that carries the notification only at feature level 3 and higher.
+ * Returns whether queue workers can be notified that their queue was restored. The notification is
+ * written to a key that workers do not watch below feature level 3.
  */
 export const canWakeWorkers = ({ connection }: Cluster): boolean =>
   connection.supports("ranked-jobs");
@@ -78,9 +78,9 @@ export const tryJump = async (cluster: Cluster, jump: Operation): Promise<boolea
   (await cluster.connection.using("jump", () => cluster.expect(jump, "jumped"))) !== null;
 
 /**
- * Runs a transaction that conditionally writes the keys of queues or rate limits. Returns null at
- * feature level 1. That level supports neither queues nor rate limits, so such keys cannot be in
- * use and need no protection.
+ * Runs a transaction that writes queue or rate limit keys, with conditions that protect the keys in
+ * use. Returns null at feature level 1. That level supports neither queues nor rate limits, so no
+ * such keys can be in use.
  */
 export const tryGuardedWrite = (
   cluster: Cluster,
@@ -99,8 +99,8 @@ export const tryMark = async (
 
 /**
  * Finishes a restore by calling `end`, which records the destination store as a successor of the
- * saved store. Returns false below feature level 4. At those levels only an empty store can become
- * a successor, and the destination already contains keys at this point.
+ * backed-up store. Returns false if the feature level is below 4. Those levels allow only an empty
+ * store to become a successor, but the destination already contains keys at this point.
  */
 export const tryBecomeSuccessor = async (
   { connection }: Cluster,

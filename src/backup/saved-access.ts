@@ -1,7 +1,7 @@
 /**
- * The access rules that a backup saves: the users and roles of the etcd API, whether authentication
- * is enabled, and the named keys. The file contains password hashes, but not the secrets that are
- * needed to use a named key.
+ * The access rules that a backup saves: the etcd API's users and roles, whether authentication is
+ * enabled, and the named keys. The saved rules include password hashes, but not the secrets needed
+ * to use the named keys.
  */
 
 import { assert } from "../base/assert.ts";

@@ -46,7 +46,10 @@ import { TemporaryFileError } from "./spool.ts";
 export type NodeAccess = Pick<Client, "now" | "clock" | "submitToNode" | "report">;
 
 type SourceOptions = {
-  /** Sends a read to the store. If no reply arrives, it throws an error of the caller's choice. */
+  /**
+   * Sends a read to the store. This function must throw if no reply arrives, and may use any error
+   * type.
+   */
   readonly read: (operation: ReadOperation) => Promise<Reply>;
   /** Direct access to individual nodes. If undefined, everything is read through `read`. */
   readonly nodes: NodeAccess | undefined;
@@ -68,8 +71,8 @@ type Node = { readonly address: Address; readonly status: NodeStatus; readonly c
 const sourceLimits = {
   defaultTimeoutMs: 5000,
   /**
-   * Timeout of the first attempt to get the nodes' statuses. If a node is down, the attempt takes
-   * this long.
+   * Timeout for the first attempt to fetch the status of every node. If any node is down, the
+   * attempt waits for the full timeout.
    */
   statusMs: 1000,
   /**
@@ -108,8 +111,8 @@ export class BackupSource {
   /** The nodes to request changes from, starting with the one that answered most recently. */
   #serving: Node[] = [];
   /**
-   * The timeout for small queries. To adapt to slow networks, this field takes on the timeout of
-   * the last successful status request.
+   * The timeout for small queries. Whenever a status request succeeds, this field is set to that
+   * request's timeout, so that it adapts to slow networks.
    */
   #statusMs: number = sourceLimits.statusMs;
 
@@ -144,11 +147,11 @@ export class BackupSource {
   }
 
   /**
-   * Returns the store's clock offset, which is how far the store's clock for TTLs and delays is
-   * ahead of wall-clock time (store/time/clock.ts).
+   * Returns the store's clock offset. The store has its own clock for TTLs and delays
+   * (store/time/clock.ts), and the offset is how far that clock is ahead of wall-clock time.
    *
-   * The offset is normally 0. It is nonzero only if a system clock was once wrong by more than a
-   * second, and only at feature level 3 or higher.
+   * The offset is normally 0. At feature level 3 or higher, it can be nonzero if a system clock has
+   * ever been wrong by more than a second.
    */
   async leadMs(): Promise<number> {
     const reply = await orNoTime(this.read({ kind: "time" }, "time"));
@@ -222,8 +225,8 @@ export class BackupSource {
   }
 
   /**
-   * Yields the pages of a list, all at the same revision, and adds the TTLs of the keys' leases to
-   * `ttls`.
+   * Yields the pages of a list operation, all read at the same revision. Also records the TTL of
+   * each key's lease in `ttls`.
    */
   async *#list(
     first: ListOperation,
@@ -276,8 +279,8 @@ export class BackupSource {
     if (copy === null) return this.#copySnapshot(first, listed);
     if (!lacksTtl || !isAnyRevision) return copy;
     try {
-      // Some TTLs are missing, because a node of release 0.2.0 forgets a lease as soon as the lease
-      // ends. A snapshot always includes the lease of every key, so try copying a snapshot instead.
+      // Some TTLs are missing. Nodes that run release 0.2.0 forget a lease as soon as it ends. A
+      // snapshot always includes every key's lease, so try copying a snapshot instead.
       const exact = await this.#copySnapshot(first, listed);
       copy[Symbol.dispose]();
       return exact;

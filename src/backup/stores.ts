@@ -27,10 +27,10 @@ export function catalogsOf(stored: readonly StoredFile[]): Catalog[] {
   const byStore = new Map<StoreId, BackupFile[]>();
   for (const file of files) {
     const { id } = file.owner ?? unnamedOwner;
-    // When a store gains an ID in an upgrade, its earlier backup files have no ID but still belong
-    // to the store. However, a file without an ID that was written after the upgrade could come
-    // from any store. Older releases ignore files with an ID, so an older release could write to
-    // this target without noticing that the target is in use.
+    // If a store got its ID in an upgrade, the backup files from before the upgrade have no ID but
+    // still belong to that store. However, a file that has no ID and was written after the upgrade
+    // could come from any store. Older releases ignore files that have an ID, so they could write
+    // to this target without noticing that it is in use.
     const isAdopted = id === noStore && adopter !== undefined && file.timeMs <= adopter.timeMs;
     const store = isAdopted ? adopter.owner!.id : id;
     if (!byStore.has(store)) byStore.set(store, []);
@@ -71,8 +71,9 @@ export function chooseCatalog(catalogs: readonly Catalog[], choice: StoreChoice)
 }
 
 /**
- * Returns the stores whose backup covers the restore point. If there are none, returns the nearest
- * store, so that the restore can report what is missing.
+ * Returns the stores whose backups cover the restore point. If there are none, returns the last
+ * store whose backup starts before that point, or failing that, the first store. The restore uses
+ * that store to report what is missing.
  */
 function storesWith(moment: RestorePoint, catalogs: readonly Catalog[]): readonly Catalog[] {
   if (moment.kind === "latest") return unreplacedStores(catalogs);
@@ -117,8 +118,8 @@ export function obsoleteEarlierFiles(
   if (base === undefined) return [];
   const ancestors = lineage.slice(lineage.indexOf(base) + 1);
   const hasEnded = (other: Catalog): boolean => endMs(other) <= startMs(base);
-  // An ancestor that was restored more than once also has successors outside `lineage`. Include
-  // those successors too if they ended before `base` started.
+  // If an ancestor's backup was restored more than once, some of the resulting stores are not in
+  // `lineage`. Include those stores too if their backups ended before the backup of `base` started.
   const earlier = [...ancestors];
   for (const parent of earlier) {
     const isAbandoned = (other: Catalog): boolean =>
@@ -149,8 +150,9 @@ export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog
 }
 
 /**
- * Returns the store that holds the latest state, for commands that have no `--store` flag. Returns
- * null if no store ever had keys. Throws if more than one store qualifies.
+ * Returns the catalog of the most recent store, meaning the one that no other store has replaced.
+ * Used by commands that have no `--store` flag. Returns null if no store ever had keys, and throws
+ * if there are several candidates.
  */
 export function lastSuccessor(catalogs: readonly Catalog[], location: string): Catalog | null {
   const last = unreplacedStores(catalogs.filter(({ isBlank }) => !isBlank));

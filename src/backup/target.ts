@@ -22,7 +22,10 @@ export class TargetError extends OperatorError {
    * file.
    */
   readonly isMissing: boolean;
-  /** True if the cause is wrong settings or missing permissions, so retrying will not help. */
+  /**
+   * True if the error was caused by incorrect settings or missing permissions, in which case
+   * retrying will not help.
+   */
   readonly isRefused: boolean;
 
   constructor(action: string, location: string, cause: unknown) {
@@ -86,15 +89,15 @@ export class BackupTarget {
 
   /**
    * Returns the catalog of the selected store. Throws if no store was selected and the target holds
-   * several.
+   * backups of several stores.
    */
   async list(): Promise<Catalog> {
     const { store } = this.#view;
     const catalogs = await this.stores();
     if (store === undefined) return chooseCatalog(catalogs, { location: this.location });
     const own = catalogs.find(({ owner }) => owner.id === store);
-    // The caller may have selected a store without an ID that has since received an ID in an
-    // upgrade. That store's files are then listed under the new ID.
+    // The selected store may have had no ID at first and then received one during an upgrade. In
+    // that case, its files are listed under the new ID.
     const adopted = catalogs.find(({ owner }) => store === noStore && owner.isUpgraded);
     return own ?? adopted ?? new Catalog([]);
   }

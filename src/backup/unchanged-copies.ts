@@ -83,8 +83,8 @@ async function isCopy(target: BackupTarget, { store, parent }: Pair): Promise<bo
 }
 
 /**
- * Reads the store's latest keys from the backup. Returns a map from each key's name, as normalized
- * by `stableName`, to a digest of its value.
+ * Reads the latest backed-up state of the store. Returns a map from each key (normalized by
+ * `stableName`) to a digest of its value.
  */
 async function readDigests(target: BackupTarget, store: Catalog): Promise<Map<string, string>> {
   const files = target.with({ store: store.owner.id });
@@ -125,8 +125,8 @@ class Difference {
       const name = stableName(key);
       if (name === null) continue;
       const copied = this.#copy.get(name);
-      // A key with a lease may simply have expired in the copy. If such a key is missing from the
-      // copy, we therefore do not count the key as a difference.
+      // If a key with a lease is missing from the copy, it may simply have expired there, so it
+      // does not count as a difference.
       const isEqual =
         copied === undefined
           ? value === null || lease !== noLease
@@ -138,8 +138,8 @@ class Difference {
 }
 
 /**
- * Returns the key without the deadlines that a restore adjusts (job-keys.ts). Returns null for lock
- * entries and bookkeeping keys, which are not user data.
+ * Returns the key with any embedded deadlines removed, since a restore changes those deadlines
+ * (job-keys.ts). Returns null for lock entries and bookkeeping keys, which are not user data.
  */
 function stableName(key: string): string | null {
   if (isLockEntry(key)) return null;

@@ -14,8 +14,8 @@ import { canAddPrincipals, hasKeyQuotas } from "../older-levels.ts";
 import { AccessReader, mapInGroups, type SavedAccess } from "../saved-access.ts";
 
 /**
- * The access changes that a restore will make. `groups` must be applied in order, because each
- * group depends on the earlier ones.
+ * The changes that a restore will make to users, roles and named keys. `groups` must be applied in
+ * order, because each group depends on the earlier ones.
  */
 export type AccessPlan = {
   readonly relation: Relation;

@@ -61,8 +61,8 @@ export type RestoreOptions = DestinationOptions & {
   /** The point to restore to. Defaults to the latest. `text` is the value as the user typed it. */
   readonly moment?: RestorePoint & { readonly text?: string | undefined };
   /**
-   * The CLI flags that selected the store and the restore point. Suggested commands in errors
-   * include them.
+   * The CLI flags that selected the store and the restore point. When an error message suggests a
+   * command, these flags are added to it.
    */
   readonly choiceFlags?: readonly string[];
   /** Restore only the keys with this prefix. Defaults to all keys. */
@@ -81,7 +81,7 @@ export type RestoreOptions = DestinationOptions & {
 
 export type Restored = {
   readonly revision: Revision;
-  /** A wall-clock time by which the saved store had reached `revision`. */
+  /** The backed-up store reached `revision` at or before this wall-clock time. */
   readonly timeMs: number;
   readonly counts: Readonly<Record<Difference["kind"], number>>;
   readonly access: AccessSummary | null;
@@ -97,8 +97,8 @@ export const restoreBackup = (options: RestoreOptions): Promise<Restored> =>
   new Restore(options).run();
 
 /**
- * Abandons a restore that cannot be finished. To do so, this function removes the restore mark, the
- * store's record of the unfinished restore. Returns the mark, or null if the store had no mark.
+ * Abandons a restore that cannot be finished. This removes the restore mark, which flags the store
+ * as being restored. Returns the removed mark, or null if there was none.
  */
 export async function abandonRestore(options: DestinationOptions): Promise<string | null> {
   const destination = new Destination("the restore", options);
@@ -300,9 +300,9 @@ class Restore {
     const { id, unnamedUntil } = identity;
     if (isSuccessorOf(identity, loaded.store) || (id !== noStore && id === loaded.store))
       return "own";
-    // If the backup files have no store ID, their cluster ID is the only ID that can link them to a
-    // store. However, a fresh installation would have the same cluster ID. We therefore also
-    // require that the store has reached the backup's last revision.
+    // If the backup files have no store ID, we can only match them to a store by cluster ID. That
+    // is not enough, because a fresh installation would have the same cluster ID. The store must
+    // therefore also have reached the backup's last revision.
     const wasUnnamed = loaded.store === noStore && (id === noStore || unnamedUntil > 1);
     if (wasUnnamed && revision > 1 && revision >= loaded.lastRevision)
       if ((await this.#destination.source.clusterId()) === loaded.cluster) return "own";
@@ -439,8 +439,9 @@ class Restore {
   }
 
   /**
-   * Marks the store as being restored. An empty store also becomes the successor of the store in
-   * the backup. Returns false if the cluster's feature level does not support the restore mark.
+   * Marks the destination store as being restored. If the destination is empty, it is also recorded
+   * as the backed-up store's successor. Returns false if the cluster's feature level does not
+   * support the restore mark.
    */
   async #begin({ store, loaded }: Work, mark: string, relation: Relation): Promise<boolean> {
     const { identity, hasKeys } = store;
@@ -493,11 +494,10 @@ class Restore {
     const passes: readonly Pass[] = store.hasKeys && !onlyAdds ? ["freeing", "growing"] : ["all"];
     const isWanted = ({ kind }: Difference): boolean => !onlyAdds || kind === "added";
     for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
-    // At feature level 4, a queue serves its job groups round-robin. Each group has a turn number,
-    // which is the group's position in the rotation. While the restore was writing the jobs, the
-    // store assigned new turn numbers to the groups. If a new number were higher than the queue's
-    // restored turn counter, the group would be stuck until the counter caught up. To prevent that,
-    // write the saved turn numbers last.
+    // Write the saved turn numbers last. At feature level 4, a queue serves its job groups
+    // round-robin, and a group's turn number is its position in the rotation. The store assigned
+    // new turn numbers while the jobs were being restored. If we kept those, a group whose number
+    // exceeds the queue's restored turn counter would be stuck until the counter caught up.
     if (this.#prefix === "" && !onlyAdds && writer.jobKeys.hasChangedGroups) {
       const compared = compareKeys(loaded.copy.pages(), this.#list(queuesPrefix));
       await this.#writePass(work, compared, ({ version }) => isTurnKey(version.key));
@@ -546,9 +546,9 @@ function toChange({ kind, version }: Difference, { copy }: Loaded): RestoredChan
 }
 
 /**
- * Adjusts the differences so that saved keys that have already expired are treated as absent from
- * the backup. An expired key is not added. If the store has a different version of that key, the
- * key is deleted.
+ * Adjusts the list of differences to treat expired keys as absent from the backup. The restore does
+ * not add such a key. If the store has a different version of the key, the restore deletes that
+ * version.
  */
 async function withoutExpired(
   group: readonly Difference[],
@@ -581,8 +581,8 @@ type Work = {
   /** If true, existing keys are never changed or deleted. */
   readonly onlyAdds: boolean;
   /**
-   * The saved cluster's ID if the destination is the saved store or its successor, and null
-   * otherwise. See `BatchWriter.write`.
+   * The ID of the cluster that was backed up. Null unless the restore writes to the backed-up store
+   * itself or to its successor. See `BatchWriter.write`.
    */
   readonly cluster: number | null;
 };
@@ -594,8 +594,8 @@ class Size {
   readonly #becomeTtls: boolean;
 
   /**
-   * Set `becomeTtls` if the destination is at feature level 3 or higher. At those levels, the
-   * restore replaces a key's saved lease with a TTL on the key itself.
+   * Pass true for `becomeTtls` if the destination cluster is at feature level 3 or higher. At those
+   * levels, a key that had a lease in the backup is restored with its own TTL instead.
    */
   constructor(becomeTtls: boolean) {
     this.#becomeTtls = becomeTtls;

@@ -160,8 +160,8 @@ function* equalParts(
 }
 
 /**
- * Parses one page of an object listing. Throws if the response is cut off or is a proxy's error
- * page. Otherwise, such a response could be mistaken for the listing of an empty bucket.
+ * Parses one page of an object listing. Throws if the response is truncated or is a proxy's error
+ * page. Without this check, such a response could be mistaken for the listing of an empty bucket.
  */
 function parseListing({ body }: S3Response): { files: StoredFile[]; next: string | null } {
   const xml = body.toString();

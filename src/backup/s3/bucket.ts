@@ -12,9 +12,9 @@ export type Bucket = {
   readonly hostedUrl: string | null;
   readonly region: string;
   /**
-   * A fallback region to try if the server rejects `region`. The `AWS_` environment variables are
-   * ignored if they seem to belong to another provider. If the ignored variables name a different
-   * region, that region becomes the fallback.
+   * A fallback region to try if the server rejects `region`. The fallback comes from the `AWS_`
+   * environment variables. It is set if those variables were ignored because they seem to belong to
+   * another provider, and their region differs from `region`.
    */
   readonly otherRegion?: string;
   /** The prefix of the object keys. It is either empty or ends with a slash. */
@@ -64,8 +64,8 @@ function addressingStyleOf(variables: Variables): AddressingStyle {
 
 /**
  * Builds the bucket's URLs for a custom endpoint. The "auto" style always tries path-style
- * addressing first. Even an endpoint whose host name starts with the bucket name may turn out to
- * serve all buckets.
+ * addressing first, even if the endpoint's host name starts with the bucket name. Such an endpoint
+ * may still serve all buckets rather than just this one.
  */
 function urlsAt(
   { protocol, host, hostname, pathname }: URL,

@@ -53,7 +53,10 @@ const staleKeyCodes = [
   "InvalidAccessKeyId",
 ];
 
-/** Matches the error code or message of a server that requires the bucket in the host name. */
+/**
+ * Matches the error code or message that a server returns if it requires the bucket name to be part
+ * of the host name.
+ */
 const pathStyleRefusal = /virtual.?host|path.?style|SecondLevelDomain|InvalidPathAccess/i;
 
 /**
@@ -80,8 +83,8 @@ export class BucketRequests {
   /** The bucket URL in use. It switches to `hostedUrl` if the server requires that form. */
   #url: string;
   /**
-   * The region used for signing. It switches to `otherRegion` if the server rejects the first
-   * region.
+   * The region used to sign requests. If the server rejects the initial region, this field is
+   * changed to `bucket.otherRegion`.
    */
   #region: string;
 
@@ -137,7 +140,8 @@ export class BucketRequests {
         onRetry?.(error);
       }
       const pauseMs = Math.min(backoffMsMax, backoffMs * 2 ** (attempt - 1));
-      // An abort can be ignored here, because the next attempt throws the signal's reason.
+      // If the signal aborts the sleep, ignore the error. The next attempt will throw the abort
+      // reason anyway.
       await sleep(pauseMs * (1 - Math.random() / 2), null, { signal }).catch(() => null);
     }
   }
@@ -191,8 +195,8 @@ export class BucketRequests {
   }
 
   /**
-   * Returns the signed request headers. S3 Object Lock requires a checksum on every upload, and
-   * `Content-MD5` is the one that all servers support.
+   * Returns the signed request headers. Uploads include `Content-MD5`, because S3 Object Lock
+   * requires a checksum and all servers support this one.
    */
   async #sign({ method, body, headers }: S3Request, url: string, keys: Keys): Promise<Headers> {
     const sha256 = createHash("sha256").update(body ?? emptyBytes);

@@ -38,9 +38,10 @@ function hasTwoAccounts(variables: Variables): boolean {
 }
 
 /**
- * Returns one field of the credentials from the `S3_` environment variable, with the `AWS_`
- * variable as a fallback. There is no fallback if the two sets of variables belong to different
- * accounts. Otherwise, an unrelated account's session token could be sent to the backup server.
+ * Returns a credential field from its `S3_` environment variable, falling back to the corresponding
+ * `AWS_` variable. The fallback is skipped if the `S3_` and `AWS_` variables belong to different
+ * accounts. This prevents an unrelated account's session token from being sent to the backup
+ * server.
  */
 export function credentialOf(variables: Variables, name: CredentialName): string | undefined {
   const own = variables[`S3_${name}`] || undefined;
@@ -50,14 +51,17 @@ export function credentialOf(variables: Variables, name: CredentialName): string
   return own ?? (isOtherAccount ? undefined : variables[`AWS_${name}`] || undefined);
 }
 
-/** Returns the variable prefix to mention in an error about missing credentials. */
+/**
+ * Returns the environment variable prefix (`S3_` or `AWS_`) to mention in an error about missing
+ * credentials.
+ */
 export const credentialSource = (variables: Variables): Source =>
   hasAccount(variables, "S3_") || !hasAccount(variables, "AWS_") ? "S3_" : "AWS_";
 
 /**
  * Returns the custom endpoint, or null to use AWS. An endpoint in an `AWS_` variable is used even
- * when the credentials come from the `S3_` variables. The two sets of variables may hold different
- * access keys and still belong to the same account.
+ * when the credentials come from the `S3_` variables. This is intentional, because both sets of
+ * variables can refer to the same account even if their access keys differ.
  */
 export function findEndpoint(variables: Variables): URL | null {
   const setting = firstSetting(variables, "S3_ENDPOINT", ...awsEndpointNames);

@@ -25,9 +25,9 @@ export type BackupEvent =
    * restored, or 0 if there is none.
    */
   | { readonly kind: "lost"; readonly restorable: Revision }
-  /** The target also holds the files of the stores in `others`. */
+  /** The backup target also contains files from other stores, which are listed in `others`. */
   | { readonly kind: "beside"; readonly store: string; readonly others: readonly string[] }
-  /** The backup's key is not permitted to read the users and named keys. */
+  /** The backup's credentials do not allow it to read the users and named keys. */
   | { readonly kind: "access-unreadable" }
   | { readonly kind: "removed"; readonly files: number }
   /**

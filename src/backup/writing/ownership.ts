@@ -45,8 +45,8 @@ export class NewStoreError extends OperatorError {
 }
 
 /**
- * Thrown when the target holds the backup of a different store than the cluster's. Retrying will
- * not help.
+ * Thrown when the backup in the target belongs to a different store from the one that the cluster
+ * is running. Retrying will not help.
  */
 export class OtherStoreError extends OperatorError {
   constructor({ location }: BackupTarget, reason: string) {
@@ -73,9 +73,9 @@ export type Candidate = {
 const defaultSubject = "the cluster";
 
 /**
- * Returns this store's files on the target, along with the `FileOwner` to put in new file names.
- * Throws `OtherStoreError` unless the target is unused or holds the files of this store or of the
- * store's parent.
+ * Returns this store's files on the backup target, along with the `FileOwner` to put in new file
+ * names. The target must be unused, or already contain a backup of this store or its parent. Any
+ * other target causes an `OtherStoreError`.
  */
 export async function findOwnFiles(
   candidate: Candidate,
@@ -187,9 +187,9 @@ const isWitness = (sample: KeyVersion, found: FoundKey | null | undefined): bool
   found?.revision === sample.revision ? isSame(sample, found) : found?.created === sample.created;
 
 /**
- * Yields samples of the keys that exist at the backup's last revision: first from each changes
- * file, newest first, then from each page of the full copy. Throws if a file belongs to a different
- * cluster.
+ * Yields samples of the keys that exist at the backup's last revision. There is one sample per
+ * changes file, starting with the newest file, followed by one sample per page of the full copy.
+ * Throws if a file belongs to a different cluster.
  */
 async function* sampleKeys(
   { target, cluster }: Candidate,

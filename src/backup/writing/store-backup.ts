@@ -68,16 +68,16 @@ export const backupLimits = {
   checkMs: 2000,
   checkMsMax: 10_000,
   /**
-   * How long the backup can go without reading from a store that has no ID. The store could be
-   * replaced unnoticed during a longer pause, so the backup then checks that it is still reading
-   * the same store.
+   * A store that has no ID could be replaced between two reads without the backup process noticing.
+   * If the gap between reads is longer than this, the process checks that it is still reading the
+   * same store.
    */
   unobservedMs: 2000,
   /** A new full copy is due once the last one is this old, provided that the store has changed. */
   fullMs: 24 * 60 * 60 * 1000,
   /**
-   * A new full copy is also due once the changes since the last one exceed
-   * `max(changeBytesMin, size of that copy)`.
+   * A new full copy is due once the changes since the last copy take up more than this many bytes,
+   * and also more than that copy itself.
    */
   changeBytesMin: 64 << 20,
 } as const;
@@ -154,8 +154,8 @@ export class StoreBackup {
   #wasMarked = false;
   readonly #accessReader: AccessReader;
   /**
-   * The access files (users and named keys) as last listed or written. `#savedAccess` caches the
-   * contents of one of them.
+   * The backup files that hold users and named keys. This list is updated whenever the files are
+   * listed or a new one is written. `#savedAccess` caches the contents of one of the files.
    */
   #accessFiles: readonly BackupFile[];
   #savedAccess: { readonly name: string; readonly access: SavedAccess } | null = null;
@@ -163,8 +163,8 @@ export class StoreBackup {
   #others: readonly Catalog[] = [];
   #queue: QueuedPage[] = [];
   /**
-   * The small changes files that were written since the last merge. `pages` holds the contents of
-   * those files, and `files` counts the files. `previous` is copied from the first file's header.
+   * Tracks the small files of changes that have been written since the last merge. `pages` holds
+   * their contents, and `files` is their count. `previous` is copied from the first file's header.
    */
   #parts = { pages: [] as readonly QueuedPage[], files: 0, previous: noRevision };
 
@@ -278,9 +278,9 @@ export class StoreBackup {
   }
 
   /**
-   * Checks that the cluster's store was not replaced while the backup was paused or missed some
-   * revisions. The check is needed only below feature level 3, where a store has no ID. The only
-   * way to recognize such a store is to compare the store's keys with the saved keys.
+   * Checks that the cluster still has the same store after the backup has been paused or has missed
+   * revisions. The check is needed only below feature level 3, where a store has no ID. Such a
+   * store can be recognized only by comparing its keys with the keys in the backup.
    */
   async #confirmUnnamed(target: BackupTarget, { hasGap = false } = {}): Promise<void> {
     const { source, clock, limits } = this.#context;
@@ -470,7 +470,8 @@ export class StoreBackup {
       try {
         for await (const _ of target.read(file)) source.throwIfAborted();
       } catch (error) {
-        // The next listing will show whether the missing file was still needed.
+        // Skip a missing file. The next time the target's files are listed, we will find out
+        // whether the backup still needs it.
         if (error instanceof TargetError && error.isMissing) continue;
         if (!(error instanceof DamagedBackupError)) throw error;
         const end = this.restorable()?.revision ?? noRevision;
