@@ -28,7 +28,7 @@ export const toBinaryString = (bytes: Uint8Array, from = 0, to = bytes.length): 
   // `latin1Slice` is several times faster than building the string in a loop.
   latin1Slice.call(bytes, from, to);
 
-/** `Buffer` methods that can be called on any Uint8Array, even on Node.js. */
+/** `Buffer` methods that also work on a plain Uint8Array, in both Bun and Node.js. */
 const { latin1Slice, copy } = Buffer.prototype as unknown as {
   /** Maps each byte to the character with the same code. */
   latin1Slice: (this: Uint8Array, from: number, to: number) => string;
@@ -73,15 +73,15 @@ export const viewBytesMin = 512;
 const retainedBytesMax = 5 << 16;
 
 /**
- * Returns a slice for immediate use: a copy if it is short, otherwise a view. The caller must not
- * retain it.
+ * Returns a slice of `bytes` that the caller must use immediately and must not retain. A short
+ * slice is a copy, and a longer one is a view.
  */
 export const sliceForReading = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from < viewBytesMin ? bytes.slice(from, to) : bytes.subarray(from, to);
 
 /**
- * Converts a result of `sliceForReading` into a slice that the caller may retain. A view is copied,
- * and a copy is returned unchanged.
+ * Converts a result of `sliceForReading` into a slice that the caller may retain. If the slice is a
+ * view, it is copied. If it is already a copy, it is returned unchanged.
  */
 export const ownSlice = (slice: Uint8Array): Uint8Array =>
   slice.length < viewBytesMin ? slice : slice.slice();

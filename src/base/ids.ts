@@ -1,7 +1,7 @@
 /**
- * Branded integer types used by the protocol. All of these types are plain numbers at run time.
- * However, the compiler treats the types as distinct, so a term cannot be passed in place of a log
- * index. For arithmetic, use the range-checked functions below.
+ * Branded integer types used by the protocol. They are plain numbers at run time, but the compiler
+ * treats them as distinct types. For example, a term cannot be passed in place of a log index. For
+ * arithmetic, use the range-checked functions below.
  */
 import { assert } from "./assert.ts";
 
@@ -111,7 +111,10 @@ export const maxIndex = (a: LogIndex, b: LogIndex): LogIndex => (a > b ? a : b);
 export const entryCount = (after: LogIndex, upTo: LogIndex): number => upTo - after;
 export const addMs = (time: Millis, ms: number): Millis => (time + ms) as Millis;
 export const minTime = (a: Millis, b: Millis): Millis => (a < b ? a : b);
-/** A timestamp earlier than any other, used for events that have not happened yet. */
+/**
+ * A timestamp earlier than any other. As the time of the last occurrence of an event, it means
+ * "never".
+ */
 export const distantPast = millis(Number.NEGATIVE_INFINITY);
 /** A deadline that is never reached. */
 export const noDeadline = millis(Number.POSITIVE_INFINITY);

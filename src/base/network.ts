@@ -42,8 +42,8 @@ export function splitSegments({ to, bytes, segmentBytes }: OutgoingDatagram): Ou
 }
 
 /**
- * Callback for received datagrams. It may retain `bytes`. If the receiver has opted in, `bytes` may
- * contain several datagrams that the kernel has coalesced.
+ * Callback for received datagrams. The callback may keep a reference to `bytes`. If the receiver
+ * has opted in to coalescing, `bytes` may contain several datagrams that the kernel has joined.
  */
 export type OnDatagram = (from: Address, bytes: Uint8Array) => void;
 

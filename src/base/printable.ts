@@ -28,9 +28,9 @@ const softHyphen = "\xad";
 const hyphenatedLetter = /[a-zA-Z\xc0-\u1fff]/;
 
 /**
- * Replaces characters that would be invisible to a reader. Marks that are a normal part of the
- * surrounding text are kept. For example, a joiner is kept in a Persian word but replaced in
- * `admin`.
+ * Replaces characters that would be invisible to a reader, unless they are normal in the
+ * surrounding text. For example, a zero-width joiner is kept inside a Persian word but replaced if
+ * it appears inside the word `admin`.
  */
 export function replaceInvisible(text: string, replace: (character: string) => string): string {
   let hasRightToLeft: boolean | undefined;

@@ -298,9 +298,9 @@ function skip(cursor: Cursor, pattern: RegExp): void {
   cursor.at = pattern.lastIndex;
 }
 
-// A client runs the parser only once a second, to read a node's status, so the JIT usually never
-// optimizes the parser. In unoptimized code, regular expressions are much faster than loops. The
-// parser therefore scans with these patterns.
+// The parser scans with regular expressions because they are much faster than loops in unoptimized
+// code. A client only runs the parser once a second, to read a node's status, which is usually too
+// rare for the JIT to optimize it.
 const whitespacePattern = /[ \n\t\r]*/y;
 const restOfLinePattern = /[^\n]*/y;
 const tokenPattern = /[^ \n\t\r()";]*/y;

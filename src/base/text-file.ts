@@ -105,11 +105,11 @@ export class TextFileDecoder {
 /**
  * Detects the encoding from the first bytes, or returns null if more bytes are needed.
  *
- * All our file formats start with an ASCII character. Even without a byte order mark, the zero
- * bytes in that character therefore identify the encoding.
+ * All our file formats start with an ASCII character. The number and position of the zero bytes in
+ * that character identify the encoding, even without a byte order mark.
  *
- * A process that writes to a pipe may send one short line and then wait for a response. For that
- * reason, this function needs only two bytes to detect UTF-8.
+ * The function detects UTF-8 from just two bytes. It must not wait for more, because a process that
+ * writes to a pipe may send one short line and then wait for a response.
  */
 function detectEncoding(bytes: Uint8Array, isLast: boolean): Encoding | null {
   const [a, b, c, d] = bytes;

@@ -12,8 +12,8 @@ type Time = { readonly kind: "time"; readonly timeMs: number };
 type Refusal = { readonly kind: "invalid"; readonly problem: string | null };
 
 /**
- * The current time and local time zone. `timeZone` is the IANA zone to assume when the input does
- * not specify one, and defaults to the process's zone.
+ * The current time and the local time zone, used when parsing a timestamp. `timeZone` is the IANA
+ * zone to assume if the timestamp does not specify one. It defaults to the process's zone.
  */
 export type TimeContext = { readonly unixMs: number; readonly timeZone?: string };
 
@@ -87,8 +87,8 @@ const indexOfName = (names: readonly string[], word: string): number =>
 type ParsedDate = { readonly kind: "date"; readonly dayMs: number; readonly zone: string };
 
 /**
- * Parses a date from words in any order, because the output of the `date` command varies by locale.
- * Words that are not part of the date are returned as the time zone.
+ * Parses a date whose words may appear in any order, since the `date` command orders them
+ * differently in each locale. Any leftover words are returned as the time zone.
  */
 function parseDate(words: readonly string[]): ParsedDate | Refusal {
   if (words.some((word) => /^\d\d?[./-]\d\d?[./-]\d{2,4}$/.test(word)))
@@ -189,8 +189,8 @@ function toUtc(
 }
 
 /**
- * Returns every Unix time that a local time can mean in the given zone (an abbreviation or IANA
- * name). Returns null if the zone is unknown.
+ * Returns all Unix times that a local time could correspond to in the given zone. `name` is a zone
+ * abbreviation or an IANA name. Returns null if the zone is unknown.
  */
 function meaningsOf(wallMs: number, name: string): readonly number[] | null {
   if (/^\w+\/[\w/-]+$/.test(name)) return timesShownAs(wallMs, name);
