@@ -23,7 +23,8 @@ type VariadicArgument = {
   readonly description: string;
   readonly min: 0 | 1;
   /**
-   * Set if the arguments form a child command. Any flags after its first word belong to the child.
+   * Set if the arguments are the command line of a child process. Any flags after the program name
+   * belong to the child.
    */
   readonly isCommandLine?: true;
   readonly isPath?: true;

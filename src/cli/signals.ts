@@ -28,9 +28,9 @@ export class Signals {
   }
 
   /**
-   * Delivers a signal. Code that puts the terminal in raw mode calls this for Ctrl-C. A signal that
-   * arrives twice in quick succession, from the terminal and from a parent process, is delivered
-   * only once.
+   * Delivers a signal. In raw mode the terminal does not send SIGINT for Ctrl-C, so the code that
+   * reads the keystroke calls this instead. If a signal arrives twice in quick succession, for
+   * example from both the terminal and a parent process, it is delivered only once.
    */
   readonly raise = (name: SignalName): void => {
     const now = this.#now();

@@ -7,10 +7,10 @@
 export type JsonObject = Readonly<Record<string, unknown>>;
 
 /**
- * Supplies the value of a legacy output field. If the source is a string, it names the current
- * field in the same object that replaced the legacy field. If the source is a function, it computes
- * the value from the containing object and the whole result. The legacy field is not printed if its
- * value is undefined.
+ * Supplies the value of a legacy output field. A string is the name of the field that replaced the
+ * legacy field, and is looked up in the same object. A function computes the value from the
+ * containing object and the whole result. The legacy field is not printed if its value is
+ * undefined.
  */
 type FieldSource = string | ((object: JsonObject, result: JsonObject) => unknown);
 
@@ -28,7 +28,10 @@ export type OutputAlias = {
   /** The commands that the alias applies to, without the program name, such as `client put`. */
   readonly commands: readonly string[];
   readonly fields?: FieldAliases;
-  /** Old fields that were named differently in s-expression output than in JSON output. */
+  /**
+   * Aliases for fields whose old name in s-expression output differed from their old name in JSON
+   * output.
+   */
   readonly sexprFields?: FieldAliases;
   /** Maps each renamed event to its old name. The event is printed under both names. */
   readonly events?: Readonly<Record<string, string>>;
@@ -38,8 +41,8 @@ export type OutputAlias = {
 export const everyCommand = "*";
 
 /**
- * Returns the aliases that apply to a command. The command name may include the program name or, as
- * at the interactive prompt, omit it.
+ * Returns the aliases that apply to a command. The "rusty-boat " prefix in `command` is optional,
+ * since commands at the interactive prompt omit it.
  */
 export function aliasesOf<A extends OutputAlias>(
   table: readonly A[],

@@ -1,6 +1,6 @@
 /**
- * Commands from earlier releases, and variants of current commands that still accept their old
- * flags. See table.ts.
+ * Commands from earlier releases, and variants of current commands that accept the flags from those
+ * releases. See table.ts.
  */
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { hasResponse, queryCluster, queryPatiently } from "../../connection/node-client.ts";
@@ -93,7 +93,7 @@ async function checkIsLocalCluster(
   { patience, silenceMs }: CommandTimeout,
 ): Promise<void> {
   const local = await resolveTarget({ data: flags.data });
-  // There is no supervisor. The wrapped command reports that error itself.
+  // If there is no supervisor, leave it to the wrapped command to report the error.
   if (!local.isLocalCluster) return;
   // An empty environment is passed because `cluster add` and `cluster replace` must ignore
   // environment variables, which may select a different cluster.

@@ -46,7 +46,10 @@ export const repairCopyCommand = command({
   },
 });
 
-/** A file to copy: its first `bytes` bytes are written to a file called `name`. */
+/**
+ * The part of `file` to copy. `bytes` is the number of bytes to copy from the start of the file,
+ * and `name` is the name of the copy.
+ */
 type CopiedPart = { readonly file: LogFile; readonly name: string; readonly bytes: number };
 
 function copyReadablePart(scan: LogScan, folder: string): CommandResult {
@@ -101,9 +104,9 @@ function snapshotParts(scan: LogScan): readonly CopiedPart[] {
 }
 
 /**
- * Checks whether the damage in a log cuts off any committed entries. To find out, this function
- * salvages the records after the damage and reads the commit index from those records. Returns the
- * commit index if it is past the last readable entry, and null otherwise.
+ * Checks whether any committed entries lie beyond the damaged part of a log. The commit index is
+ * read from the records that can be salvaged after the damage. Returns that index if it is past the
+ * last readable entry, and null otherwise.
  */
 function findLostCommit({ log, error, last }: LogScan): number | null {
   if (error === null) return null;

@@ -29,7 +29,10 @@ const objectOf = (value: unknown): JsonObject => (isJsonObject(value) ? value : 
 const mapObjects = (value: unknown, convert: (item: JsonObject) => unknown) =>
   Array.isArray(value) ? value.map((item) => convert(objectOf(item))) : undefined;
 
-/** Prefixes each field's path with `path`, so that the aliases apply to the nested object there. */
+/**
+ * Makes the aliases in `fields` apply to the nested object at `path`, by prepending `path` to each
+ * field name.
+ */
 const below = (path: string, fields: FieldAliases): FieldAliases =>
   Object.fromEntries(Object.entries(fields).map(([name, source]) => [`${path}.${name}`, source]));
 

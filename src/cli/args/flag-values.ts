@@ -27,8 +27,8 @@ export type ValueType<Value> = {
    */
   readonly explain?: (text: string) => string | null;
   /**
-   * Valid words to suggest. If the text is invalid, the error shows the closest match instead of
-   * `example`.
+   * The valid words for this value. If the user's input is invalid, the error suggests the closest
+   * of these words instead of showing `example`.
    */
   readonly words?: readonly string[];
   /** Set if the value is a path, so that shells complete it with file names. */

@@ -1,6 +1,6 @@
 /**
  * "Did you mean" suggestions for an unknown command. The user may have made a typo, picked the
- * wrong command group, or used the command's name from another tool.
+ * wrong command group, or typed the name that another tool uses for the same command.
  */
 import type { CommandLoaders, NamedCommand } from "../command.ts";
 import { closestMatch } from "./usage-errors.ts";
@@ -16,8 +16,8 @@ export const findSubcommand = (word: string, commands: CommandLoaders): string |
   [word, spellings.get(word) ?? word].find((name) => Object.hasOwn(commands, name)) ?? null;
 
 /**
- * Maps our commands to their equivalents in Redis, etcd, Consul and shells. If a user types such an
- * equivalent, the CLI does not run it but suggests our command instead.
+ * Maps each of our commands to its names in Redis, etcd, Consul and shells. If a user types one of
+ * those names, the CLI suggests our command but does not run it.
  */
 const otherWords: Readonly<Record<string, string>> = {
   put: "set setex setnx write add create insert update store expire",

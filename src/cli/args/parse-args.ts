@@ -156,9 +156,9 @@ function selectVariant(
   if (variant === null || old === undefined || flags.get("help") === "true") return command;
   const other = [...commandLineFlags.keys()].find((name) => !has(variant.args, name));
   if (other === undefined) return named(command.name, variant);
-  // Only the legacy variant accepts `old`, and only the current command accepts `other`. If `old`
-  // was set by an environment variable, the flag on the command line takes precedence and the
-  // current command runs.
+  // The two flags conflict: `old` belongs only to the legacy variant, and `other` only to the
+  // current command. If `old` came from an environment variable, `other` wins because it is on the
+  // command line.
   if (!commandLineFlags.has(old)) return command;
   throw conflictingFlags([`--${old}`, `--${other}`]);
 }

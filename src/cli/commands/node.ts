@@ -123,9 +123,9 @@ export const parseTuning = (
 });
 
 /**
- * The `--accept-copied-data` flag. With this flag, the command accepts the copied files once and
- * then exits. If the flag were a permanent setting, a node would silently start from any outdated
- * backup of its files.
+ * The `--accept-copied-data` flag, which makes the command accept the copied files and then exit.
+ * Exiting keeps the flag from being left on permanently, which would let a node silently start from
+ * any outdated backup of its files.
  */
 export const acceptCopyFlag = flag(
   "Accept data files that were copied or moved here while the node was stopped, then exit",
@@ -290,9 +290,9 @@ function clientUrlsOf(args: NodeFlags, { host: nodeHost }: Address): readonly st
 }
 
 /**
- * Throws unless the node has either a secret or the `--insecure` flag, but not both. If the flag
- * were not required, a node could run without a secret by accident, for example after losing its
- * secret file.
+ * Checks that the node has either a secret or the `--insecure` flag. Throws if it has neither or
+ * both. Requiring the flag prevents a node from running without a secret by accident, for example
+ * after losing its secret file.
  */
 function checkInsecureFlag(
   { insecure = false }: NodeFlags,

@@ -1,6 +1,6 @@
 /**
- * Formats an error, either as a text block with its message, reason, suggestions and effect, or as
- * a single JSON object or s-expression.
+ * Formats an error as text, as a single JSON object or as an s-expression. The text form shows the
+ * message, the reason, the suggestions, and what effect the failed command had.
  */
 import { join, resolve } from "node:path";
 import { AssertionError } from "../../base/assert.ts";
@@ -163,7 +163,10 @@ function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
   return purpose === undefined ? line : `${purpose}: ${line}`;
 }
 
-/** Adds the flags that select the cluster to the commands that appear in backticks in `text`. */
+/**
+ * Finds the commands that are enclosed in backticks in `text`, and adds the cluster selection flags
+ * to each one.
+ */
 export const withClusterFlags = (text: string, target: TargetFlags): string =>
   formatReferences(text, { clusterFlags: (command) => clusterFlags(command, target) });
 

@@ -20,7 +20,10 @@ const indent = "  ";
 const hangingIndent = "      ";
 /** The maximum width of the name column, as a fraction of the line width. */
 const nameShareMax = 0.4;
-/** The absolute maximum width of the name column, which matters if the line width is unlimited. */
+/**
+ * The maximum width of the name column, in characters. This cap applies even if the line width is
+ * unlimited.
+ */
 const nameColumnsMax = 60;
 
 export async function formatHelp(command: NamedCommand, layout: Layout): Promise<string> {

@@ -126,10 +126,10 @@ export function changedFields(before: SexpList, after: SexpList): readonly Sexp[
   const ended = before.items
     .flatMap((field) => headSymbol(field) ?? [])
     .filter((name) => !names.includes(name) && !mainFields.includes(name));
-  // When a condition such as `(disk full)` disappears from a node's status, we report the condition
-  // as cleared. There are two exceptions. If the node is unreachable, its conditions are missing
-  // only because the node did not respond. And `(no unreachable)` would be redundant, because a
-  // node's whole state is printed when the node comes back.
+  // When a condition such as `(disk full)` disappears from a node's status, we report it as
+  // cleared, with two exceptions. First, nothing is cleared while the node is unreachable, since
+  // its conditions are missing only because it did not respond. Second, we never print
+  // `(no unreachable)`, since the node's whole state is printed when it comes back.
   const conditions = isAbsent(after) ? [] : ended.filter((name) => name !== "unreachable");
   return conditions.length === 0 ? changed : [...changed, tagged("no", ...conditions.map(symbol))];
 }

@@ -34,24 +34,30 @@ export const formatTimeOfDay = (at: Date): string => at.toISOString().slice(-13,
 export type SexpLimits = {
   /** The maximum width of a string or byte literal, including the quotes and the `…`. */
   readonly atomColumnsMax: number;
-  /** The maximum number of items in a list, not counting the first. */
+  /** The maximum number of items to print after a list's first item. */
   readonly itemsMax: number;
 };
 
 const unlimited: SexpLimits = { atomColumnsMax: Infinity, itemsMax: Infinity };
 
-/** The minimum width to which a string is truncated. Anything shorter would be meaningless. */
+/**
+ * Strings are never truncated to fewer than this many columns, because a shorter excerpt would be
+ * meaningless.
+ */
 export const atomColumnsMin = 16;
 
 export type IndentOptions = {
   readonly limits?: SexpLimits;
   /** The column of the opening parenthesis. The caller prints whatever comes before it. */
   readonly column?: number;
-  /** The number of columns to reserve for the caller after the closing parenthesis. */
+  /**
+   * The number of columns to leave free after the closing parenthesis, for text that the caller
+   * appends.
+   */
   readonly trailing?: number;
   /**
-   * The fields of the outermost list that always start a new line, even if the whole list would fit
-   * on one.
+   * The names of the top-level fields that always start a new line, even if the whole list would
+   * fit on a single line.
    */
   readonly lineStarts?: ReadonlySet<string>;
 };

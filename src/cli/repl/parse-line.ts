@@ -142,9 +142,9 @@ function readWord(line: string, from: number, budget: SearchBudget): Word | Prom
     at = part.end;
     wasQuoted = part.isQuoted;
   }
-  // If a word would lose quotes inside its brackets, the word is usually malformed JSON, so report
-  // an error. The exception is a word like `{'"port"':80}`, which becomes valid JSON once the
-  // single quotes are removed.
+  // Parsing strips the quotes from a word. If it stripped quotes from inside brackets, the word is
+  // usually malformed JSON, so report an error. The exception is a word like `{'"port"':80}`, which
+  // is valid JSON once the single quotes are gone.
   if (losesQuotes && !(text?.includes('"') && parseJson(text) !== undefined)) return notJson(from);
   return { text, end: at };
 }
@@ -158,9 +158,9 @@ const notJson = (at: number): PromptLine =>
   );
 
 /**
- * Reads the JSON object or array that starts at `at`. Returns null if no JSON starts at that
- * position. JSON without any quoted string is recognized only if it forms a whole word. For
- * example, the `[1, 2]` in `a[1, 2]` is not treated as JSON.
+ * Reads the JSON object or array that starts at `at`. Returns null if no JSON starts there. In the
+ * middle of a word, brackets are treated as JSON only if they contain a quoted string. For example,
+ * the `[1, 2]` in `a[1, 2]` is not treated as JSON.
  */
 function readJson(
   line: string,

@@ -77,7 +77,7 @@ class Prompt {
   /** The lines entered so far for an incomplete command or s-expression. */
   #unfinished = "";
   /**
-   * Delivers a signal to the running command. It is replaced with a fresh instance for each line.
+   * Delivers signals, such as Ctrl-C, to the running command. Each input line gets a new instance.
    */
   #interruption = createInterruption();
 
@@ -281,7 +281,10 @@ const canSave = (line: string): boolean =>
 /** The kind of word that can be completed at the end of a line. */
 type CompletionContext =
   | { readonly kind: "command"; readonly typed: string }
-  /** A key is being typed. `before` and `after` are the text to put around each suggested key. */
+  /**
+   * The user is typing the name of a key. `before` and `after` are the text to insert before and
+   * after each suggested name.
+   */
   | {
       readonly kind: "key";
       readonly typed: string;

@@ -306,7 +306,10 @@ function formatSettings(report: BenchReport): string {
   ].join(", ");
 }
 
-/** Throws if a threshold is missed or no request was answered. */
+/**
+ * Throws if the benchmark failed to meet `--min-ops` or `--max-p99`, or if none of its requests
+ * were answered.
+ */
 export function checkThresholds(
   { ops, opsPerSecond, p99Ms }: Pick<BenchReport, "ops" | "opsPerSecond" | "p99Ms">,
   { minOps, maxP99Ms }: { readonly minOps: number | null; readonly maxP99Ms: number | null },

@@ -56,8 +56,8 @@ export type ClientFlags = TargetFlags & { readonly timeout: number };
 export type OperationRequest = {
   readonly operation: Operation;
   /**
-   * The name of the request in messages. Defaults to a description of the operation, such as
-   * `put "color"`.
+   * The name that messages use to refer to the request. Defaults to a description of the operation,
+   * such as `put "color"`.
    */
   readonly name?: string;
   /** The read consistency. Defaults to linearizable. */
@@ -155,8 +155,8 @@ export async function withConnection<T>(
 }
 
 /**
- * Opens a connection to the cluster that the flags select. A signal makes all pending requests time
- * out immediately.
+ * Opens a connection to the cluster specified by the flags. If the process receives a signal such
+ * as SIGINT, all pending requests time out immediately.
  */
 async function openConnection(flags: TargetFlags): Promise<CommandConnection> {
   const target = await resolveTarget(flags);

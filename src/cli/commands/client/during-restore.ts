@@ -1,7 +1,7 @@
 /**
- * Lets read-only commands work during a restore. A store normally makes its clients wait until the
- * restore has finished. However, read-only commands show the keys right away and warn that some
- * keys may be missing.
+ * Lets read-only commands work during a restore. Clients normally have to wait until the restore
+ * has finished. Read-only commands instead show the keys right away, with a warning that some may
+ * be missing.
  */
 import { explainRestore } from "../../../client/restore-mark.ts";
 import type { Outcome } from "../../../connection/connection.ts";
@@ -31,8 +31,8 @@ export async function sendDespiteRestore(
   let timer: ReturnType<typeof setTimeout> | undefined;
   const marked = new Promise<string>((resolve) => {
     timer = setTimeout(async () => {
-      // The check for a restore never uses "logged" consistency, because a slow read should not
-      // cause an extra log entry.
+      // Do not use "logged" consistency to check for a restore. With that consistency, every slow
+      // read would add an extra log entry.
       const unlogged = consistency === "logged" ? "linearizable" : consistency;
       const read = await send({ operation: { kind: "identity" }, consistency: unlogged });
       const mark =

@@ -409,7 +409,7 @@ const unreadableFileError = (file: string, error: unknown): OperatorError =>
 type ImportBatch = {
   readonly puts: readonly KeyChange[];
   readonly line: number;
-  /** The revision of the store that was exported, based on the input read so far. */
+  /** The exported store's revision, as far as it is known from the input read so far. */
   readonly knownRevision: number;
   readonly cluster: number | null;
   readonly leadMs: number;

@@ -27,7 +27,10 @@ export type LoadPlan = {
   readonly end:
     | { readonly kind: "after-ms"; readonly ms: number }
     | { readonly kind: "after-ops"; readonly count: number };
-  /** The number of requests per second, or null for a closed loop. */
+  /**
+   * The number of requests per second. If null, each client sends its next request as soon as the
+   * previous response arrives (a closed loop).
+   */
   readonly rate: number | null;
   readonly timeoutMs: number;
 };

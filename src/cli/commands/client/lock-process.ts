@@ -19,8 +19,8 @@ export type LockRunOptions = {
   readonly lock: LockHolderOptions;
   readonly group: ProcessGroup;
   /**
-   * Starts the child process once the lock is held. Throws an `OperatorError` if it cannot be
-   * started.
+   * Starts the child process. Called once the lock is held. Throws an `OperatorError` if the
+   * process cannot be started.
    */
   readonly start: (held: HeldLock) => ChildProcess;
   readonly onWaiting: (predecessor: KeyVersion) => void;
@@ -91,9 +91,9 @@ export function runWithLock(
     name,
     () => {
       command.onSignal(name, systemClock.now());
-      // The connection has its own handler for this signal, and that handler times out all pending
-      // requests. If `step` ran first, the handler would also time out the requests that `step` had
-      // just sent. `step` is therefore deferred.
+      // Defer `step` until the connection's own signal handler has run. That handler times out all
+      // pending requests. If `step` ran first, the requests that it had just sent would be timed
+      // out too.
       queueMicrotask(step);
     },
   ]);

@@ -284,8 +284,8 @@ function effectOf(operation: Operation, reply: Reply, colors: Colors): Effect | 
 }
 
 /**
- * Describes the result of each operation in a transaction. Returns null if the reply belongs to a
- * different transaction.
+ * Describes the result of each operation in a transaction. Returns null if the reply does not match
+ * the transaction's operations.
  */
 function resultsOf(
   { success, failure }: Extract<Operation, { kind: "txn" }>,
@@ -337,8 +337,8 @@ const itemJson = ({ key, value, ...metadata }: KeyVersion) => ({
 type AgeMs = number | null | undefined;
 
 /**
- * Prints a key's value. In text format, a pipe receives the exact bytes, while a terminal shows
- * control characters escaped.
+ * Prints a key's value. In text format, the exact bytes are written if stdout is a pipe, and
+ * control characters are escaped if it is a terminal.
  */
 async function printValue(
   { context }: OperationScope,

@@ -61,9 +61,9 @@ export class VisibleReads {
       results.push(result);
       return result.reply;
     }, this.#readable)(operation);
-    // The list or count was split into one request per readable range, and every request read at
-    // the revision of the first response. The combined reply is therefore exactly as stale as the
-    // first response.
+    // The list or count operation was split into one request per readable range. All of those
+    // requests used the first response's revision, so the combined reply is exactly as stale as
+    // that response.
     return { ...results[0]!, reply };
   };
 

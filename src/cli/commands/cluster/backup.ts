@@ -121,7 +121,8 @@ async function runBackup(
     source: sourceOf(scope),
     target: target.with({ signal: ending.signal }),
     keepMs: keep ?? null,
-    // Printing errors are ignored so that the backup continues even if its log cannot be written.
+    // Ignore any error while printing, so that the backup continues even if its log cannot be
+    // written.
     report: (event) => {
       printed = printed.then(() => printEvent(context, event)).catch(() => undefined);
     },

@@ -31,8 +31,8 @@ import type { CommandResult } from "../../output/output.ts";
 import { throwWithoutQuorum } from "./status.ts";
 
 /**
- * The timeout for a request to the supervisor. It must exceed the time that the supervisor waits
- * for a node to stop, or to respond after a restart.
+ * The timeout for a request to the supervisor. The supervisor may itself be waiting for a node to
+ * stop or for a restarted node to respond, so this timeout must be longer than those waits.
  */
 const controlTimeoutMs = 75_000;
 const downTimeoutMs = 60_000;

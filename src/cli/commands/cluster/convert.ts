@@ -66,9 +66,8 @@ function formatResult(folder: string, result: ConversionResult): readonly string
 }
 
 /**
- * Returns the exit code for a data folder in which no log was found. If the folder does not exist
- * at all, the result is the exit code for an environment error. Any other missing file produces the
- * same code.
+ * Returns the exit code to use when no log was found in a data folder. If the folder itself does
+ * not exist, this counts as an environment error, like any other missing file.
  */
 export const exitCodeWithoutLog = (folder: string): ExitCode =>
   existsSync(folder) ? exitCodes.negative : exitCodes.environment;

@@ -152,8 +152,8 @@ export class Dashboard implements EventView {
   }
 
   /**
-   * Prints the lines in `above` above the table, and redraws the table. Does nothing if there are
-   * no new lines and the table is unchanged.
+   * Prints the given lines above the table and redraws the table. Does nothing if there are no new
+   * lines and the table is unchanged.
    */
   #draw(above: readonly string[]): void {
     const { cluster, output } = this.#options;

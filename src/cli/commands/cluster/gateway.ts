@@ -1,6 +1,6 @@
 /**
  * `cluster gateway` runs the HTTP server for a node or a cluster, and `cluster etcd` serves the
- * etcd API. `node` and `cluster up` start them as separate processes.
+ * etcd API. The `node` and `cluster up` commands start these servers as separate processes.
  */
 
 import { randomBytes } from "node:crypto";

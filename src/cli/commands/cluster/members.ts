@@ -186,8 +186,9 @@ const outcomeTexts = {
 /**
  * Describes the progress of a joining node. Returns null if the membership is unknown.
  *
- * `isDone` means that the node has reached the requested state, although that change may not be
- * committed yet. The result is then null too, because `printOutcome` reports the final state.
+ * Pass true for `isDone` once the node has reached the requested state, even if that change is not
+ * committed yet. The function then returns null (unless the voters are still changing) and leaves
+ * it to `printOutcome` to report the final state.
  */
 export function formatJoinProgress(
   { leader, members, nodes }: ClusterStatus,
@@ -323,9 +324,9 @@ const waitForStableMembership = (call: MemberCall): Promise<ClusterStatus> =>
   pollStatusUntil(call, ({ members }) => members !== null && !members.isChanging);
 
 /**
- * Waits until the cluster has a leader. Call this function before sending a change. If there is no
- * leader, the command then fails with the change definitely not applied, rather than with an
- * unknown outcome.
+ * Waits until the cluster has a leader. Call this function before sending a change. If no leader is
+ * found, the command can then report that the change was definitely not applied, rather than that
+ * its outcome is unknown.
  */
 async function waitForLeader({ args, patience, silenceMs }: MemberCall): Promise<ClusterStatus> {
   let step = patience.limitedTo(silenceMs);
@@ -428,9 +429,9 @@ async function checkIsMember(call: MemberCall, node: NodeId): Promise<void> {
 }
 
 /**
- * If a supervisor is running, asks it to stop the removed node's process. However, `--nodes` may
- * have selected a cluster that the supervisor does not manage. In that case, a local node with the
- * same ID is unrelated and keeps running.
+ * Asks the local supervisor, if one is running, to stop the removed node's process. Does nothing if
+ * `--nodes` selected a cluster that the supervisor does not manage, since a local node with the
+ * same ID is then unrelated.
  */
 async function removeFromSupervisor(call: MemberCall, node: NodeId): Promise<void> {
   const { args, patience } = call;

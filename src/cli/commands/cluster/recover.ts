@@ -52,8 +52,8 @@ export const recoverCommand = command({
     "dry-run": flag("Print which logs are readable and which writes may be lost"),
     out: option("Data folder for the new cluster", filePath("folder")),
     from: option("Node whose log to use; --dry-run recommends one", nodeName),
-    // If this flag were named `--nodes`, the RUSTY_BOAT_NODES environment variable would set it.
-    // However, that variable already holds the node addresses for clients.
+    // This flag cannot be named `--nodes`. It would then be set by the RUSTY_BOAT_NODES environment
+    // variable, which already holds the node addresses for clients.
     size: option(
       "Number of nodes in the new cluster (default: same as before)",
       countIn({ min: 1, max: nodeLimits.nodesMax, example: 3 }),
@@ -277,7 +277,8 @@ function formatReport({
 }
 
 /**
- * Returns instructions for keeping the old secret, and for the three ways to start the new cluster.
+ * Returns instructions that explain how to keep the old secret and list the three ways to start the
+ * new cluster.
  */
 function formatNextSteps({ dataFolder, file }: ClusterPlan): readonly string[] {
   const { nodes, secretFile } = file;

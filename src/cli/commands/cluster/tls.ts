@@ -167,7 +167,10 @@ export async function warnIfEtcdIsOpen(
   );
 }
 
-/** Reads the certificates of both servers for `--check`, and throws if one has expired. */
+/**
+ * Reads the TLS certificates of the HTTP server and the etcd server, and throws if a certificate
+ * has expired. Used by `--check`.
+ */
 export function checkCertificateDates(args: TlsFlags & EtcdFlags): void {
   for (const files of [httpFiles(args), etcdFiles(args)]) {
     const certificates = readCertificates(files);

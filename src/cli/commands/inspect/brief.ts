@@ -100,9 +100,9 @@ export class BriefPrinter {
       if (held !== undefined) held.outcome = outcome;
       this.#undecided.delete(entry);
     }
-    // Printing stops at the first entry whose outcome is still unknown. The node's vote is printed
-    // on the same line as its term, and the vote may arrive in the next record. A term line is
-    // therefore also held back until another line follows.
+    // Print the pending lines up to the first entry whose outcome is still unknown. Also hold back
+    // the last line if it announces a term. That line includes the node's vote, which may only
+    // arrive in the next record.
     const count = this.#held.findIndex((line, at) =>
       line.kind === "entry"
         ? line.outcome === null

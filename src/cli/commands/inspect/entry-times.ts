@@ -17,13 +17,14 @@ import { firstHeaderOf, folderFiles, type LogFiles } from "./log-files.ts";
 import type { LogRecord } from "./log-reader.ts";
 
 /**
- * The offset from cluster time to Unix time, valid for the entries of `term` starting at `index`.
+ * The offset from cluster time to Unix time. It applies to the entries in `term`, from `index`
+ * onward.
  */
 type ClockOffset = { readonly term: number; readonly index: number; readonly unixOffset: number };
 
 /**
- * The first two bytes of an encoded "time" command. Checking them avoids decoding every other
- * command.
+ * The first two bytes of an encoded "time" command. Commands that start with different bytes can be
+ * skipped without being decoded.
  */
 const timeCommandStart = encodeCommand({ kind: "time", unixMs: 0, doubtMs: 0 }).subarray(0, 2);
 
@@ -64,9 +65,9 @@ export function* withTimes(records: Iterable<LogRecord>, times: EntryTimes): Gen
 }
 
 /**
- * Reads the offset between cluster time and Unix time from the node's newest snapshot. The log
- * records the snapshot's name, but only near the end. To avoid reading the whole log first, this
- * function finds the snapshot by listing the folder.
+ * Reads the offset between cluster time and Unix time from the node's newest snapshot. The snapshot
+ * is found by listing the folder. Its name also appears near the end of the log, but finding it
+ * there would mean reading the whole log first.
  */
 function readSnapshotClockOffset(log: LogFiles): ClockOffset | null {
   const header = firstHeaderOf(log);

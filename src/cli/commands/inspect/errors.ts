@@ -9,7 +9,7 @@ const inspectError = (details: OperatorErrorDetails): OperatorError =>
 
 /**
  * Creates the error for a path that does not exist. `existing` lists the log files in the same
- * folder, for the suggestion.
+ * folder, so that the error can suggest an alternative.
  */
 export const fileNotFoundError = (path: string, existing: readonly string[]): OperatorError =>
   inspectError({
@@ -27,8 +27,8 @@ export const fileNotFoundError = (path: string, existing: readonly string[]): Op
   });
 
 /**
- * Creates the error for a path that is a folder. `logs` lists the log files inside it, for the
- * suggestion.
+ * Creates the error for a path that is a folder rather than a file. The error suggests inspecting
+ * `logs`, the log files in that folder.
  */
 export const isDirectoryError = (path: string, logs: readonly string[]): OperatorError =>
   inspectError({
@@ -61,9 +61,8 @@ export const notJournalError = (path: string, size: number): OperatorError =>
   });
 
 /**
- * Creates the error for a file that holds only the bytes that a node cut off the end of its log.
- * Such a file cannot be read on its own, so the error suggests joining the file with the rest of
- * the log.
+ * Creates the error for a file that contains only the truncated tail of a node's log. Such a file
+ * cannot be read on its own, so the error suggests joining it with the rest of the log.
  */
 export const truncatedTailError = (
   path: string,
@@ -104,7 +103,10 @@ export const missingStartError = (path: string, firstIndex: number): OperatorErr
     exitCode: exitCodes.dataDamaged,
   });
 
-/** Describes a request for entry `index` from a file whose last entry is `last`. */
+/**
+ * Details of a missing log entry. `index` is the requested index, and `last` is the last index in
+ * the file.
+ */
 type MissingIndex = { readonly path: string; readonly index: number; readonly last: number };
 
 export const noSuchEntryError = (details: MissingIndex): OperatorError =>

@@ -205,8 +205,9 @@ function chooseView(call: CommandInput<typeof inspectArgs>): ListView {
  * reads only the given files when it lists records with no filter other than `--kind`. All other
  * modes read the whole log.
  *
- * However, the brief view of several files always reads whole logs. A pattern such as `node*.log`
- * also matches closed segments, which would otherwise be shown as separate logs.
+ * As an exception, the brief view always reads whole logs if several files are given. A pattern
+ * such as `node*.log` also matches closed segments, and without this exception each segment would
+ * be shown as a separate log.
  */
 function searchScopeOf(plan: InspectPlan, paths: readonly string[]): SearchScope {
   if (plan.kind !== "list" && plan.kind !== "follow") return "log";

@@ -249,9 +249,9 @@ export async function followLog(
 }
 
 /**
- * Reads new records for `inspect --follow`, even across segment rotations. After a rotation, the
- * follower first finishes the previously active file. It then reads any later closed segments,
- * followed by the new active file.
+ * Reads new records for `inspect --follow`, even across segment rotations. After a rotation, it
+ * first reads the rest of the file that was active before. It then reads any newer closed segments,
+ * and finally the new active file.
  */
 class LogFollower {
   readonly #path: string;
@@ -276,9 +276,9 @@ class LogFollower {
   }
 
   *newRecords(): Generator<LogRecord> {
-    // We look up the path's inode before reading the open file. If the inode has changed, the node
-    // has already rotated the log and finished writing the open file. The read below therefore
-    // cannot miss any records in that file.
+    // Look up the path's inode before reading the file that we have open. If the inode has changed,
+    // the node has rotated the log and no longer writes to our file. The read below is then
+    // guaranteed to reach that file's last record.
     const inode = statOrNull(this.#path)?.ino;
     yield* this.#read(createLogFile(this.#path, this.#active.source()), this.#reader.end.position);
     if (inode === this.#active.inode || statOrNull(this.#path) === null) return;

@@ -99,9 +99,9 @@ const earlierSegments = (path: string, scope: SearchScope): readonly string[] =>
   scope === "file" ? [] : closedPaths(path).filter((other) => isBefore(other, path));
 
 /**
- * Opens the active file and lists the closed segments that precede it. If the node rotates the log
- * between those two steps, the active file's name refers to a different file afterward. This
- * function then retries, so that the result is always consistent.
+ * Opens the active log file and lists the closed segments that precede it. If the node rotates the
+ * log between those two steps, the opened file is no longer the active one. In that case the
+ * function retries, so the result is always consistent.
  */
 export function openSegments(
   path: string,
@@ -226,7 +226,10 @@ function lastOfEachLog(paths: readonly string[]): readonly string[] {
   return [...lastFiles.values()];
 }
 
-/** Returns the paths of the same node's closed segments in the same folder, oldest first. */
+/**
+ * Returns the paths of the closed segments that belong to the log at `path`, oldest first. Only the
+ * folder that contains `path` is searched.
+ */
 function closedPaths(path: string): readonly string[] {
   const node = nodeOfFile(path);
   const folder = dirname(path);

@@ -382,8 +382,8 @@ export function* finalEntries(scan: LogScan): Generator<LoggedEntry> {
 type ReplayResult =
   | { readonly kind: "replied"; readonly reply: Reply }
   /**
-   * The entry produced no reply, as with a no-op or a configuration change, or it has already been
-   * applied.
+   * Either the entry was already applied, or it produced no reply (for example, a no-op or a
+   * configuration change).
    */
   | { readonly kind: "unchanged" }
   /** Entries before this one are missing. */

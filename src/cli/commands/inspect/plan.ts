@@ -1,4 +1,4 @@
-/** The action that the flags of `inspect` request for a log or snapshot. */
+/** Describes what `inspect` should do with a log or snapshot, as selected by its flags. */
 import type { ListPlan } from "./list.ts";
 import type { StateOptions } from "./state.ts";
 

@@ -44,9 +44,8 @@ class LogColumn {
   /** Entries that have been read but not yet returned by `take`, keyed by index. */
   readonly #ahead = new Map<number, LoggedEntry[]>();
   /**
-   * The next index at which the log has a final entry, meaning an entry that was never replaced.
-   * Any replaced entries at that index precede the final entry in the file, so those entries have
-   * already been read.
+   * The index of the next entry that was never replaced. Any replaced entries with the same index
+   * come earlier in the file, so they have already been read.
    */
   #next: number = Infinity;
   /** The last index passed to `take`. */
@@ -65,8 +64,8 @@ class LogColumn {
   }
 
   /**
-   * Returns whether `index` is covered by a snapshot. Call this only for an index at which this log
-   * has no entries.
+   * Returns whether `index` is covered by a snapshot. Call this only if this log has no entry at
+   * `index`.
    */
   isCompacted(index: number): boolean {
     if (this.#next !== Infinity) return index < this.#next;

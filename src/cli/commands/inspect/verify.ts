@@ -37,8 +37,8 @@ export async function verifyLogs(
     const error = findStartError(scan) ?? findCommandError(scan);
     firstError ??= error;
     const { last, commitIndex: commit, unreadable: problem } = scan;
-    // "unfinished" means that the node would start, and would discard the unfinished write at the
-    // end of the log.
+    // The verdict is "unfinished" if the log ends in an incomplete write. A node can start with
+    // such a log, because it discards that write.
     const verdict = error !== null ? "invalid" : problem === null ? "valid" : "unfinished";
     const files = log.files.map(({ path }) => path);
     const records = scan.result.recordCount;
