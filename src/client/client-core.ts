@@ -344,7 +344,7 @@ export class ClientCore {
 
   /**
    * Records that the handshake with the node at `from` failed because the node has a different
-   * cluster secret, so that error messages can mention it.
+   * cluster secret. Later error messages can then report this cause.
    */
   onOtherSecret(from: Address, lacksNamedKeys = false): void {
     this.#nodes.onOtherSecret(from, lacksNamedKeys);
@@ -941,8 +941,8 @@ export class ClientCore {
       if (kind !== "unknown" && kind !== "session") this.#reject(pending, reply);
       else this.#onDenied(pending, reply.denial, pending.lastAttempt === attempt);
     } else if (reply.kind === "done" && pending.refusal !== null) {
-      // The no-op sent by `#cancelRefused` was applied, which proves that the rejected write was
-      // not.
+      // The no-op sent by `#cancelRefused` was applied. This proves that the rejected write never
+      // took effect.
       this.#reject(pending, pending.refusal);
     } else this.#completeWithReply(pending, outcome);
   }
@@ -1024,15 +1024,15 @@ export class ClientCore {
   }
 
   /**
-   * Returns whether the request or its response may still be part of a transfer that is making
-   * progress. In that case a retry would only add traffic.
+   * Returns true if the request or its response may still be in transit and the transfer is making
+   * progress. A retry would then only add traffic.
    */
   #isInTransfer({ id, node, sentAt, pending }: Attempt): boolean {
     const isRecent = (at: Millis, ms: number): boolean => at >= sentAt && this.#now - at < ms;
     const isTooLong = this.#now - sentAt >= clientTiming.chunksMsMax;
     if (!isTooLong && isRecent(node.lastChunkAt, clientTiming.timeoutMsMin)) return true;
     const route = this.#transport.routes.routeTo(node);
-    // A lost packet stalls the stream for two round trips.
+    // Allow for a lost packet, which stalls the stream for two round trips.
     const pauseMs = 2 * Math.max(route.timeoutMs, this.#rtt.timeoutMs(responseTimeoutBounds));
     if (route.pendingSince <= sentAt && isRecent(route.acknowledgedAt, pauseMs))
       pending.inTransferAt = this.#now;

@@ -7,15 +7,16 @@ import type { KeyInterval } from "../store/operations/rights.ts";
 import { prefixOfInterval } from "../store/operations/rights.ts";
 
 /**
- * A permission denial, with the added flag `isOfChild`. When a node denies a child key, the node
- * reports only the parent key's name (see own-key.ts). The client therefore sets the flag if its
- * own credential is a child of the key named in the denial.
+ * A permission denial with an extra flag, `isOfChild`. When a node denies access to a client that
+ * uses a child key, the denial names only the parent key (see own-key.ts). The client sets the flag
+ * to record that it was actually using a child of that key.
  */
 export type OwnDenial = Denial & { readonly isOfChild?: true };
 
 /**
- * Returns a message that names the denied credential and the missing right. The message points out
- * when the credential is a child key, since the parent key may have more rights or expire later.
+ * Returns a message that names the credential and the permission that it lacks. If the credential
+ * is a child key, the message says so, since the parent key may have more permissions or expire
+ * later.
  */
 export function explainDenial(denial: OwnDenial): string {
   const named = denial.name === "" ? "this client's key" : `the key ${JSON.stringify(denial.name)}`;
@@ -36,8 +37,8 @@ export function explainDenial(denial: OwnDenial): string {
     case "restore-ended":
       return "another command finished or abandoned the restore in the meantime";
     case "role":
-      // Write access to any key is enough to create a lease. Nodes of earlier releases misleadingly
-      // report a missing role instead.
+      // Creating a lease only requires write access to at least one key. If the client has no write
+      // access, nodes that run earlier releases misleadingly report a missing role.
       if (denial.action === "create a lease")
         return `${key} is not allowed to create a lease: that requires write access to some keys`;
       return `${key} is not allowed to ${denial.action}: that requires the role "${denial.needs}"`;
@@ -54,8 +55,8 @@ const quote = (key: string): string =>
 
 export function formatInterval(interval: KeyInterval): string {
   const { from, to } = interval;
-  // Check whether the interval contains a single key. Equal bounds also indicate a single key: for
-  // a very long key, both bounds are truncated to the same string.
+  // Check whether the interval covers just one key. If that key is very long, truncation makes the
+  // two bounds identical, so equal bounds also count as one key.
   if (to === `${from}\0` || (to === from && from !== "")) return quote(from);
   const prefix = prefixOfInterval(interval);
   if (prefix !== null) return prefix === "" ? "all keys" : `the keys under ${quote(prefix)}`;

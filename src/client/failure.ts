@@ -154,7 +154,7 @@ export type FailedResult =
 
 /**
  * Converts a rejected or unknown result into a `RequestFailure`. If `operation` is given and
- * exceeds a size limit, the reason includes its actual size.
+ * exceeds a size limit, the failure's reason includes the actual size.
  */
 export function classifyResult(result: FailedResult, operation?: Operation): RequestFailure {
   if (result.kind === "unknown") return classifyUnknown(result);
@@ -275,8 +275,8 @@ export const hasFailedNode = (nodes: readonly NodeReport[]): boolean =>
   nodes.some(({ reachability: { kind } }) => kind !== "answered" && kind !== "not-asked");
 
 /**
- * Explains why no node responded to a request. Nodes that only responded to earlier requests are
- * not reported as responding.
+ * Explains why no node responded to a request. Responses to earlier requests are left out of the
+ * explanation.
  */
 function explainSilence(nodes: readonly NodeReport[]): string {
   if (!hasFailedNode(nodes)) {

@@ -39,15 +39,15 @@ const knownStoreOf = ({ id, unnamedUntil }: StoreTag): KnownStore => ({
  */
 export type StorePin = { store?: KnownStore | undefined };
 
-/** The client's view of which store a particular node has. */
+/** What the client knows about the store on one node. */
 export type NodeStore = {
   readonly incarnation: number;
   /** Identifies the node's store. Null until the node reports it. */
   tag: StoreTag | null;
   /**
-   * True if the client cannot tell whether this node still has the same store. The client
-   * recognizes a store without an ID only by the nodes' data folders. The flag is therefore set
-   * when a node appears with a new folder, and cleared when another node responds with an unchanged
+   * True if the client cannot tell whether this node still has the same store. If a store has no
+   * ID, the client can recognize it only by the nodes' data folders. The flag is set when a node
+   * responds with a new data folder. It is cleared when another node responds with an unchanged
    * folder.
    */
   isInDoubt: boolean;
@@ -80,10 +80,9 @@ export class StoreTracker {
     let known = this.#byNode.get(node);
     if (known?.incarnation !== incarnation) {
       const isUnnamed = this.current?.id === noStore;
-      // A node with a new data folder can mean that the whole cluster was reinstalled, or that only
-      // this member was replaced. The client tells the two cases apart by checking whether a second
-      // node's folder has changed too. That check is only possible if the client has heard from a
-      // second node before.
+      // If a node has a new data folder, either the whole cluster was reinstalled or only this
+      // member was replaced. To tell which, the client checks whether another node's folder has
+      // changed too. It can only do so if it has heard from another node before.
       const isTelling = known !== undefined && (this.#byNode.size > 1 || this.#nodeCount() === 1);
       const isInDoubt = isUnnamed && (isTelling || this.#doubtSince !== null);
       if (isInDoubt) this.#doubtSince ??= now;
@@ -95,10 +94,12 @@ export class StoreTracker {
   }
 
   /**
-   * True if the client still needs a response from a second node. With only one node's data folder
-   * to go by, the client cannot distinguish a reinstalled cluster from a replaced member. A
-   * reinstalled cluster reuses session IDs. If the client missed the reinstallation, a write could
-   * therefore receive another client's reply.
+   * True if the client still needs to hear from a second node.
+   *
+   * When a node's data folder changes, either that member was replaced or the whole cluster was
+   * reinstalled. The client needs a second node to tell these cases apart. A reinstalled cluster
+   * reuses session IDs, so a client that missed the reinstallation could receive another client's
+   * reply to a write.
    */
   get needsSecondNode(): boolean {
     return this.current?.id === noStore && this.#byNode.size === 1;
@@ -126,9 +127,9 @@ export class StoreTracker {
   }
 
   /**
-   * Returns whether the node should be treated as having a different store. Returns false as long
-   * as the node could be a replaced member of the same store. Call this only for a node that has a
-   * quorum and fails `isCurrent`.
+   * Returns whether the node should be treated as having a different store. Returns false while it
+   * is still possible that only the node was replaced, not the store. Call this only for a node
+   * that has a quorum and for which `isCurrent` is false.
    */
   isOtherStore({ tag, isInDoubt }: NodeStore, now: Millis): boolean {
     if (!isInDoubt || this.#doubtSince === null) return true;
@@ -143,10 +144,12 @@ export class StoreTracker {
    */
   replace(by: NodeStore | null): void {
     if (this.current !== null) this.current.isReplaced = true;
-    // Require the new store to get past every revision of the old store. Other clients may have
-    // seen higher revisions than this client has, so the new store's revision must jump far ahead,
-    // as it does in a restore. No jump is required if the old store had no ID. In that case, the
-    // "new" store may be the same store with all its members replaced.
+    // The new store's revision must get past every revision of the old store. Other clients may
+    // have seen higher revisions than this one has, so require a large jump, like the one that a
+    // restore makes.
+    //
+    // No jump is required if the old store had no ID. In that case, the "new" store may really be
+    // the old one, in a cluster whose members have all been replaced.
     const needsJump = this.#revision > 1 && this.current?.id !== noStore;
     const jumped = needsJump ? jumpedRevisionMin : 0;
     this.#revisionMin = Math.max(this.#revisionMin, this.#revision, jumped);

@@ -68,7 +68,10 @@ export type Node = {
   unreadableStatusAt: Millis;
   /** Whether the node's last status reported an unfinished restore. */
   isRestoring: boolean;
-  /** Why the node is slowing down writes, according to its last status. Null if it is not. */
+  /**
+   * The reason why the node is throttling writes, according to its last status. Null if writes are
+   * not throttled.
+   */
   slowdown: Slowdown | null;
   /**
    * If a node from a different cluster responds at this address, the ID of that cluster. Otherwise
@@ -245,9 +248,9 @@ export class Nodes {
   /**
    * Records a timed-out attempt and returns whether the node is now suspected to be down.
    *
-   * A single timeout may just be a lost datagram, so one timeout is only enough if the node has
-   * never responded. An attempt that was sent before the previous timeout does not count as another
-   * timeout.
+   * A single timeout may just be a lost datagram, so it normally takes two timeouts for a node to
+   * be suspected. One is enough if the node has never responded. A timeout is not counted if its
+   * attempt was sent before the previous timeout occurred.
    */
   onTimeout(node: Node, sentAt: Millis, now: Millis): boolean {
     if (sentAt >= node.lastTimeoutAt) {
@@ -377,7 +380,8 @@ export class LeaderFinder {
   }
 
   /**
-   * Handles a "not-leader" response from the target. `hint` is the leader that it named, or null.
+   * Handles a "not-leader" response from the target node. `hint` is the leader named in the
+   * response, or null if the response names none.
    */
   onRedirect(epoch: number, hint: Node | null, now: Millis): void {
     if (epoch !== this.epoch) return;
@@ -394,8 +398,8 @@ export class LeaderFinder {
   }
 
   /**
-   * Switches to the leader named by a node that is shutting down, unless another node is already
-   * the confirmed leader.
+   * Called when the node `stopping` is shutting down and names `leader` as its successor. Switches
+   * to `leader`, unless the client has already confirmed a leader other than `stopping`.
    */
   onNextLeader(stopping: Node, leader: Node): void {
     if (this.isConfirmed && this.target !== stopping) return;
@@ -414,7 +418,8 @@ export class LeaderFinder {
   }
 
   /**
-   * Tries the next node after a backoff, since sending more requests does not speed up an election.
+   * Backs off and then tries the next node. Retrying immediately would not make an election finish
+   * any sooner.
    */
   #tryNextLater(now: Millis): void {
     this.#redirects = 0;

@@ -33,12 +33,14 @@ export function checkRequest(
 ): Verdict | "send-without-user" {
   const supportedLevel = node.supportedLevel ?? firstLevel;
   if (supportedLevel >= latestLevel) return "send";
-  // An older release drops the whole batch if it contains a read that needs a higher feature level.
+  // If a batch contains a read that a node's release does not support, the node drops the whole
+  // batch.
   const level = spec.kind === "read" ? levelOfOperation(spec.operation) : firstLevel;
   if (level > supportedLevel)
     return node.statusAt >= submittedAt ? { kind: "level-too-low", level } : "ask-status";
   if (supportedLevel > firstLevel || !isEtcdCaller(onBehalfOf)) return "send";
-  // The node may have been upgraded since its last status, so refresh a status that is too old.
+  // If the node's last status is too old, request a new one. The node may have been upgraded in the
+  // meantime.
   return now - node.statusAt > clientTiming.oldReleaseMs ? "ask-status" : "send-without-user";
 }
 

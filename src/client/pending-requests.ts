@@ -56,11 +56,12 @@ export type Attempt = {
   /** The value of `LeaderFinder.epoch` when the attempt was sent. */
   readonly epoch: number;
   /**
-   * The client's current store when the attempt was sent. `storeId` is that store's ID at the time.
+   * The store that the client was using when it sent the attempt. `storeId` is the ID that the
+   * store had at that time.
    */
   readonly store: KnownStore | null;
   readonly storeId: StoreId;
-  /** Whether the network could deliver this single attempt twice (see `Route.keepsOrder`). */
+  /** Whether the network could deliver a duplicate of this attempt (see `Route.keepsOrder`). */
   readonly mayArriveTwice: boolean;
   /**
    * The request ID that this attempt was sent with. A read that goes through the log can be given a
@@ -72,23 +73,26 @@ export type Attempt = {
 export type PendingRequest = {
   readonly handle: RequestHandle;
   /**
-   * The request to perform. A node may reject a write even though an earlier attempt was applied.
-   * To find out, the client then replaces the write with a no-op. See ClientCore.#cancelRefused().
+   * The request to perform. If a node rejects a write, an earlier attempt may still have been
+   * applied. To find out whether it was, the client replaces the write with a no-op that has the
+   * same request ID. See ClientCore.#cancelRefused().
    */
   spec: RequestSpec;
   readonly onBehalfOf: string | undefined;
   readonly pin: StorePin | undefined;
   readonly takesToken: boolean;
   /**
-   * The store that the request belongs to: initially the client's current store at submission, and
-   * later the store of the request's session.
+   * The store that the request belongs to. It is set to the client's current store when the request
+   * is submitted. It is set again when the request is assigned a session, or when a read gets its
+   * reply.
    */
   store: KnownStore | null;
   readonly submittedAt: Millis;
   deadline: Millis;
   /**
-   * The write's session, assigned when it is first sent. Null for a retry by request ID
-   * (`retryOf`), whose session may belong to another client.
+   * The write's session, assigned when the write is first sent. Null if the write retries an
+   * earlier request by its ID (`retryOf`), because that request's session may belong to another
+   * client.
    */
   session: ClientSession | null;
   requestId: RequestId | null;
@@ -98,8 +102,8 @@ export type PendingRequest = {
    */
   body: OutgoingRequest["body"] | null;
   /**
-   * A "queued" request is ready to be sent. A "waiting" request is waiting for a response or for
-   * `retryAt`, when it is queued again.
+   * A "queued" request is ready to be sent. A "waiting" request is waiting for a response or a
+   * retry, and goes back to "queued" at `retryAt`.
    */
   state: "queued" | "waiting" | "completed";
   retryAt: Millis;
@@ -117,8 +121,8 @@ export type PendingRequest = {
    */
   pauses: number;
   /**
-   * Whether a node has answered "busy". If so, that is the reason reported when the deadline
-   * passes.
+   * Whether a node has answered "busy". If so, "busy" is reported as the reason if the request
+   * times out.
    */
   wasBusy: boolean;
   /**
@@ -127,7 +131,7 @@ export type PendingRequest = {
    */
   openAttempts: readonly Attempt[];
   lastAttempt: Attempt | null;
-  /** Whether an attempt that is no longer in `openAttempts` may have been applied. */
+  /** True if one of the attempts already removed from `openAttempts` may have been applied. */
   mayHaveApplied: boolean;
   /**
    * The reason a node rejected the write. Set when the write is replaced with a no-op (see `spec`).
@@ -221,8 +225,8 @@ export class PendingRequests {
   }
 
   /**
-   * Returns whether any request has reached its deadline or retry time. Even at `nextTimeoutAt`,
-   * the result is usually false, because most requests complete before their timeout.
+   * Returns whether any request has reached its deadline or retry time. This is usually false even
+   * when `nextTimeoutAt` has been reached, because most requests complete before they time out.
    */
   hasTimeouts(now: Millis): boolean {
     return this.active.minOf(timeoutOf) <= now;

@@ -70,7 +70,10 @@ export type Request = {
    * first obtains a read index, as for a linearizable read.
    */
   readonly ageMsMax?: number | undefined;
-  /** The time at which the request completes as rejected or unknown if no response has arrived. */
+  /**
+   * If no response has arrived by this time, the request ends with a "rejected" or "unknown"
+   * result.
+   */
   readonly deadline: Millis;
   /**
    * The request ID of an earlier write to retry, which may come from another process. Null for a
@@ -108,9 +111,9 @@ export type Rejection =
   /** The operation exceeds a limit, so it was never sent. */
   | { readonly kind: "invalid"; readonly problem: InvalidOperationReason }
   /**
-   * A node cannot decode the request, or the client's role does not permit it. "unreadable-status"
-   * means that the client could not parse the node's status, and so cannot tell whether the node's
-   * release supports the request.
+   * The node cannot decode the request, or the client's role does not permit the request. If
+   * `refusal` is "unreadable-status", the client could not parse the node's status and therefore
+   * cannot tell whether the node supports the request.
    */
   | {
       readonly kind: "refused";
@@ -121,10 +124,9 @@ export type Rejection =
   /** The operation needs feature level `level`, and the cluster is at a lower level. */
   | { readonly kind: "level-too-low"; readonly level: FeatureLevel }
   /**
-   * The request is tied to a store that has been replaced. If `wouldTokenFall` is set, the request
-   * was a write that acquires a fencing token (`takesToken`), and the new store has not been
-   * restored yet. Had the write been sent, the new store might have issued a lower token than the
-   * old store did.
+   * The request is tied to a store that has been replaced. `wouldTokenFall` is set if the request
+   * would have acquired a fencing token (`takesToken`) from a new store that has not been restored
+   * yet. Such a write is not sent, because its token could be lower than those from the old store.
    */
   | { readonly kind: "store-replaced"; readonly wouldTokenFall?: true }
   /** No node has responded since the request was submitted. */
@@ -153,7 +155,7 @@ export type RequestStage =
   | "unsent"
   /** Waiting for a session to be registered. */
   | "session"
-  /** Waiting for space in the session window. */
+  /** Waiting because the session's window of unacknowledged writes is full. */
   | "window"
   /** Waiting for a large request or response to be transferred. */
   | "transfer"
@@ -234,7 +236,8 @@ export type NodeQuery =
    */
   | ({ readonly kind: "activity" } & Omit<ActivityRequest, "id">)
   /**
-   * Fetches part of the node's snapshot, or changes to the store (see protocol/backup-messages.ts).
+   * Fetches either a part of the node's snapshot or a list of the store's changes (see
+   * protocol/backup-messages.ts).
    */
   | { readonly kind: "backup"; readonly query: BackupQuery }
   /** Requests a membership change or a leadership transfer. */
@@ -282,8 +285,8 @@ export type NodeReport = {
   readonly address: Address;
   readonly reachability: Reachability;
   /**
-   * This client's named key. Set if the node rejected the key because the node has a different
-   * cluster secret.
+   * The named key that this client uses. Set only if the node rejected that key because it was
+   * created from a different cluster secret than the node's.
    */
   readonly rejectedKey?: { readonly name: string; readonly isChild: boolean };
   /** Set if the node is busy because a restore has not finished. */
@@ -306,8 +309,8 @@ const appliedReplies: readonly Reply["kind"][] = [
 ];
 
 /**
- * Returns whether the reply means that the store carried out the write, as opposed to declining it,
- * for example because a condition failed.
+ * Returns true if the reply means that the store carried out the write. Returns false if the store
+ * declined the write, for example because a condition failed.
  */
 export const isAppliedReply = ({ kind }: Reply): boolean => appliedReplies.includes(kind);
 
@@ -401,9 +404,9 @@ export const formatRoundedDuration = (ms: number): string =>
   ms < 1_000 ? `${Math.round(ms)} ms` : `${Math.round(ms / 1_000)} s`;
 
 /**
- * Returns the permission denial in a result, or null if there is none. A result with an unknown
- * outcome can also contain a denial, if an earlier attempt may have been applied. Retrying does not
- * help after a denial.
+ * Returns the permission denial in a result, or null if there is none. A denied request can still
+ * have an unknown outcome, because an earlier attempt may have been applied. Retrying does not help
+ * after a denial.
  */
 export function denialIn(result: RequestResult): Denial | null {
   if (result.kind === "unknown") return result.denial ?? null;

@@ -18,7 +18,7 @@ export type ClientSessionLimits = {
 
 export class ClientSession {
   readonly id: number;
-  /** The lowest sequence number that has not completed yet. */
+  /** The lowest sequence number whose write has not completed yet. */
   acknowledged = 1;
   usedAt: Millis;
   #next = 1;

@@ -7,7 +7,7 @@ import { type Millis, noDeadline } from "../base/ids.ts";
 const limits = { stallMsMin: 100, stallsMax: 64 } as const;
 
 export class Stalls {
-  /** When the client was due to run next. Any delay beyond this time may be a stall. */
+  /** When the client is next expected to run. If it runs later than this, it may have stalled. */
   #dueAt: Millis = noDeadline;
   #recent: { readonly from: Millis; readonly to: Millis }[] = [];
 

@@ -1,8 +1,8 @@
 /**
  * Handles nodes that report a different store than the client expects (see known-store.ts). The
- * client holds back messages from such nodes until a quorum confirms the new store. After that
- * confirmation, the client switches to the new store. The client never acquires a fencing token
- * from the new store if that token could be lower than a token from an earlier store.
+ * client holds back messages from these nodes until a quorum confirms the new store, and then
+ * switches to that store. It does not acquire fencing tokens from the new store if they could be
+ * lower than the tokens that an earlier store issued.
  */
 import { addMs, distantPast, type Millis, noStore } from "../base/ids.ts";
 import type { Reply } from "../store/operations/command.ts";
@@ -43,7 +43,10 @@ type CoreActions = {
   endSessions(): void;
   restart(pending: PendingRequest): void;
   reject(pending: PendingRequest, reason: Rejection): void;
-  /** Completes a write as having an unknown outcome, or restarts a read. */
+  /**
+   * Handles a request whose reply was lost. A write completes with an unknown outcome, and a read
+   * is restarted.
+   */
   onReplyLost(pending: PendingRequest): void;
 };
 
@@ -60,8 +63,8 @@ export class StoreChanges {
   /** Watch messages that are held back until their node has reported which store it has. */
   readonly #held = new WeakMap<NodeStore, ServerMessage[]>();
   /**
-   * The time since which all responses have come from nodes of other clusters. Null if the latest
-   * response came from our own cluster.
+   * The time when the client started receiving responses only from other clusters. Null if the
+   * latest response came from our own cluster.
    */
   #otherClusterSince: Millis | null = null;
   /**
@@ -114,8 +117,8 @@ export class StoreChanges {
     this.#stores.onRevision(status.revision ?? 0);
     this.#reportedAt = now;
     for (const message of held) this.onWatchMessage(node, store, message, now);
-    // The status may have revealed more nodes. If the client still needs a response from a second
-    // node to identify the store, ask all the other nodes now.
+    // The client may have just learned about more nodes from this status. If it still needs a
+    // response from a second node to identify the store, query all the other nodes now.
     if (core.hasSession() && this.#stores.needsSecondNode)
       for (const other of nodes.all) if (other !== node) transport.requestMembers(other);
   }
@@ -125,8 +128,9 @@ export class StoreChanges {
   }
 
   /**
-   * Handles a "session-unknown" reply if a store replacement caused the reply, and returns true.
-   * Returns false if the store was not replaced. In that case, the session has simply expired.
+   * Checks whether a "session-unknown" reply was caused by a store replacement. If so, handles the
+   * reply and returns true. Otherwise returns false, which means that the session has simply
+   * expired.
    */
   onSessionUnknown({ pending, mayArriveTwice }: Attempt): boolean {
     if (pending.session === null || pending.store?.isReplaced !== true) return false;
@@ -190,9 +194,9 @@ export class StoreChanges {
     // The attempt may have been sent before the client switched to the current store, or before
     // that store was assigned its ID.
     const isLate = attempt.store !== current || attempt.storeId !== (current?.id ?? noStore);
-    // Stores without a store ID all issue the same session IDs. If both the old and the new store
-    // lack a store ID, another client may now have our session ID. The reply could then be meant
-    // for that client.
+    // All stores that have no store ID issue the same sequence of session IDs. If neither the old
+    // store nor the new one has an ID, another client may now have our session ID, and the reply
+    // could be meant for that client.
     const mayBeForeign = pending.store?.id === noStore && store.tag?.id === noStore;
     const isOwnReply = spec.kind === "command" && !mayBeForeign;
     if (isWrite(spec) && (mayBeForeign || reply.kind !== "session-unknown"))
@@ -252,9 +256,9 @@ export class StoreChanges {
   }
 
   /**
-   * Discards the request IDs of all pending requests after the store was replaced. Stores without a
-   * store ID all issue the same session IDs. If the request IDs were kept, they could collide with
-   * another client's request IDs in the new store.
+   * Discards the IDs of all pending requests. Called when the cluster's store has been replaced.
+   * Stores that have no store ID all issue the same sequence of session IDs, so an old request ID
+   * could collide with another client's request ID in the new store.
    */
   #dropRequestIds(): void {
     const { requests, core } = this.#options;

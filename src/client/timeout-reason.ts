@@ -56,9 +56,9 @@ export function timeoutReason(observed: Observations): Rejection {
 }
 
 /**
- * Returns whether the request's timeout was too short to conclude that the nodes are unreachable.
- * This applies when the nodes responded to earlier requests, and this request timed out before the
- * client could have detected a node failure.
+ * Returns true if the request timed out too quickly to show that the nodes are unreachable. That is
+ * the case if the nodes responded to earlier requests and the timeout was shorter than the time
+ * needed to detect a node failure.
  */
 const wasTooShort = ({ nodes, submittedAt, now }: Observations): boolean =>
   now - submittedAt < clientTiming.silentMs &&

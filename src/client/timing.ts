@@ -19,8 +19,8 @@ export const clientTiming = {
   timeoutMsMin: 100,
   timeoutMsMax: 1_000,
   /**
-   * Upper limit for the response timeout, which doubles with each timeout counted in
-   * `PendingRequest.timeouts`.
+   * Upper limit for a request's response timeout. The timeout doubles each time
+   * `PendingRequest.timeouts` is incremented.
    */
   retryMsMax: 1_000,
   /** Extra response timeout per KiB of request size. */
@@ -52,8 +52,8 @@ export const clientTiming = {
    */
   icmpErrorMsMax: 100,
   /**
-   * Retry delay after an ICMP error that carries no address. It applies to the pending requests of
-   * every node that could have caused the error.
+   * Retry delay after an ICMP error that does not say which address failed. The delay applies to
+   * all pending requests to nodes that could have caused the error.
    */
   icmpRetryMs: 20,
   /** Minimum interval between checks for timeouts. */
@@ -61,12 +61,13 @@ export const clientTiming = {
   /** A node that has not responded for this long is reported as silent. */
   silentMs: 100,
   /**
-   * The client considers its store replaced if, for this long, all responses come from nodes of a
-   * different cluster or store.
+   * If the client hears only from nodes of a different cluster or store for this long, it concludes
+   * that its store has been replaced.
    */
   replacedMs: 5_000,
   /**
-   * A shorter `replacedMs`, used if the new store was restored or recovered from the current one.
+   * A shorter wait that is used instead of `replacedMs` if the new store was restored or recovered
+   * from the client's current store.
    */
   succeededMs: 500,
   /** Interval at which each responding node is asked for the cluster's member list. */
@@ -90,12 +91,12 @@ export const clientLimits = {
    */
   nodesMax: 64,
   /**
-   * Maximum number of attempts per request for which a response is still accepted. The outcome of
-   * older attempts stays unknown.
+   * The client accepts responses only to this many of a request's most recent attempts. The outcome
+   * of any older attempt stays unknown.
    */
   openAttemptsMax: 16,
   /**
-   * Number of unanswered attempts after which the client tries another node, even though the
+   * After this many unanswered attempts, the client sends the request to another node, even if the
    * current node is responding to other requests.
    */
   attemptsPerNode: 3,

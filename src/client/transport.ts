@@ -153,7 +153,7 @@ export class ClientTransport {
     });
   }
 
-  /** Addresses all further requests to the given cluster. */
+  /** Sets the cluster ID to use in all subsequent requests. */
   changeCluster(cluster: number): void {
     this.#cluster = cluster;
   }
@@ -192,7 +192,9 @@ export class ClientTransport {
     this.sendNodeQuery(node, membersRequestId, { kind: "status" });
   }
 
-  /** Like `requestMembers`, and restarts the interval after which the node is asked again. */
+  /**
+   * Like `requestMembers`, but also resets the timer for the next periodic request to this node.
+   */
   refreshMembers(node: Node, now: Millis): void {
     node.membersRequestedAt = now;
     this.requestMembers(node);

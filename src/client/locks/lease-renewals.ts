@@ -29,8 +29,9 @@ export type RenewalHost = {
 export class LeaseRenewals {
   readonly #host: RenewalHost;
   /**
-   * Maximum number of requests in flight. Further renewals wait for a response and are then
-   * batched, because an extra request costs the nodes far more than an extra lease in a request.
+   * Maximum number of renewal requests in flight. At this limit, new renewals wait until a response
+   * arrives and are then sent as one batch. For the nodes, a batch is far cheaper than a separate
+   * request for each lease.
    */
   readonly #inFlightMax: number;
   readonly #waiting: Renewal[] = [];

@@ -1,14 +1,15 @@
 /**
- * Computes when a lease must be renewed and how long the holder may rely on the lease. The renewal
+ * Computes when a lease must be renewed and how long the holder may rely on it. The renewal
  * requests are sent by lease-scheduler.ts.
  *
  * The cluster counts the TTL from the log entry that granted or renewed the lease. The leader
- * creates that entry only after the client has sent the request. The lease therefore lasts at least
- * one TTL from the time of sending, provided that the client's clock runs as fast as the leader's.
+ * creates that entry only after the client has sent the request. The lease therefore lasts for at
+ * least one TTL after the request was sent, provided that the client's clock runs as fast as the
+ * leader's.
  *
- * The holder relies on the lease for two thirds of the TTL and must stop its work within five
- * sixths of the TTL. The remainder allows for clock drift and for the time needed to stop a process
- * (P30).
+ * The holder relies on the lease for two thirds of the TTL, and must have stopped its work by the
+ * time five sixths of the TTL have passed. The rest of the TTL is a safety margin for clock drift
+ * and for the time needed to stop a process (P30).
  */
 import { assert } from "../../base/assert.ts";
 import { addMs, type Millis, millis, noDeadline } from "../../base/ids.ts";
@@ -22,13 +23,13 @@ import type { RenewalResult } from "./lease-renewals.ts";
  */
 export const leaseFractions = {
   /**
-   * From this point on, the lease may be renewed early in order to share a request with another
-   * lease that is due.
+   * After this fraction of the TTL, the lease may be renewed early. This lets it share a request
+   * with another lease that is due for renewal.
    */
   renewEarly: 1 / 6,
   /** The point at which the lease is due for renewal. */
   renew: 1 / 3,
-  /** The holder may rely on the lease up to this point. */
+  /** The holder may rely on the lease until this fraction of its TTL has elapsed. */
   valid: 2 / 3,
   /** All work that depends on the lease must have stopped by this point. */
   stop: 5 / 6,

@@ -90,9 +90,8 @@ export class LockClient {
   #stopFollowing: (() => void) | null = null;
   #stopWatchingEntry: (() => void) | null = null;
   /**
-   * True as long as no release request has ended with an unknown outcome. After such an outcome, a
-   * missing lease does not prove that the lock was lost, because our own request may have revoked
-   * the lease.
+   * True until a release request ends with an unknown outcome. From then on, a missing lease no
+   * longer proves that the lock was lost: that request may have revoked the lease.
    */
   #isFirstRevocation = true;
   #wasGone = false;
@@ -133,8 +132,8 @@ export class LockClient {
   }
 
   /**
-   * True if the queue entry turned out to have been removed by another client before we released
-   * the lock.
+   * True if we found, on releasing the lock, that another client had already removed our queue
+   * entry.
    */
   get wasGone(): boolean {
     return this.#wasGone;
@@ -225,9 +224,9 @@ export class LockClient {
 
   #nextOperation(now: Millis): Operation | null {
     if (now < this.wakeAt) return null;
-    // If the entry has a lease, revoke the lease. Otherwise send the enqueue request, even if the
-    // caller is already releasing the lock. An earlier attempt may have created an entry that must
-    // now be deleted. Retrying the request is the only way to learn whether that entry exists.
+    // If we know the queue entry's lease, revoke it. Otherwise, send the enqueue request, even if
+    // the caller is already releasing the lock. An earlier attempt may have created an entry that
+    // now has to be deleted, and the only way to find out is to retry the request.
     if (this.#renewer !== null) return { kind: "lease-revoke", lease: this.#renewer.lease };
     this.#enqueuedAt ??= now;
     const { value, ttlMs } = this.#options;

@@ -233,8 +233,8 @@ export class LockHolder {
       }
       case "releasing": {
         const hasEnded = this.#lockClient.state.kind === "ended";
-        // A briefly held lock can be lost without the holder noticing until it releases the lock,
-        // so check for that here.
+        // Check whether the lock had already been lost. If a lock is held only briefly, the holder
+        // may not notice the loss until it tries to release the lock.
         if (this.#phase.outcome.kind === "released" && this.#lockClient.wasGone)
           return this.#finish({ kind: "lost", reason: "lease-ended", result: null });
         if (hasEnded || now >= this.#phase.deadline) this.#finish(this.#phase.outcome);
@@ -255,9 +255,9 @@ export class LockHolder {
   }
 
   /**
-   * Returns whether the attempt to acquire the lock should fail if the cluster does not respond in
-   * time. Returns false once the client has joined the queue and is willing to wait for the lock,
-   * since such a client can also wait out an outage.
+   * Returns whether a cluster timeout should fail the attempt to acquire the lock. Returns false
+   * once the client has joined the queue and is willing to wait for the lock, since it can then
+   * wait out an outage too.
    */
   #needsResponse(): boolean {
     const { kind } = this.#lockClient.state;
@@ -278,8 +278,8 @@ export class LockHolder {
     if (this.#needsResponse() && now >= responseDeadline) {
       return this.#finish({ kind: "unanswered", result: this.#lastFailure });
     }
-    // When `waitMs` is 0 and the lock is taken, the `LockClient` starts leaving the queue on its
-    // own.
+    // If `waitMs` is 0 and another client holds the lock, the `LockClient` automatically starts to
+    // leave the wait queue.
     if (state.kind === "releasing")
       return this.#leaveQueue({ kind: "busy", predecessor: null }, now);
     if (now >= this.#waitUntil) {

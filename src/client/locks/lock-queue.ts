@@ -40,7 +40,7 @@ export const lockTiming = {
    * a new watch.
    */
   entryReadMs: 500,
-  /** Timeout for a request to a lock's queue. The request is then sent again. */
+  /** A request that accesses a lock's queue is retried if there is no response within this time. */
   requestTimeoutMs: 5_000,
 } as const;
 
@@ -103,8 +103,8 @@ export const listQueueOperation = (prefix: string): ListOperation => ({
 });
 
 /**
- * A change of the first entry in a queue, effective from `revision`. `leader` is undefined if the
- * queue became empty.
+ * Indicates that `leader` became the first entry in the queue at `revision`. `leader` is undefined
+ * if the queue became empty.
  */
 export type LeaderChange = { readonly leader: KeyVersion | undefined; readonly revision: Revision };
 

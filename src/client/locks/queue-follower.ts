@@ -20,8 +20,8 @@ import { LockQueue, listQueueOperation, lockTiming } from "./lock-queue.ts";
 
 export type QueuePosition =
   /**
-   * The waiter holds the lock as of revision `seenAt`. From that revision on, entry-watch.ts
-   * watches the entry.
+   * The waiter holds the lock as of revision `seenAt`. From that revision on, the waiter's queue
+   * entry is watched by entry-watch.ts.
    */
   | { readonly kind: "holder"; readonly seenAt: Revision }
   | { readonly kind: "behind"; readonly predecessor: KeyVersion }
@@ -222,9 +222,9 @@ class QueueFollower {
     if (this.#waiting.size === 0) return;
     if (ahead === null) return this.#listWithin(0);
     const limit = this.#limit;
-    // Decide whether the first waiter is near enough to the front to watch the whole queue. Such a
-    // watch saves one list request for each of this client's waiters, so the threshold grows with
-    // the number of waiters.
+    // Watch the whole queue if the first waiter is near the front. Such a watch saves one list
+    // request for each of this client's waiters. The more waiters there are, the farther back the
+    // first one can be and still count as near.
     const isNear = ahead.length < limit + this.#waiting.size;
     if (isNear || limit > watchedKeysMax) return this.#follow(queue, ahead.length);
     if (this.#hasUnplacedWaiter()) return this.#listWithin(0);
@@ -287,8 +287,8 @@ class QueueFollower {
   }
 
   /**
-   * Reports new positions to the waiters. Returns the entries that are ahead of this client's first
-   * waiting entry, or null if the client has no waiting entry in `queue`.
+   * Notifies each waiter whose position in the lock's queue has changed. Returns the entries ahead
+   * of this client's first waiter, or null if this client has no waiter in `queue`.
    */
   #report(queue: LockQueue): readonly KeyVersion[] | null {
     const entries = queue.entries();

@@ -86,8 +86,8 @@ export class NodeActivityReader {
   }
 
   /**
-   * Uses a response only to measure the offset of the node's clock. Call it before the first
-   * `read`.
+   * Measures the offset of the node's clock from a response, without processing the response's
+   * events. Call this method before the first call to `read`.
    */
   readClock(
     { startedAt, now }: NodeActivity,

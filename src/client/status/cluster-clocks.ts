@@ -43,8 +43,8 @@ export type ClockJump = ClockStep & { readonly agoMs: number };
 const jumpAgeMsMax = 86_400_000;
 
 /**
- * Extracts the last wall-clock jump that a node observed as leader from that node's status. Returns
- * null if there was no jump.
+ * Reads a node's status and returns the last wall-clock jump that the node observed while it was
+ * the leader. Returns null if there was none.
  */
 export function clockJumpOf(status: Sexp): ClockJump | null {
   const [step, ago, correction] = getField(status, "clock-jump") ?? [];

@@ -1,6 +1,6 @@
 /**
- * Determines how much of the quota the store is using, and which nodes keep the quota from being
- * higher. Used by `status`, `doctor`, the web UI and the etcd gateway's alarms.
+ * Determines how much of its quota the store is using, and which nodes' capacity limits that quota.
+ * Used by `status`, `doctor`, the web UI and the etcd gateway's alarms.
  */
 import { formatBytes } from "../../base/byte-size.ts";
 import {
@@ -23,8 +23,8 @@ export type ClusterSpace = {
    */
   readonly limitedBy: readonly number[];
   /**
-   * Whether the quota is enforced. False at feature level 1, where `quotaBytes` is merely the
-   * members' capacity.
+   * Whether the quota is enforced. Feature level 1 has no quota, so at that level `quotaBytes` only
+   * shows how much the members can store.
    */
   readonly isEnforced: boolean;
   readonly isNearlyFull: boolean;

@@ -74,8 +74,8 @@ export type ClusterStatus = {
   /** The membership according to the leader, or null if there is no leader. */
   readonly members: ReportedMembers | null;
   /**
-   * Whether the cluster accepts writes. Nodes that did not respond are not evidence of a lost
-   * quorum, since they may be unreachable only from the caller.
+   * Whether the cluster accepts writes. A missing response is not evidence that the quorum is lost,
+   * because a node that the caller cannot reach may still be reachable by its peers.
    */
   readonly quorum: "yes" | "no" | "unknown";
   readonly nodes: readonly NodeStatusReport[];
@@ -102,9 +102,8 @@ export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterSt
   const { voters = [], outgoing = [] } = upToDate?.members ?? {};
   const isMajorityOf = (group: readonly number[]): boolean =>
     others.filter(({ id }) => group.includes(id)).length > group.length / 2;
-  // A leader steps down when it loses its quorum, so the existence of a leader normally implies a
-  // quorum. Report a lost quorum only if a majority of the voters responded and are not following a
-  // leader.
+  // A leader steps down when it loses its quorum, so having a leader normally implies a quorum.
+  // Report a lost quorum only if a majority of the voters say that they are not following a leader.
   const isRefuted = isMajorityOf(voters) || isMajorityOf(outgoing);
   const quorum = isRefuted ? "no" : leader === null ? "unknown" : "yes";
   return { leader: leader?.id ?? null, term, members: leader?.members ?? null, quorum };

@@ -129,8 +129,7 @@ function explainUnreachedLeader(
 
 /**
  * Returns true if node `id` did not respond to the `earlier` poll but has sent a message to a peer
- * since then. In that case the node is still running and is unreachable only from the process that
- * polls.
+ * since then. Such a node is still running, and only the polling process is unable to reach it.
  */
 function hasSentSinceFailure(
   id: number,

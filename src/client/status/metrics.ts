@@ -366,8 +366,8 @@ export function histogramLines(
 }
 
 /**
- * Formats one sample line. Label values cannot be escaped as JSON, because Prometheus accepts only
- * three escape sequences and rejects all others.
+ * Formats one Prometheus sample as a line of text. JSON escaping would not work for label values,
+ * because Prometheus supports only three escape sequences.
  */
 export const sampleLine = (name: string, labels: Labels, value: number): string => {
   const texts = Object.entries(labels).map(

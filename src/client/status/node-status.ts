@@ -47,7 +47,10 @@ export type NodeStatus = {
   readonly snapshot: number;
   readonly snapshotBytes: number;
   readonly leader: number | null;
-  /** The membership according to this node. The lists are empty if the node does not report it. */
+  /**
+   * The cluster's members according to this node. The lists are empty if the node does not report
+   * its members.
+   */
   readonly members: ReportedMembers;
   /** The member addresses known to this node. */
   readonly addresses: readonly NodeAddress[];
@@ -81,7 +84,7 @@ export type NodeStatus = {
   readonly isLoading: boolean;
   /**
    * Whether the node is receiving a snapshot, or is still missing entries that were committed
-   * before it started.
+   * before the node started up.
    */
   readonly isCatchingUp: boolean;
   /**
@@ -165,7 +168,7 @@ function storeStatusOf(value: Sexp): StoreStatus | null {
   };
 }
 
-/** Parses a full status. Returns null if the text is anything else. */
+/** Parses a node's full status report. Returns null if the text is not a full report. */
 export function parseNodeStatus(text: string): NodeStatus | null {
   const value = readOrNull(text);
   const short = value === null ? null : storeStatusOf(value);

@@ -55,7 +55,10 @@ export type SubscriptionHost = {
   readonly counters: { duplicates: number; gaps: number; nodeSwitches: number };
   /** Called when a watch has an update for its consumer. */
   readonly onUpdate: (watch: Watch) => void;
-  /** Called when a watch has been removed from the subscription and needs a new one. */
+  /**
+   * Called when a watch has been removed from this subscription and needs to be added to another
+   * subscription.
+   */
   readonly onEvicted: (watch: Watch) => void;
 };
 
@@ -74,7 +77,7 @@ type Connection = {
   parts: { readonly revision: Revision; next: number; readonly events: KeyVersion[] } | null;
 };
 
-/** Releases that support this feature level understand the `watch-filters` message. */
+/** A node understands the `watch-filters` message if its release supports this feature level. */
 const filtersLevel = featureLevel(2);
 
 /**
@@ -89,7 +92,7 @@ export class Subscription implements Progress {
   next: Revision;
   servedAt: Millis = distantPast;
   upToDateAt: Millis = distantPast;
-  /** Whether the last batch reached the node's current revision. */
+  /** Whether the last batch included all changes up to the node's current revision. */
   isCurrent = false;
   ended: WatchEnded | null = null;
   filterBytes = 0;
@@ -108,23 +111,25 @@ export class Subscription implements Progress {
   #advertisedWindow = watchWindowBytes;
   #isAccepted = false;
   /**
-   * Whether the next request acknowledges events, in which case the node does not have to answer
-   * it.
+   * True if the next request will acknowledge newly received events. The node does not have to
+   * answer such a request.
    */
   #hasNewEvents = false;
-  /** Number of node switches since the last batch arrived. */
+  /** How many times the subscription has switched nodes since the last batch arrived. */
   #failures = 0;
   /**
-   * Tracks which nodes have rejected the subscription. The field is set at the first rejection and
-   * cleared when a batch arrives. `tried` holds the nodes tried in the meantime. Some of those
-   * nodes may report that they have compacted revision `next`. `first` is the oldest revision that
-   * any such node still has, or null if no node has reported compaction.
+   * Tracks the nodes' rejections of the subscription. Set at the first rejection and cleared when a
+   * batch arrives.
+   *
+   * - `tried` holds the nodes that have been tried in the meantime.
+   * - `first` is the oldest revision still available on the nodes that rejected the subscription
+   *   because they had compacted revision `next`. It is null if no node gave that reason.
    */
   #refusal: { readonly since: Millis; first: Revision | null; readonly tried: Set<Node> } | null =
     null;
   /**
-   * When the subscription first found that a node claims to be up to date but has not reached
-   * revision `next - 1`. Null if there is no such discrepancy.
+   * The time when a node first claimed to be up to date even though it had not reached revision
+   * `next - 1`. Null if there is no such discrepancy.
    */
   #missingSince: Millis | null = null;
   /** The nodes that the subscription gave up on before receiving any response from them. */
@@ -245,8 +250,9 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Doubles the first-response timeout if a node that we gave up on responds after all. That means
-   * the link is slow, and without more time the subscription would keep switching nodes forever.
+   * Doubles the timeout for the first response if a node responds after we have given up on it.
+   * Such a late response means that the link is slow. Without a longer timeout, the subscription
+   * would keep switching nodes forever.
    */
   #noteResponder(node: Node): void {
     if (!this.#leftUnanswered.delete(node) || node === this.node) return;
@@ -255,8 +261,8 @@ export class Subscription implements Progress {
   }
 
   /**
-   * Counts a batch that is still being received as a response from the node. On a slow link, a
-   * large batch can take longer than the timeouts.
+   * Treats the node as responsive while a batch from it is still arriving. On a slow link, a large
+   * batch can take longer to arrive than the timeouts allow.
    */
   #noteProgress(): void {
     const { node, connectedAt, lastResponseAt } = this.#connection;
@@ -366,11 +372,11 @@ export class Subscription implements Progress {
   /**
    * Handles a permission denial.
    *
-   * A denial for a key range ends only the watches on exactly that range. There may be no such
-   * watch, because the denied range can also be the common prefix that the subscription requested.
-   * Either way, the remaining watches continue. The subscription then sends filters that list the
-   * exact range of each remaining watch. Every node that supports named keys understands these
-   * filters.
+   * If access to a key range is denied, only the watches on exactly that range end. Possibly no
+   * watch ends, because the denied range may be the common prefix that the subscription requested
+   * for all of its watches. The subscription then sends filters that list the exact range of each
+   * remaining watch, so that those watches can continue. Every node that supports named keys
+   * understands these filters.
    *
    * Any other kind of denial ends the whole subscription.
    */
@@ -415,12 +421,12 @@ export class Subscription implements Progress {
     const isUpToDate = ageMs !== null && ageMs < watchTiming.upToDateMs;
     const isBehind = current < previousRevision(this.next);
     // Detect a node that claims to be up to date but has not reached the last revision that the
-    // subscription received. A batch that starts before `next` is not evidence of such a node. It
-    // is simply an old batch that arrived late.
+    // subscription received. Exclude batches that start before `next`, because those are simply old
+    // batches that arrived late.
     const isOlderStore = isUpToDate && isBehind && from === this.next;
-    // A node's claim to be up to date may be wrong, for example if the node's clock has stopped. A
-    // node that seems to have an older store is therefore treated as lagging. As a result, the
-    // subscription tries other nodes before ending the watches.
+    // A node can wrongly claim to be up to date, for example if its clock has stopped. If a node
+    // seems to have an older store, treat it as lagging, so that the subscription tries other nodes
+    // before it ends the watches.
     if (isUpToDate && !isOlderStore) connection.laggingSince = null;
     else connection.laggingSince ??= now;
     this.isCurrent = from <= this.next && to === current && !isBehind;
@@ -429,9 +435,9 @@ export class Subscription implements Progress {
       this.#onRevisionMissing(current, now);
       return false;
     }
-    // Reset `#missingSince` only if the node has actually reached the missing revision. Right after
-    // the subscription switches nodes, the new node does not yet know how stale its data is. The
-    // mere arrival of that node's first batch therefore proves nothing.
+    // Reset `#missingSince` only if the node has reached the missing revision. Receiving a batch
+    // does not prove that it has. Right after the subscription switches nodes, the new node can
+    // send a batch before it knows how stale its data is.
     if (!isBehind) this.#missingSince = null;
     if (this.#refusal?.first === null) this.#refusal = null;
     this.servedAt = now;
@@ -444,10 +450,9 @@ export class Subscription implements Progress {
     const next = nextRevision(current);
     for (const watch of this.watches) {
       if (watch.isAccepted) continue;
-      // Move a watch that starts at a future revision to a subscription of its own. The revision
-      // may come from a different store, so the current store might never get that far. A
-      // subscription only detects this problem for the revision at which the subscription itself
-      // starts.
+      // If a watch starts at a future revision, give it its own subscription. The revision may come
+      // from a different store, in which case the current store might never reach it. A
+      // subscription can detect this problem only for its own starting revision.
       if (watch.next > next && this.next <= next) this.#evict(watch);
       else {
         watch.isAccepted = true;
@@ -556,8 +561,9 @@ export class Subscription implements Progress {
         : addMs(lastResponseAt, watchTiming.silentMs);
     const canMove = this.#host.nodes.all.length > 1;
     const idleSince = millis(Math.max(connectedAt, this.#lastProgressAt));
-    // A stalled subscription does not switch nodes. The current node retains the changes that the
-    // subscription has not fetched yet, whereas other nodes may have compacted those changes.
+    // Do not switch nodes while the subscription is stalled by slow consumers. The current node
+    // keeps the changes that have not been fetched yet, but other nodes may already have compacted
+    // them.
     const idleAt = canMove && !this.isStalled ? addMs(idleSince, watchTiming.idleMs) : noDeadline;
     // A lagging node is given less time if other nodes have already rejected the subscription.
     const laggingMs = this.#refusal === null ? watchTiming.laggingMs : this.#firstResponseMs;

@@ -51,8 +51,8 @@ export const cursorSuffix = (store: StoreId): string =>
   store === noStore ? "" : `@${formatStoreId(store)}`;
 
 /**
- * Groups watch events by revision and adds a cursor to each. Events up to and including the
- * starting cursor (`seen`) are omitted.
+ * Groups watch events by revision and adds a cursor to each event. Events at or before the starting
+ * cursor (`seen`) are omitted.
  */
 export function toRevisions(
   events: readonly KeyVersion[],

@@ -23,11 +23,14 @@ import type { KnownStore, StorePin } from "../known-store.ts";
 export const watchTiming = {
   /** Interval at which the watch request is resent until the node first responds. */
   retryMs: 100,
-  /** The subscription switches nodes if the first response takes longer than this. */
+  /**
+   * If a node takes longer than this to send its first response, the subscription switches to
+   * another node.
+   */
   firstResponseMs: 350,
   /**
-   * Upper limit for the first-response timeout. That timeout doubles whenever a node responds after
-   * the subscription has already given up on it.
+   * Upper limit on the time to wait for a node's first response. The timeout doubles whenever such
+   * a response arrives after the subscription has already given up on the node.
    */
   firstResponseMsMax: 11_200,
   /** Interval between keep-alive requests while there are no events. */
@@ -41,9 +44,9 @@ export const watchTiming = {
   upToDateMs: 1_500,
   laggingMs: 2_000,
   /**
-   * The subscription switches nodes after this long without a new revision. The switch guards
-   * against a node that is stuck but still reports being up to date, for example because the node's
-   * clock has stopped.
+   * The subscription switches nodes after this long without a new revision. This guards against a
+   * node that is stuck (for example, because its clock has stopped) but still claims to be up to
+   * date.
    */
   idleMs: 10_000,
   /** Interval at which a client merges its subscriptions. */
@@ -62,21 +65,21 @@ export type WatchOptions = {
   /** The first revision whose changes are reported. */
   readonly from: Revision;
   /**
-   * Prefer to watch on the leader. Events arrive later from a follower, which only learns of a
-   * commit with the leader's next message.
+   * If true, the client prefers to run the watch on the leader. A follower delivers events later,
+   * because it only learns of a commit from the leader's next message.
    */
   readonly atLeader?: boolean;
   /**
-   * If true, responses from a lagging node do not update `servedAt` unless they deliver a new
-   * revision.
+   * If true, a response counts as serving the watch (see `servedAt`) only if the node is up to date
+   * or delivers a new revision.
    */
   readonly requiresLeader?: boolean;
   /** Notify the consumer of new revisions even if they contain no events for this watch. */
   readonly reportsProgress?: boolean;
   /**
-   * `pin` and `storeId` identify the store that the revision `from` belongs to. Use `pin` to watch
-   * the same store as earlier requests, or `storeId` for the store named in a cursor. The default
-   * is the client's current store.
+   * `pin` and `storeId` specify which store the `from` revision belongs to. Pass `pin` to watch the
+   * store that earlier requests used, or `storeId` to watch the store named in a cursor. The
+   * default is the client's current store.
    */
   readonly pin?: StorePin | undefined;
   readonly storeId?: StoreId | undefined;
@@ -90,7 +93,10 @@ export type WatchEnded =
   | { readonly kind: "compacted"; readonly next: Revision; readonly first: Revision }
   /** The store that was being watched has been replaced by a different one. */
   | { readonly kind: "replaced"; readonly next: Revision; readonly by: OtherStore }
-  /** The client's credential may not read these keys, or has expired or been revoked. */
+  /**
+   * The client's credential has expired, has been revoked, or does not grant read access to these
+   * keys.
+   */
   | { readonly kind: "denied"; readonly next: Revision; readonly denial: Denial }
   /** Every responding node has reached its watcher limit. */
   | { readonly kind: "refused"; readonly next: Revision };

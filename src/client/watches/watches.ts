@@ -22,9 +22,9 @@ export const subscriptionLimits = {
    */
   filterBytesMax: 512 << 10,
   /**
-   * Soft limit on the number of subscriptions. Once the limit is exceeded, merging starts
-   * immediately. In addition, the creation of a new subscription is delayed by 1 ms for each
-   * subscription over the limit, so that more watches can share it.
+   * Soft limit on the number of subscriptions. Once it is exceeded, the client immediately starts
+   * merging subscriptions. The client also waits before creating a new subscription, so that more
+   * watches can share the new one. The wait is 1 ms for each subscription over the limit.
    */
   usualCount: 8,
   /**
@@ -142,8 +142,8 @@ export class Watches {
   }
 
   /**
-   * Ties all unbound watches to the current store. Called when a watch message arrives from a node
-   * that has that store.
+   * Binds all watches that do not have a store yet to the client's current store. Called when a
+   * watch message arrives from a node that serves the current store.
    */
   #bindAll(): void {
     for (const watch of this.#unbound) {
@@ -267,9 +267,9 @@ export class Watches {
   }
 
   /**
-   * Closes a subscription and ends the watches that no other subscription serves. However, if the
-   * subscription ended because of compaction, a watch that is already past the compacted revisions
-   * gets a new subscription instead.
+   * Closes a subscription and ends each of its watches, unless another subscription also serves
+   * that watch. If the subscription ended because of compaction, watches that are already past the
+   * compacted revisions get a new subscription instead of ending.
    */
   #end(subscription: Subscription, now: Millis): void {
     const { ended } = subscription;
@@ -292,9 +292,9 @@ export class Watches {
 }
 
 /**
- * Picks the subscriptions to merge. Only subscriptions that have caught up are candidates, and they
- * are added in order of filter size, smallest first. A large subscription is left out if the merge
- * would barely increase its size (see `smallBytes`).
+ * Picks the subscriptions to merge. Only subscriptions that have caught up are considered, starting
+ * with those that have the smallest filters. A large subscription is left out if merging would add
+ * little to its existing filters (see `smallBytes`).
  */
 function partsToMerge(all: readonly Subscription[]): readonly Subscription[] {
   const { smallBytes, filterBytesMax } = subscriptionLimits;
