@@ -112,15 +112,15 @@ export class Client {
   #frozenNow: Millis | null = null;
   #isClosed = false;
   /**
-   * The number of results that were last delivered together. After a delivery of several results,
-   * several callers are probably about to submit new requests. The client then holds back the first
-   * new request, so that all the new requests can share a batch.
+   * The number of results in the last delivery to callers. If there were several, those callers are
+   * probably all about to submit new requests. The client then holds back the first new request, so
+   * that they can all be sent in one batch.
    */
   #lastResultCount = 0;
   readonly #storeListeners = new Set<() => void>();
   /**
-   * The store that was current when `#turn` last started. It is used to detect that the store has
-   * been replaced.
+   * The store that the client knew at the start of the last `#turn` call. The next call checks
+   * whether this store has been replaced since.
    */
   #store: KnownStore | null = null;
 
@@ -178,8 +178,9 @@ export class Client {
   }
 
   /**
-   * Registers a listener that is called when a different store takes over, before any result from
-   * the new store is delivered. Returns a function that removes the listener.
+   * Registers a listener that is called when the cluster's store is replaced. The listener runs
+   * before any result from the new store is delivered. Returns a function that removes the
+   * listener.
    */
   onStoreReplaced(listener: () => void): () => void {
     this.#storeListeners.add(listener);
@@ -191,8 +192,8 @@ export class Client {
     const { now } = this;
     this.#waiting.add(this.#core.submit(request, now), onResult);
     this.#core.stalls.expectTurnAt(now);
-    // If results are being delivered, there is no need to schedule a send. The running `#turn` call
-    // will send this request before it returns.
+    // If this request was submitted while `#turn` is delivering results, there is no need to
+    // schedule a send. `#turn` will send the request before it returns.
     if (this.#frozenNow !== null) return;
     const isLone = this.#waiting.size === 1 && this.#lastResultCount <= 1;
     if (isLone && this.clock.beforeInput !== undefined) this.clock.beforeInput(this.#sendLone);
@@ -200,11 +201,12 @@ export class Client {
   }
 
   /**
-   * Sends a lone request without waiting for the next iteration of the client's loop.
+   * Sends a single request immediately, without waiting for the next iteration of the client's
+   * loop.
    *
-   * This function deliberately delivers no results. If it did, a caller that keeps retrying an
-   * instantly failing request would starve the event loop. The process would then never read any
-   * input.
+   * Results are deliberately left for the loop to deliver. If they were delivered here, a caller
+   * could keep retrying a request that fails instantly. That would starve the event loop, and the
+   * process would never read any input.
    */
   readonly #sendLone = (): void => {
     if (this.#loop.isScheduled || this.#isClosed) return;

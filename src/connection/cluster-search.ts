@@ -64,7 +64,7 @@ export type ClusterSearch = {
   readonly readClusterFile: (dataFolder: string) => LocalCluster | null;
   readonly readJournalCluster: (dataFolder: string) => number | null;
   readonly findSecretFile: (dataFolder: string) => string | null;
-  /** Creates the error for an address that has none of the forms in `addressForms`. */
+  /** Creates the error for an address that does not match any of the formats in `addressForms`. */
   readonly invalidAddress: (text: string, source: string) => Error;
 };
 
@@ -227,7 +227,7 @@ export async function resolveCluster(
   });
 }
 
-/** Returns a machine that relays its datagrams through the given gateways. */
+/** Returns a `ClientMachine` whose sockets relay datagrams through the given gateways. */
 export const relayedMachine = (gateways: readonly string[]): ClientMachine => ({
   ...realMachine,
   openSocket: async (_, events) => new WebSocketNetwork(gateways, events),

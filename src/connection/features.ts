@@ -16,11 +16,11 @@ export const featureLevels = {
   "unbounded-writes": 2,
   /** Revisions and lease IDs can jump ahead after a restore. */
   jump: 2,
-  /** Queues, rate limits, and TTLs inside transactions. */
+  /** Queues and rate limits are available, and transactions can use TTLs. */
   "timed-steps": 2,
   /** Named keys and etcd users. */
   principals: 2,
-  /** The store carries a mark while a restore is in progress. */
+  /** The store can record that a restore is in progress. */
   "restore-mark": 3,
   /** A named key can have a quota. */
   "key-quotas": 3,
@@ -30,15 +30,18 @@ export const featureLevels = {
    * Job priorities, pausing of queues, and recording the worker's name in the key of a running job.
    */
   "ranked-jobs": 3,
-  /** Several windows in one rate limit, checking a limit without consuming it, and refunds. */
+  /**
+   * A rate limit can have several windows, can be checked without using up capacity, and supports
+   * refunds.
+   */
   "rate-windows": 3,
   /** Queue limits and groups, which the "take" step enforces. */
   "queue-limits": 4,
-  /** A job or schedule records the trace in which it was added. */
+  /** A job or schedule can store the trace context that was active when it was added. */
   "job-traces": 4,
   /**
-   * A restore can make its destination a successor of the backed-up store even if the destination
-   * already had keys.
+   * Allows a restore into a non-empty store to mark that store as a successor of the backed-up
+   * store.
    */
   "restored-parent": 4,
   /**

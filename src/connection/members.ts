@@ -23,7 +23,10 @@ export class Members {
     if (asksImmediately) void this.refresh();
   }
 
-  /** One report per member, preferring an address at which the member has responded. */
+  /**
+   * One report per member. If a member has several addresses, the report for an address that has
+   * responded is preferred.
+   */
   get known(): readonly NodeReport[] {
     const byMember = new Map<number | string, NodeReport>();
     for (const node of this.#client.report()) {

@@ -354,8 +354,8 @@ type ExpectedVersion = { readonly configurationIndex: LogIndex | null; readonly 
 const noVersion: ExpectedVersion = { configurationIndex: null, term: null };
 
 /**
- * Returns the address to try after a "not-leader" response, or null if the node named itself or no
- * leader at all.
+ * Returns the address to try after a "not-leader" response. Returns null if the response names no
+ * leader or points back to the same node.
  */
 function redirectTarget(target: Address | undefined, redirect: string | null): Address | null {
   if (redirect === null || (target !== undefined && formatAddress(target) === redirect))

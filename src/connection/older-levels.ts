@@ -102,8 +102,8 @@ export async function countPages(
 }
 
 /**
- * Counts the keys in a range with a single request. Returns null if one request is not enough, or
- * at feature level 1, which does not support counting.
+ * Counts the keys in a range with a single request. Returns null if the count would take more than
+ * one request. Also returns null at feature level 1, which does not support counting.
  */
 export async function countInOneRequest(
   count: (operation: CountOperation) => Promise<CountedReply>,
@@ -115,11 +115,11 @@ export async function countInOneRequest(
 }
 
 /**
- * Writes a key while keeping the key's current lease. `put` must name that lease and include a
- * condition that fails if the key's lease has changed.
+ * Writes a key without changing its lease. The `put` argument must specify the key's current lease,
+ * along with a condition that fails if the lease has changed.
  *
- * A put would also restart the key's TTL. This function therefore sends an "update" operation
- * instead of the put if the cluster supports updates.
+ * If the cluster supports "update" operations, the write is sent as an update. Otherwise it is sent
+ * as a put, which has the side effect of restarting the key's TTL.
  */
 export async function putKeepingLease(
   send: (operation: Operation) => Promise<Reply>,

@@ -58,7 +58,10 @@ export async function* readPages<Listed extends ListedReply>(
   }
 }
 
-/** Reads all pages and returns the last one, with its items replaced by the items of all pages. */
+/**
+ * Reads all pages and merges them into one. The result has the items of all pages and takes its
+ * other fields from the last page.
+ */
 export async function joinPages<Joined extends { readonly items: readonly KeyVersion[] }>(
   pages: AsyncIterable<Joined>,
 ): Promise<Joined> {
@@ -120,8 +123,8 @@ export async function* deleteInParts<Deleted>(
   let { from, to } = range;
   let { removeQueue } = source;
   for (;;) {
-    // Even a part can turn out to be too large, if other clients have added keys since it was
-    // listed.
+    // The delete can fail as too large even after the range has been split, because other clients
+    // may have added keys since we listed this part.
     const deleted = await source.remove({ kind: "delete-range", prefix: range.prefix, from, to });
     if (deleted !== null) {
       yield deleted;
@@ -129,8 +132,8 @@ export async function* deleteInParts<Deleted>(
       from = to;
     }
     const page = await source.list({ ...listAllKeys, ...range, from });
-    // A page can hold just one key even though more keys follow. In that case, either the listed
-    // key or the next key is very long. Fetch the next key separately and end the part at that key.
+    // If a page holds only one key even though more keys follow, either that key or the next one is
+    // very long. Fetch the next key separately and use it as the end of the part to delete.
     const { items, continueAfter: after } = page;
     const isSingle = items.length === 1 && after !== null;
     const next = isSingle ? await source.list({ ...listAllKeys, ...range, after, limit: 1 }) : null;

@@ -37,8 +37,8 @@ export async function readPrefixSizes(
   const sizes = new LargestPrefixes(prefix, count);
   const readSizes = sizesReader(source);
   for (const { from, to } of parts.length > 0 ? parts : [whole]) {
-    // An interval without an upper bound has a `to` above "\xff". In a request, "no upper bound" is
-    // written as "".
+    // If the interval has no upper bound, its `to` sorts after "\xff". Requests use an empty `to`
+    // for this case, so convert it.
     const range = { prefix, from, to: to.charCodeAt(0) > 0xff ? "" : to };
     for (let after: string | null = ""; after !== null; ) {
       const page: SizesReply = await readSizes({ kind: "sizes", ...range, after });

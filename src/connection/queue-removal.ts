@@ -1,12 +1,14 @@
 /**
- * Removes an entire queue in steps, which requires feature level 5. Used by `remove` and by range
- * deletes that are split into parts.
+ * Removes an entire queue in several steps. Requires feature level 5. Used by `remove`, and by
+ * range deletes that are split into multiple requests.
  */
 import type { Operation } from "../store/operations/command.ts";
 import { queueKeysOf } from "../store/operations/queue-keys.ts";
 import type { SweepStep, SweptReply } from "../store/operations/queue-operations.ts";
 
-/** The requests that the caller provides for removing a queue. Keys are binary strings. */
+/**
+ * The request functions needed to remove a queue, supplied by the caller. Keys are binary strings.
+ */
 export type RemovalRequests = {
   readonly sweep: (step: SweepStep) => Promise<SweptReply>;
   readonly deleteKey: (key: string) => Promise<unknown>;

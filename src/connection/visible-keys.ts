@@ -1,8 +1,9 @@
 /**
- * Restricts lists and counts to the keys that a named key may read.
+ * For a caller that authenticates with a named key, limits lists and counts to the data that the
+ * caller may read.
  *
- * A node rejects a range if the caller may read only part of that range. The web UI and the CLI
- * therefore request each readable part at the same revision and merge the replies. This module is a
+ * A node rejects a range if the caller may read only part of it. The web UI and the CLI therefore
+ * request each readable part at the same revision and merge the replies. This module is a
  * convenience rather than a security check, since the nodes still authorize every request.
  */
 

@@ -15,8 +15,8 @@ import type { KeyVersion } from "../store/operations/command.ts";
 export type WatchInterruption =
   | WatchEnded
   /**
-   * No node has served the watch for the requested time. `hasAnswered` is true if a node accepted
-   * the watch earlier.
+   * No node has served the watch in the last `silentMs` milliseconds. `hasAnswered` is true if a
+   * node accepted the watch earlier.
    */
   | {
       readonly kind: "silence";
@@ -46,9 +46,12 @@ export type StreamHost = {
 export class WatchStream {
   readonly #watch: Watch;
   readonly #host: StreamHost;
-  /** The `next` revision of the last update delivered. */
+  /** The `next` field of the most recently delivered update. */
   #deliveredNext: Revision;
-  /** One callback per pending promise, which resolves the promise if its result is ready. */
+  /**
+   * One callback for each pending promise. The callback resolves its promise if the result is
+   * ready.
+   */
   readonly #waiting = new Set<() => void>();
   /** When a "silence" interruption was last reported. */
   #reportedAt: Millis;
@@ -71,7 +74,7 @@ export class WatchStream {
     return this.#watch.store?.id ?? noStore;
   }
 
-  /** A pin that ties other reads to the watched store. */
+  /** Pass this pin with a read to make sure that the read goes to the same store as the watch. */
   get pin(): StorePin {
     return { store: this.#watch.store ?? undefined };
   }
@@ -82,9 +85,9 @@ export class WatchStream {
   }
 
   /**
-   * Returns the first revision that may contain changes that a consumer has not processed yet.
-   * Revisions that are known to contain no events are skipped. Pass the `next` field of the last
-   * update that the consumer processed.
+   * Returns the first revision that the consumer may still need to process, skipping any revisions
+   * known to contain no events. For `next`, pass the `next` field of the last update that the
+   * consumer processed.
    */
   progressSince(next: Revision): Revision {
     const hasNothingNew = next === this.#deliveredNext && this.#watch.room === watchWindowBytes;
@@ -100,8 +103,8 @@ export class WatchStream {
   }
 
   /**
-   * Resolves with the next update, or with a "silence" interruption if no node serves the watch for
-   * `silentMs`.
+   * Resolves with the next update. If `silentMs` passes without any node serving the watch,
+   * resolves with a "silence" interruption instead.
    */
   next(silentMs: number): Promise<WatchUpdate> {
     return this.#waitFor(silentMs, () => {
@@ -157,7 +160,10 @@ export class WatchStream {
     return { kind: "silence", nodes: this.#host.report(), hasAnswered: isAccepted };
   }
 
-  /** Returns when to report a silence. A continuing silence is reported again every `silentMs`. */
+  /**
+   * Returns the time at which to report that no node is serving the watch. The report is repeated
+   * every `silentMs` until a node serves the watch again.
+   */
   #silentAt(silentMs: number): Millis {
     return addMs(millis(Math.max(this.#watch.servedAt, this.#reportedAt)), silentMs);
   }
