@@ -68,8 +68,8 @@ export function planCluster(options: UpOptions): ClusterPlan {
  * maximum cluster size.
  *
  * Such a high ID means that the membership has changed, so the log already records the members and
- * their addresses. The nodes must not request another membership change when they start. To prevent
- * that request, this function lists every node as having joined as a learner.
+ * their addresses. Every node is listed with `joinedAs: "learner"`, which keeps it from requesting
+ * another membership change at startup.
  */
 const joinedMembers = (
   ids: readonly NodeId[],

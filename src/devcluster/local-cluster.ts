@@ -79,9 +79,9 @@ export type NodeStartOptions = {
 };
 
 /**
- * A node of the local cluster. `replaces` is the ID of the old node that this node replaces, if
- * any. That ID is not saved in `cluster.json`. If the supervisor restarts before the new node has
- * joined, the new node therefore joins without replacing the old node.
+ * A node of the local cluster. `replaces` is the ID of the old node that it replaces, if any. This
+ * field is not saved in `cluster.json`, so it is lost if the supervisor restarts before the new
+ * node has joined. The new node then joins without replacing the old one.
  */
 type ClusterMember = ClusterNode & { readonly replaces: NodeId | null };
 
