@@ -27,7 +27,10 @@ import type { Settings, Uncopyable } from "./options.ts";
 const mib = 2 ** 20;
 
 const memoryLimits = {
-  /** The node's default share of memory, which leaves three quarters for the application. */
+  /**
+   * The fraction of memory that the node gets by default. The other three quarters are left for the
+   * application.
+   */
   share: 1 / 4,
   bytesMin: 128 * mib,
 } as const;

@@ -146,8 +146,8 @@ export class DirectServer {
   readonly #link: Link;
   #socket: Parameters<OpenDirectRoute>[0] | null = null;
   /**
-   * The source address of the last request. The node only batches responses into one message if
-   * their addresses are the same object, so later requests reuse this object.
+   * The source address of the last request. Later requests from the same source reuse this object,
+   * because the node compares addresses by identity when it batches responses into one message.
    */
   #lastSource: Address = { host: ownHost, port: 0 };
 

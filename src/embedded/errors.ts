@@ -27,8 +27,8 @@ const optionsByFlag: Readonly<Record<string, string>> = {
 };
 
 /**
- * The CLI command for each flag that has no matching option in `open`. Messages show the flag
- * together with that command.
+ * Maps flags that have no equivalent option in `open` to the CLI commands that accept them. When an
+ * error message mentions such a flag, it shows the command too.
  */
 const commandsByFlag: Readonly<Record<string, string>> = {
   at: "cluster restore",

@@ -85,9 +85,9 @@ export class HeldNode {
     const former = this.run.settings;
     const formerTuning = this.#tuning;
     this.#tuning = this.#withRoomForStore(mergeTuning(formerTuning, tuning));
-    // Accept another client's network options only if this application passed `shared`. An
-    // application that did not opt in to sharing would not expect another program to make the node
-    // open a port.
+    // Accept network options from another `open` call only if this application set the `shared`
+    // option. Without that opt-in, the application would not expect its node to open a port at
+    // another program's request.
     const mayAddNetwork = this.#task.isShared === true && !hasNetworkSettings(former);
     const settings = this.#withTuning({ ...former, ...(mayAddNetwork && network) });
     if (isDeepStrictEqual(settings, former)) return false;

@@ -29,8 +29,8 @@ export type Task = {
    */
   readonly lastTuning?: Tuning;
   /**
-   * True if the store must be checked or restored before it is used. Other callers of `open` then
-   * wait until the node's thread receives the "admit-openers" message.
+   * True if the store must be checked or restored before it is used. In that case, other callers of
+   * `open` wait until the node's thread receives the "admit-openers" message.
    */
   readonly awaitsRestore?: boolean;
 };
@@ -63,11 +63,13 @@ export type Opener = {
  */
 export type Welcome = {
   readonly access: Access;
-  /** The serving process's address and secret options. */
+  /** The options that set the serving process's address and secret. */
   readonly settings: NetworkSettings;
   /** The node's tuning options. Not sent by release 0.3.0 and earlier. */
   readonly tuning?: Tuning;
-  /** A backup location that another caller of `open` is already writing to, or null. */
+  /**
+   * The backup location if another caller of `open` is already running a backup, or null otherwise.
+   */
   readonly backup: string | null;
 };
 

@@ -24,8 +24,8 @@ export type Listeners = Pick<OpenOptions, "log" | "signal">;
  */
 export type RunningNode = {
   /**
-   * Resolves with the cause if the node fails after it became ready. The folder has been unlocked
-   * by then.
+   * If the node fails after becoming ready, this promise resolves with the error. The data folder
+   * is already unlocked at that point.
    */
   readonly failed: Promise<BoatError>;
   /**

@@ -109,8 +109,8 @@ export type OpenOptions = {
    * Restores from `backup` on startup if the store is empty. If a backup exists, the store contains
    * the backup's data by the time `open` resolves. Requires `backup`. Defaults to false.
    *
-   * The data folder may hold a different store than the backup does. If the folder's store has no
-   * keys, the backup replaces that store. If the folder's store has keys, `open` fails.
+   * The backup may come from a different store than the one in the data folder. In that case, the
+   * folder's store is replaced if it has no keys. If it has keys, `open` fails.
    */
   readonly restoreIfEmpty?: boolean;
   /** Interval between the leader's heartbeats, in milliseconds. Defaults to 60. */

@@ -28,7 +28,8 @@ const timing = {
   silentMs: 4000,
   pollMs: 50,
   /**
-   * The polling interval while a client of an earlier release prevents the level from being raised.
+   * The polling interval to use while a client running an earlier release is blocking the feature
+   * level upgrade.
    */
   heldBackPollMs: 500,
 } as const;
@@ -43,8 +44,8 @@ type Parts = {
 
 /**
  * Raises the feature level. Resolves once the level has been raised, or after logging a warning
- * that explains the obstacle. If the obstacle is a client that runs an earlier release, the
- * function keeps waiting in the background and raises the level after that client exits.
+ * that explains why it cannot be raised. If the reason is that a client runs an earlier release,
+ * the function keeps waiting in the background and raises the level after that client exits.
  */
 export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise<void> {
   const decided = deferred<void>();

@@ -16,8 +16,8 @@ import type { Network, OnDatagram, OutgoingDatagram } from "../base/network.ts";
 import type { SocketEvents, UdpSocket } from "../platform/udp-socket.ts";
 
 /**
- * Sends a batch over a link. The batch spans its entire underlying buffer, which the link may keep
- * or transfer.
+ * Sends a batch over a link. The batch must cover the whole of its underlying `ArrayBuffer`,
+ * because the link may keep that buffer or transfer it to another thread.
  */
 export type SendBatch = (batch: Uint8Array<ArrayBuffer>) => void;
 
@@ -49,11 +49,11 @@ function forEachIn(batch: Uint8Array, use: (port: number, bytes: Uint8Array) => 
 }
 
 /**
- * The node's side of the links. Each link appears as a loopback address, and each client as a port
- * on that address.
+ * The node's end of its links to the other processes that share it. To the node, each process
+ * appears as a loopback address, and each client in that process as a port on that address.
  */
 export class NodeNetwork {
-  /** The links, by the loopback address assigned to each. */
+  /** Maps each link's loopback address to the function that sends on that link. */
   readonly #links = new Map<string, SendBatch>();
   #lastLink = 0;
   #onDatagram: OnDatagram | null = null;

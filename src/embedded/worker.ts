@@ -100,8 +100,8 @@ async function runNode(
   if (isAlone && level !== null && level < latestLevel) {
     const current = { raiseLevel: () => node.run.admission.raiseLevel() };
     const raised = raiseLevel({ node: current, guests, log, folder: config.dataFolder, level });
-    // Do not wait for the level to be raised during a takeover, because client calls are already
-    // waiting for the node.
+    // If this process is taking over the node from another process, do not wait for the feature
+    // level to be raised. Client calls are already waiting for the node.
     if (expected === null && (await Promise.race([raised.then(() => true), node.ended])) !== true)
       return;
   }

@@ -13,7 +13,10 @@ import { storeWord } from "../../backup/stores.ts";
 import type { StoreId } from "../../base/ids.ts";
 import { inheritOwner } from "../../platform/file-owner.ts";
 
-/** The feature level of the first release that records which stores have been checked. */
+/**
+ * Releases that support this feature level or a higher one keep a record of which stores have been
+ * checked against the backup.
+ */
 const firstRecordedLevel = 4;
 /**
  * The name of the file that marks a data folder as coming from an earlier release. Earlier releases
@@ -23,9 +26,9 @@ const firstRecordedLevel = 4;
 const earlierReleaseName = "backup.earlier.checked";
 
 /**
- * Adds the marker file if the folder was last used by a release that did not record checked stores.
- * With those releases, an application could start while the backup target was down. The marker
- * keeps such a start possible after an upgrade.
+ * Adds the marker file if the folder was last used by a release that did not record which stores
+ * had been checked. Those releases let an application start while the backup target was down. The
+ * marker ensures that the application can still do so after an upgrade.
  */
 export function noteEarlierRelease(folder: string, level: number): void {
   if (level < firstRecordedLevel) addRecord(join(folder, earlierReleaseName));
@@ -51,7 +54,7 @@ export class CheckedStores {
     try {
       rmSync(join(this.#folder, earlierReleaseName), { force: true });
     } catch {
-      // Ignore the error, because the next start tries again.
+      // Ignore the error. The removal is retried at the next startup.
     }
   }
 

@@ -29,7 +29,9 @@ const timing = {
   pollMs: 500,
   /** The delay before a failed backup restarts. */
   restartMs: 10_000,
-  /** The backup lag above which an instance that is not the leader logs a warning. */
+  /**
+   * If the backup falls further behind than this, instances other than the leader log a warning.
+   */
   lagWarningMs: 60_000,
   /**
    * Timeouts for the final backup at shutdown. `lastReadMs` limits the wait for a leader to
@@ -51,13 +53,13 @@ export type BackupSettings = {
 type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
 
 /**
- * Decides when to warn that the backup is lagging, on an instance that does not run the backup
- * itself.
+ * Decides when to warn that the backup is lagging. Used by instances that do not run the backup
+ * themselves.
  *
- * Relying only on the backup age in the node's status would cause false alarms. Right after a
- * restart, the node reports no age at all. The node then reports the age of the last backup file,
- * and that file can be old. The alarm therefore measures the lag from the latest time at which the
- * backup was known to be up to date. Initially, the alarm uses this instance's start time.
+ * Relying only on the backup age in the node's status would cause false alarms. After a restart,
+ * the node first reports no age at all, and then the age of the last backup file, which may be old.
+ * The lag is therefore measured from the last time that the backup was known to be up to date, or
+ * from this instance's start time if that is later.
  */
 export class LagAlarm {
   #coveredUntil: number;
@@ -90,7 +92,10 @@ export class NodeBackup {
   #supervised = Promise.resolve();
   #stopped: Promise<void> | null = null;
   #run: Run | null = null;
-  /** The error message and the time of the last backup failure, or null. */
+  /**
+   * The most recent backup failure, with its error message and the time at which it occurred. Null
+   * if there is no failure to report.
+   */
   #ended: { readonly message: string; readonly at: number } | null = null;
 
   private constructor(node: OwnNode, settings: BackupSettings) {
@@ -154,8 +159,8 @@ export class NodeBackup {
   }
 
   /**
-   * Returns the backup's status. On a follower, this is what the leader's backup last reported to
-   * this node.
+   * Returns the backup's status. The backup runs on the leader, so a follower returns the last
+   * status that was reported to it.
    */
   async status(timeoutMs?: number): Promise<BackupStatus> {
     const own = this.#run?.backup.status();
@@ -214,9 +219,9 @@ export class NodeBackup {
     const stop = async (): Promise<void> => {
       reading.abort();
       this.#node.client.timeOutAll();
-      // Normally, abort the writes to the backup target immediately, because the backup can read
-      // the unsaved changes from the node again later. A failed node cannot be read again, however,
-      // so after a failure allow time to save the changes.
+      // Writes to the backup target are normally aborted immediately, since the unsaved changes can
+      // be read from the node again later. If the node has failed, that is not possible, so give
+      // the writes time to finish.
       const timer = setTimeout(() => writing.abort(), this.#hasNodeFailed ? timing.lastWriteMs : 0);
       await ended;
       clearTimeout(timer);

@@ -1,10 +1,10 @@
 /**
  * Implements the `restoreIfEmpty` option. This module makes sure that the node's store contains the
- * backup's data, or throws if it cannot. Stores are compared by their IDs (see store-check.ts).
+ * backup's data, and throws if that is not possible.
  *
- * If the node's store is empty and is not the store that was backed up, this module restores the
- * backup into the node's store. The module also finishes an interrupted restore. The instance whose
- * node is the leader performs the restore while the other instances wait.
+ * The backup is restored if the node's store is empty and the backup came from a different store.
+ * Stores are compared by ID (see store-check.ts). An interrupted restore is resumed. The
+ * application instance that hosts the leader performs the restore while the other instances wait.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { isClusterUnavailable } from "../../backup/backup.ts";
@@ -33,8 +33,8 @@ const timing = {
   /** Timeout for a single read of the store's state. */
   readMs: 1000,
   /**
-   * How long to wait for the backup target before starting without it. Applies only if the store
-   * passed the check on an earlier start.
+   * How long to wait for the backup target to respond before the application starts anyway. Applies
+   * only if the store has already passed the `restoreIfEmpty` check during an earlier startup.
    */
   optionalListMs: 5000,
   /** Interval between log messages about waiting or about a restore's progress. */
@@ -75,12 +75,15 @@ type StoreState =
   | { readonly kind: "ready" }
   | { readonly kind: "unknown"; readonly reason: string }
   /**
-   * The store is not the backed-up store, and has no keys. `isUsed` is true if it had keys in the
-   * past.
+   * The node's store has no keys, and the backup was taken from a different store. `isUsed` is true
+   * if the node's store had keys in the past.
    */
   | { readonly kind: "empty"; readonly source: StoreId | undefined; readonly isUsed: boolean }
   | { readonly kind: "marked"; readonly source: StoreId | undefined }
-  /** The store is not the backed-up store, and has keys. `keys` holds the first few. */
+  /**
+   * The store is not the one that was backed up, and it is not empty. `keys` holds its first few
+   * keys.
+   */
   | { readonly kind: "stray"; readonly lack: string; readonly keys: readonly string[] };
 
 export async function restoreIfEmpty(context: Context): Promise<void> {
@@ -199,8 +202,8 @@ class Examiner {
     });
     if (saved === null) return false;
     if (saved.length === 0) return this.#withoutBackup(identity, isUsed).kind === "ready";
-    // A store that received its ID in an upgrade had no ID before then, so also accept backup files
-    // that have no store ID.
+    // If the store was assigned its ID during an upgrade, its older backup files have no store ID.
+    // Accept those files too.
     const ids = [identity.id, ...(identity.unnamedUntil > 1 ? [noStore] : [])];
     const isSaved = saved.some(({ owner }) => ids.includes(owner.id));
     if (!isUsed || !isSaved) return false;

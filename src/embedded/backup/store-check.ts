@@ -51,9 +51,9 @@ export async function findReplacement(
 }
 
 /**
- * Returns the backed-up store that should be restored. After a test restore, the backup target can
- * hold two stores: the original, which stayed in use, and an unmodified copy. This function ignores
- * such a copy.
+ * Chooses which of the stores in the backup target to restore. After a trial restore, the target
+ * can hold two stores: the original, which is still in use, and the restored copy. The copy is
+ * ignored if it was never modified.
  */
 export async function findLatestStore(
   target: BackupTarget,

@@ -21,8 +21,9 @@ export type FolderNode = Pick<Access, "nodes" | "cluster" | "secretFile"> & {
    */
   readonly machine: ClientMachine | null;
   /**
-   * A description of the folder's state, for error messages. The folder can change owners while a
-   * command runs, so the description reflects the latest connection attempt.
+   * Describes the data folder's state as of the latest connection attempt, for use in error
+   * messages. The text can change while a command runs, because another process may take over the
+   * folder.
    */
   readonly source: string;
   /** Whether the latest connection attempt found a node that is still starting. */
@@ -45,11 +46,11 @@ const describeFolder = (folder: string, state: FolderState): string =>
 const defaultGreetingMs = 5000;
 
 /**
- * Finds the embedded node of a data folder. Returns null if no application has ever used the
- * folder, or if a standalone node currently holds the folder.
+ * Finds a data folder's embedded node. Returns null if no application has ever used the folder, or
+ * if a standalone node currently holds it.
  *
- * If no application responds, the function assumes that the node has no network port. A missing
- * response is not an error, because the folder may be changing owners and some commands only need
+ * If no application responds, the function does not fail. It assumes that the node has no network
+ * port. Another process may be taking over the folder at that moment, and some commands only need
  * the folder's files.
  */
 export async function findFolderNode(

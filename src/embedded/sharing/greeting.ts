@@ -1,15 +1,15 @@
 /**
- * The handshake through which a guest (another caller of `open`, or the CLI) starts using the node
- * that a serving process runs. The guest connects to the socket that also acts as the folder's lock
- * (see platform/locks/socket-lock.ts):
+ * The handshake between a guest and the serving process. The serving process runs the node. A guest
+ * is another caller of `open`, or the CLI, that wants to use the node. The guest connects to the
+ * socket that also acts as the folder's lock (see platform/locks/socket-lock.ts):
  *
  *     server ──▶ hello     version, process, random challenge, whether the node is still starting
  *     server ◀── enter     the guest's highest supported feature level, and its options
  *     server ──▶ welcome   sent once the node is serving: how a client can reach it
  *
  * Both sides then exchange datagrams over the connection, unless the node has a port. The
- * connection lasts as long as the node does. When the connection closes, the guests therefore
- * attempt a takeover.
+ * connection stays open as long as the node runs, so the guests try to take over the node when it
+ * closes.
  *
  * Only the owner of the node's files can access the folder that contains the socket. On Windows,
  * however, the socket is a named pipe. Other users can open the pipe or claim its name, so both
@@ -53,8 +53,8 @@ export type Place = {
   readonly folder: string;
   readonly node: NodeId;
   /**
-   * Whether both sides must use a file to prove that they can write to the folder. Defaults to true
-   * on Windows only.
+   * Whether the guest and the serving process must each prove that they have write access to the
+   * folder, using a temporary file. Defaults to true on Windows and false elsewhere.
    */
   readonly needsProof?: boolean;
 };
@@ -65,8 +65,8 @@ const proofFile = ({ folder, node, needsProof }: Place, { challenge }: Hello): s
     : null;
 
 /**
- * The guest's `enter` message. Releases up to feature level 3 send neither field, and the CLI sends
- * no `opener`.
+ * The guest's `enter` message. Releases that only support feature level 3 or lower omit both
+ * fields. The CLI always omits `opener`.
  */
 type Enter = { readonly supportedLevel?: number; readonly opener?: Opener | undefined };
 
@@ -112,10 +112,9 @@ export type ServingProcess = {
 type NoServingProcess = { readonly kind: "free" | "unshared" };
 
 /**
- * The number of connections that the folder's owner must close before the guest concludes that the
- * folder is not shared. An owner that does not share the folder closes every connection. However, a
- * single closed connection is inconclusive, because an owner that does share the folder may have
- * just exited.
+ * Maximum number of attempts to connect to the folder's owner. If the owner closes the connection
+ * every time, the guest concludes that the folder is not shared. One attempt is not enough, because
+ * the connection also closes when an owner that does share the folder exits.
  */
 const attemptsMax = 3;
 

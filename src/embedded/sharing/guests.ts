@@ -37,13 +37,13 @@ export class Guests {
    */
   readonly #welcomed = new Map<Frames, Opener | null>();
   /**
-   * The guest that is responsible for each backup location. Locations that the serving process
-   * writes to itself are not included.
+   * Maps each backup location to the guest that is responsible for it. A location is not included
+   * if the serving process writes that backup itself.
    */
   readonly #backupMakers = new Map<string, Frames>();
   /**
-   * The most recently queued welcome. Guests are welcomed one at a time, because a guest's options
-   * can cause the node to restart.
+   * Settles when the last guest in line has been sent its `welcome` message. Guests are handled one
+   * at a time, because a guest's options can cause the node to restart.
    */
   #lastWelcome = Promise.resolve();
 
@@ -54,7 +54,10 @@ export class Guests {
 
   readonly accept = (socket: Socket): void => void this.#serve(new Frames(socket));
 
-  /** The combined release status of all guests. It is "current" only if every guest is current. */
+  /**
+   * How the guests' releases compare with the node's release. The result is "current" only if it is
+   * "current" for every guest.
+   */
   get releases(): Release {
     const releases = new Set(this.#connections.values());
     if (releases.has("earlier")) return "earlier";
@@ -71,8 +74,8 @@ export class Guests {
   }
 
   /**
-   * Starts welcoming the guests that called `open`. Those guests receive no welcome until both
-   * `admit` and this method have been called. The delay keeps the guests from writing before a
+   * Starts admitting the guests that connected through `open`. They receive their welcome message
+   * only after both `admit` and this method have been called. This keeps them from writing before a
    * restore has finished.
    */
   admitOpeners(): void {
@@ -130,8 +133,8 @@ export class Guests {
   }
 
   /**
-   * Disconnects the callers of `open` that match `isOutdated`, so that they reconnect and receive a
-   * fresh welcome.
+   * Disconnects each caller of `open` for which `isOutdated` returns true. Those callers then
+   * reconnect and receive an up-to-date welcome message.
    */
   #greetAgain(isOutdated: (opener: Opener) => boolean): void {
     for (const [frames, opener] of this.#welcomed)

@@ -32,14 +32,14 @@ import { enter, findServingProcess, type Place, pause } from "./greeting.ts";
 
 const timing = {
   /**
-   * The initial delay before retrying when the folder was locked but the serving process accepted
-   * no connection. The delay doubles up to `retryMsMax`.
+   * The initial retry delay, used when the folder is locked but the serving process does not accept
+   * connections. The delay doubles with each retry, up to `retryMsMax`.
    */
   retryMsMin: 10,
   retryMsMax: 1000,
   /**
-   * The polling interval while another guest is taking over. `takeoverMsMax` limits the wait, in
-   * case that guest is suspended.
+   * The polling interval while another process is taking over the node. That process could be
+   * suspended, so the wait is limited to `takeoverMsMax`.
    */
   takeoverPollMs: 15,
   takeoverMsMax: 3000,
@@ -48,8 +48,8 @@ const timing = {
 } as const;
 
 /**
- * The two ways in which clients reach the node: `network` while another process runs it, and
- * `direct` while this process does.
+ * The two ways for clients to reach the node. They use `network` when the node runs in another
+ * process, and `direct` when it runs in this process.
  */
 export type ClientWays = { readonly network: ClientNetwork; readonly direct: DirectClients };
 
@@ -76,8 +76,8 @@ export class SharedNode implements RunningNode {
    */
   #own: Held | null = null;
   /**
-   * The access settings that were given to the clients. Any node that takes over later must match
-   * them.
+   * The connection details that were given to the clients. If another process takes over the node,
+   * these details must stay the same.
    */
   #access: Access | null = null;
   #ended = Promise.resolve();
@@ -153,8 +153,8 @@ export class SharedNode implements RunningNode {
   }
 
   /**
-   * Reconnects or takes over whenever the connection to the serving process closes. Returns once
-   * this caller has stopped, failed or become the serving process.
+   * Whenever the connection to the serving process closes, either reconnects or takes over the
+   * node. Returns once this process has taken over, or once this instance has stopped or failed.
    */
   async #follow(first: Role): Promise<void> {
     const { signal } = this.#stopping;
@@ -205,7 +205,7 @@ export class SharedNode implements RunningNode {
       const lock = await lockTakeover(this.#settings.data, node);
       if (lock === null && systemClock.now() < patientUntil) continue;
       try {
-        // Check again, because another guest may have completed its takeover since the first
+        // Try to connect again, because another guest may have taken over the node since our last
         // attempt.
         return (await this.#visit(false)) ?? (await this.#hold());
       } finally {
@@ -241,8 +241,9 @@ export class SharedNode implements RunningNode {
   }
 
   /**
-   * Tries to connect as a guest, and returns null if no process is serving the folder. `isHeld`
-   * means that a thread has just found the folder locked.
+   * Tries to connect as a guest to the process that serves the folder. Returns null if there is no
+   * such process. Pass true for `isHeld` if this process has just tried to start its own node and
+   * found the folder locked.
    */
   async #visit(isHeld: boolean): Promise<Role | null> {
     if (this.#own === null) return null;
@@ -269,7 +270,8 @@ export class SharedNode implements RunningNode {
 
   /**
    * Switches the clients over to the node that `role` describes. Throws if the node's settings
-   * conflict with this caller's options, or if the clients previously used a different node.
+   * conflict with this caller's options, or if the node has a different cluster ID from the one the
+   * clients used before.
    */
   #adopt(role: Role): void {
     const { data } = this.#settings;
