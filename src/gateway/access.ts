@@ -19,8 +19,8 @@ const httpRoles = ["operator", "client", "reader"] as const;
 export type Access = {
   readonly keys: RoleKeys;
   /**
-   * A random token with operator permissions, used in the link that `cluster up` prints. Null if
-   * the link has no key.
+   * A random token that grants operator permissions. It is included in the link that `cluster up`
+   * prints. Null if that link has no token.
    */
   readonly token: string | null;
 };
@@ -120,8 +120,8 @@ const isOriginOf = (origin: string, host: string | null): boolean =>
  * without an `Origin` header counts as a non-browser request, since browsers send that header with
  * every WebSocket request.
  *
- * For the sites listed in `origins`, the `Host` header may lack the port, because a reverse proxy
- * can strip the port.
+ * If the request's origin is listed in `origins`, a `Host` header without a port is also accepted,
+ * because a reverse proxy may have stripped the port.
  */
 export function isOwnOrigin(headers: Headers, origins: readonly string[] = []): boolean {
   const origin = headers.get("origin");

@@ -30,8 +30,8 @@ type GatewayProcessOptions = {
   /** Called when the server starts accepting connections. */
   readonly onListening: (port: number) => void;
   /**
-   * Called when the process fails to start or exits unexpectedly. It will be restarted after
-   * `restartMs`.
+   * Called when the process fails to start or exits unexpectedly. The process will be restarted
+   * after `restartMs`.
    */
   readonly onFailed?: (reason: string, restartMs: number) => void;
 };
@@ -43,7 +43,7 @@ export class GatewayProcess {
   #pauseMs: number = timing.restartMsMin;
   #isStopped = false;
   /**
-   * The time at which the current process last reported that it is listening, or null if it has not
+   * When the running gateway process last reported that it was listening, or null if it has not
    * done so yet.
    */
   #heardAt: number | null = null;
@@ -139,7 +139,7 @@ export class GatewayProcess {
 export type GatewayMessage = { readonly port: number | null; readonly problem: string | null };
 
 /**
- * A message from `cluster up` to its nodes that lists the problems of the shared gateways. The
+ * The message that `cluster up` sends to its nodes to report problems with the shared gateways. The
  * nodes include these problems in their own status.
  */
 export type GatewayProblems = { readonly kind: "gateways"; readonly problems: readonly string[] };

@@ -70,17 +70,17 @@ export class Relay {
   constructor(options: RelayOptions) {
     this.#options = options;
     for (const node of options.nodes) {
-      // An embedded node that does not listen on a port has port 0. Clients reject port 0, so
-      // advertise port 1 instead. Any valid port would do, because such a node responds at any
-      // address.
+      // If an embedded node is not listening on the network, its port is 0. Clients reject port 0,
+      // so advertise port 1 instead. Any valid port would do, since such a node responds no matter
+      // which address a client uses.
       const address = { ...node.address, port: node.address.port || 1 };
       this.#addresses.set(formatAddress(address), address);
     }
   }
 
   /**
-   * Returns a member's numeric address, given either its name or that same numeric address. Returns
-   * undefined for non-members.
+   * Looks up a member by its address, which may use a host name or an IP address. Returns the
+   * member's numeric address, or undefined if no member matches.
    */
   #findMember(address: string): Address | undefined {
     const addresses = this.#addresses;

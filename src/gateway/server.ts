@@ -68,8 +68,8 @@ import { stopTiming } from "./stop-timing.ts";
 export type GatewayOptions = {
   readonly listen: Address;
   /**
-   * The TLS certificate, or null for plain HTTP. Outside loopback, plain HTTP only serves health
-   * checks.
+   * The TLS certificate, or null for plain HTTP. On a non-loopback address, only health checks are
+   * served over plain HTTP.
    */
   readonly tls: Certificates | null;
   /** The cluster's nodes, with their hosts resolved to IP addresses. */
@@ -86,7 +86,8 @@ export type GatewayOptions = {
    */
   readonly hasSecret: boolean;
   /**
-   * The origins of other sites whose pages may use `/client`, and the origins of reverse proxies.
+   * The additional allowed origins. These are the origins of reverse proxies and of other websites
+   * that may connect to `/client`.
    */
   readonly origins: readonly string[];
   /** An optional path prefix that requests may use, such as "/boat". Empty for no prefix. */
@@ -104,7 +105,7 @@ export type GatewayOptions = {
 const limits = {
   responseMs: 1000,
   requestMs: 5000,
-  /** Interval at which a feed polls each node. */
+  /** How often an activity feed polls each node. */
   feedMs: 500,
   feedsMax: 32,
   /**
@@ -135,7 +136,8 @@ export class Gateway {
   #servers: readonly Server<RelayedClient>[];
   #tls: Certificates | null;
   /**
-   * The connection to the cluster. It also discovers the members for all other parts of the server.
+   * The connection to the cluster. The rest of the server also relies on this connection to
+   * discover the cluster's members.
    */
   readonly #connection: Promise<{
     readonly cluster: Connection<Client>;
@@ -294,10 +296,10 @@ export class Gateway {
     const pathname = `${whole}/`.startsWith(`${path}/`) ? whole.slice(path.length) || "/" : whole;
     const isHead = request.method === "HEAD";
     const route = `${isHead ? "GET" : request.method} ${pathname}`;
-    // A proxy may have rewritten the Host header. Even so, accept a request that comes from an
-    // origin listed in `origins` and has an Authorization header. Accepting such a request is safe,
-    // because browsers send an Authorization header only for requests from this server's own web
-    // UI.
+    // A proxy may have rewritten the Host header, which would make the same-origin check fail. We
+    // therefore also accept a request if its origin is listed in `origins` and it has an
+    // Authorization header. This is safe because browsers send that header only for requests from
+    // this server's own web UI.
     const isPermittedSite =
       route === "GET /client"
         ? isClientOrigin(origin, { ...this.#options, isLocal: this.#isLocal })
@@ -387,8 +389,8 @@ export class Gateway {
           };
           this.#feeds.add(end);
           const onMessage = (message: FeedMessage): void => {
-            // A full response means that the node has a backlog of events, so poll again
-            // immediately.
+            // If the response contains the maximum number of events, the node has more waiting, so
+            // poll again immediately.
             if (message.activity?.events.length === activityLimits.eventsMax) setTimeout(ask);
             if (observer !== undefined)
               controller.enqueue(encodeUtf8(`${JSON.stringify(message)}\n`));
@@ -452,11 +454,11 @@ export const neededRoles: ReadonlyMap<string, "none" | "none-on-loopback" | "rea
     ["GET /readyz", "none"],
     ["GET /metrics", "none-on-loopback"],
     ["GET /status", "none-on-loopback"],
-    // The nodes check the WebSocket client's key themselves.
+    // This route needs no role, because the nodes authenticate the WebSocket client themselves.
     ["GET /client", "none"],
     ["GET /session", "reader"],
     ["GET /feed", "reader"],
-    // Writes additionally need a client key, which `#execute` checks.
+    // A write also requires at least the client role. `#execute` checks for that role.
     ["POST /request", "reader"],
     ["POST /control", "operator"],
   ]);

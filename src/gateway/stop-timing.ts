@@ -4,15 +4,16 @@
  */
 export const stopTiming = {
   /**
-   * After this time, watches and other open-ended calls are canceled, and idle connections are
-   * closed.
+   * How long to wait before closing idle connections and canceling open-ended calls such as
+   * watches.
    */
   graceMs: 250,
   /**
-   * After this time, all remaining calls are canceled. As in etcd, it equals the request timeout.
+   * After this time, all remaining calls are canceled. As in etcd, this time equals the request
+   * timeout.
    */
   drainMs: 7000,
-  /** After this time, the parent process kills the gateway. */
+  /** The parent process kills the gateway if the shutdown takes longer than this. */
   killMs: 8000,
   pollMs: 10,
 } as const;

@@ -65,11 +65,11 @@ export abstract class OpenCall {
   readonly method: Method;
   readonly call: Call;
   readonly deadline: number;
-  /** Which of the client's requests have arrived. "some" means that more may follow. */
+  /** How many of the client's request messages have arrived. "some" means that more may follow. */
   requests: "none" | "some" | "all" = "none";
   /**
-   * The call's start time. `place` is the call's index in the array in `OpenCalls`, or -1 if the
-   * call is not open. `OpenCalls` sets both fields.
+   * `startedAt` is the call's start time. `place` is its index in the array of open calls, or -1 if
+   * it is not open. `OpenCalls` sets both fields.
    */
   startedAt = 0;
   place = -1;
@@ -104,8 +104,8 @@ export abstract class OpenCall {
 export type CallStart = Pick<OpenCall, "method" | "call" | "deadline">;
 
 /**
- * Throws if the call's deadline has passed or is about to. Call this before passing the first
- * request to the method.
+ * Throws if the gRPC call's deadline has passed or is about to pass. Run this check before handing
+ * the call's first request to its handler.
  */
 export function checkDeadline({ deadline }: OpenCall): void {
   if (deadline !== noDeadline && deadline - performance.now() < timing.remainingMsMin)

@@ -47,8 +47,8 @@ export const deleteInOneRequest = async (
   (await requestUnbounded(store, { ...operation, isUnbounded: true })) ?? store.request(operation);
 
 /**
- * Sends a transaction, falling back to the size-limited form at level 1. Returns null if it is too
- * large for the cluster's feature level.
+ * Sends a transaction. If the cluster is at feature level 1, falls back to the transaction's
+ * size-limited form. Returns null if the transaction is too large for the cluster's feature level.
  */
 export async function sendTransaction(
   store: EtcdStore,
@@ -101,9 +101,9 @@ export async function checkLeaseRight(store: EtcdStore, lease: LeaseId): Promise
 const always: Compare = { kind: "and", operands: [] };
 
 /**
- * Returns an operation that always fails with `reason`. No other operation that the gateway sends
- * can fail with "not-an-integer" or "out-of-range". A reply with `reason` therefore tells the
- * caller that the returned operation ran.
+ * Returns an operation that always fails with `reason`. The caller can use this failure to detect
+ * that the operation ran, since nothing else that the gateway sends can fail with "not-an-integer"
+ * or "out-of-range".
  */
 function failWith(
   reason: "not-an-integer" | "out-of-range",

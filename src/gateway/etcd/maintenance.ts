@@ -22,8 +22,8 @@ import type { ResponseWriter } from "./watches/watches.ts";
  */
 export const etcdVersion = "3.7.4";
 /**
- * The version reported as etcd's storage version and cluster version (the lowest version among the
- * members).
+ * The version that the gateway reports as both the storage version and the cluster version. In
+ * etcd, the cluster version is the lowest version among the members.
  */
 export const etcdClusterVersion = "3.7.0";
 
@@ -43,9 +43,8 @@ function spaceAlarms(statuses: readonly NodeStatus[]): Alarm[] {
 }
 
 /**
- * Returns the active alarms. If the node status in `own` shows enough free space, this function
- * contacts no other node. Otherwise it queries all nodes to find out which members limit the
- * store's quota.
+ * Returns the active alarms. No other node is contacted if the status in `own` shows enough free
+ * space. If it does not, all nodes are queried to find out which ones limit the store's quota.
  */
 export async function readAlarms(
   own: NodeStatus,

@@ -54,9 +54,7 @@ export class MemberView {
     store.memberId = (identity.node ?? nodes()[0])?.id ?? 0;
   }
 
-  /**
-   * Returns the status of the member that this gateway presents itself as. Does not need a quorum.
-   */
+  /** Returns the status of the member that this gateway represents. This works without a quorum. */
   async own(): Promise<NodeStatus> {
     const { node } = this.identity;
     const status = await (node === null ? this.leading() : this.#ask(node.address, responseMs.own));
@@ -153,7 +151,10 @@ export const memberIds = ({ members: { voters, outgoing, learners } }: NodeStatu
 type ListingServer = {
   /** The ID of the member that the gateway presents itself as. */
   readonly id: number;
-  /** Whether the gateway belongs to that node, as opposed to serving the whole cluster. */
+  /**
+   * True if the gateway belongs to the node identified by `id`. False if it serves the whole
+   * cluster.
+   */
   readonly isNode: boolean;
   readonly urls: ServerIdentity["urls"];
 };
@@ -187,8 +188,8 @@ export function listMembers(
   });
   const own = members.find(({ ID }) => ID === server.id);
   const voters = members.filter(({ isLearner }) => !isLearner);
-  // Clients ignore the URLs of learners, so listing this gateway's URL under a learner could leave
-  // a client without any usable URL. In that case, list the URL under a voter instead.
+  // Clients ignore the URLs of learners. If listing this gateway's URL under a learner could leave
+  // clients with no usable URL, list it under a voter instead.
   const isOwnUsable =
     own?.isLearner === false || (server.isNode && voters.some((one) => one.clientURLs.length > 0));
   const holder = (isOwnUsable ? own : undefined) ?? voters[0];

@@ -1,10 +1,10 @@
 /**
- * Batches requests under load. Requests from many etcd clients arrive one at a time. However,
- * requests that share a datagram and a journal entry are far cheaper for the nodes to handle.
+ * Batches requests when the gateway is under load. Requests from etcd clients arrive one at a time,
+ * but they are far cheaper for the nodes to handle if several share a datagram and a journal entry.
  *
  * While many requests are in flight, the gateway holds new requests until the next response
- * arrives. After a large batch, the gateway holds new requests for a fixed time instead. The fixed
- * wait results in fewer batches, and therefore in fewer writes to the client connections.
+ * arrives. After a large batch, it holds them for a fixed time instead. The fixed wait results in
+ * fewer batches, and therefore in fewer writes to the client connections.
  */
 
 const limits = {
@@ -72,8 +72,8 @@ export class SharedReads {
   >();
 
   /**
-   * Runs `read`, or shares a run with other callers. All calls with the same `id` must pass an
-   * equivalent `read`.
+   * Returns the result of `read`. Concurrent callers that pass the same `id` may share a single
+   * call to `read`, so they must all pass equivalent functions.
    */
   read<Result>(id: string, read: () => Promise<Result>): Promise<Result> {
     const begin = (): Promise<Result> => {

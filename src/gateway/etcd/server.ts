@@ -37,7 +37,8 @@ export type EtcdServerOptions = {
   readonly progressMs?: number | undefined;
   readonly identity: ServerIdentity;
   /**
-   * Called when a problem with the gateway's key starts causing all client requests to be rejected.
+   * Called when the gateway starts rejecting all client requests because of a problem with its own
+   * key.
    */
   readonly warn?: (problem: string) => void;
   /**

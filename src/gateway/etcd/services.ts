@@ -35,8 +35,8 @@ export type EtcdServices = WatchSource & {
   /** Fetches the status of the nodes. */
   readonly observe: () => Promise<readonly FeedMessage[]>;
   /**
-   * Returns a message if the gateway's key causes all client requests to be rejected, and null
-   * otherwise.
+   * Checks for a problem with the gateway's own key that would cause every client request to be
+   * rejected. Returns a description of the problem, or null if there is none.
    */
   readonly findKeyProblem: () => Promise<string | null>;
   readonly control: (action: ControlAction) => Promise<void>;
@@ -135,7 +135,10 @@ const unary = <Request, Response>(
   }),
 });
 
-/** Defines a method with one request whose handler writes the response directly. */
+/**
+ * Defines a gRPC method that takes a single request. The handler writes the response itself instead
+ * of returning it.
+ */
 const sending = <Request, Response>(
   request: Message<Request>,
   response: Message<Response>,

@@ -44,9 +44,9 @@ const recentMs = 100;
 const renewalsInFlightMax = 8;
 
 /**
- * A read operation that returns the current revision and the compacted revision. Nodes of every
- * release support this operation. It asks for a key's history before the first revision, so the
- * reply never contains any data.
+ * A read operation that fetches just the current and compacted revisions. It asks for a key's
+ * versions from before the first revision, so the reply never contains any versions. Every release
+ * supports this operation.
  */
 export const readRevisions: Operation = {
   kind: "history",
@@ -76,8 +76,8 @@ type ListOptions = {
 };
 
 /**
- * Thrown when a list must be restarted at the leader, because its revision was compacted or the
- * node is too far behind.
+ * Thrown when a list request has to start over on the leader. This happens if the requested
+ * revision has been compacted, or if the node serving the request is too far behind.
  */
 export class OutdatedList extends Error {}
 
@@ -152,15 +152,18 @@ export class EtcdStore {
   readonly #sharedGets = new Map<string, Promise<Reply>>();
   /** The instance that acts with the gateway's own permissions. */
   readonly own: EtcdStore;
-  /** The caller that this instance acts for, or null if this instance is `own`. */
+  /**
+   * The caller on whose behalf this instance sends requests, or null if it uses the gateway's own
+   * permissions (see `own`).
+   */
   readonly caller: StoreCaller | null;
   /**
-   * The cluster ID and member ID for response headers. Only the values on `own` are used, and
-   * `MemberView` keeps them up to date.
+   * The cluster ID and member ID for response headers. These fields are only read from the `own`
+   * instance, where `MemberView` keeps them up to date.
    */
   clusterId: number;
   memberId = 0;
-  /** Number of `sendSnapshot` calls in progress. Only the value on `own` is used. */
+  /** Number of `sendSnapshot` calls in progress. This field is used only on the `own` instance. */
   snapshotCalls = 0;
   ranges: RangeResources;
   readonly lockReads = new SharedReads();
@@ -183,7 +186,10 @@ export class EtcdStore {
     this.ranges = of?.own.ranges ?? new RangeResources();
   }
 
-  /** Returns an instance whose requests the nodes check against the caller's permissions. */
+  /**
+   * Returns an instance that sends requests on behalf of `caller`. The nodes check those requests
+   * against the caller's permissions.
+   */
   onBehalfOf(caller: StoreCaller): EtcdStore {
     return new EtcdStore(this.#client, this.clusterId, { own: this.own, caller });
   }
@@ -227,9 +233,9 @@ export class EtcdStore {
       this.#shared.compacted = maxRevision(this.#shared.compacted, reply.revision);
     if ("revision" in reply && reply.kind !== "revision-unavailable" && reply.kind !== "found")
       this.#shared.revision = maxRevision(this.#shared.revision, reply.revision);
-    // Every response header needs a revision, so fetch the revision if the gateway does not know
-    // any yet. A stale read must work without a quorum, so in that case the fetch is a stale read
-    // too.
+    // Every response header needs a revision, so fetch one if the gateway does not know any yet. If
+    // the request is a stale read, it must work without a quorum, so the revision is fetched with a
+    // stale read too.
     else if (this.#shared.revision === noRevision)
       await (consistency === "stale" ? this.own.request(readRevisions, true) : this.revisions());
     return reply;
@@ -354,10 +360,9 @@ export class EtcdStore {
     return async (operation) => {
       const reply = await this.request(operation, isStale, pin);
       if (reply.kind === "revision-unavailable") {
-        // If the client did not ask for a specific revision, the list uses the revision of its
-        // first page. That revision has since been compacted, so the list must restart. A stale
-        // read restarts even if the client did ask for a revision, and the new attempt goes to the
-        // leader.
+        // A list request without an explicit revision reads all pages at the first page's revision.
+        // If that revision has since been compacted, the request must start over. A stale read
+        // starts over even with an explicit revision, and the retry goes to the leader.
         throw isStale || revision === 0 ? new OutdatedList() : await this.revisionError(revision);
       }
       if (reply.kind !== "listed" && reply.kind !== "counted") throw unexpected(reply);

@@ -13,8 +13,9 @@ export const passwordLimits = {
   /** The maximum password length that bcrypt supports. */
   bytesMax: 72,
   /**
-   * The bcrypt cost of new hashes, which is etcd's default. `costMax` is the highest cost accepted
-   * in a hash supplied by a client. Each increment doubles the hashing time.
+   * The bcrypt cost factor for new hashes. The value matches etcd's default. `costMax` is the
+   * highest cost factor allowed in a hash that a client supplies. Raising the cost factor by 1
+   * doubles the hashing time.
    */
   cost: 10,
   costMax: 14,

@@ -35,7 +35,10 @@ import {
 } from "./http2.ts";
 import { NestingError } from "./protobuf.ts";
 
-/** Maximum size of a received message. As in etcd, it fits the largest request plus overhead. */
+/**
+ * Maximum size of a received message. As in etcd, the limit leaves room for the largest request
+ * plus overhead.
+ */
 const messageBytesMax = 2 << 20;
 const prefixBytes = 5;
 
@@ -190,8 +193,8 @@ class MessageReader {
   #parts: Uint8Array[] = [];
   #bytes = 0;
   /**
-   * Number of buffered bytes needed to complete the next message, or its prefix if the length is
-   * not known yet.
+   * Number of bytes that must be buffered before parsing can continue. This is the size of the
+   * message prefix until the prefix has been read, and then the size of the whole message.
    */
   #neededBytes = prefixBytes;
 
@@ -280,8 +283,8 @@ class GrpcWriter extends OpenCall implements ResponseWriter<unknown> {
 
   override interrupt(error: EtcdError): void {
     this.sendStatus(error);
-    // Reset a stream that is blocked by flow control, because the status would be stuck behind the
-    // unsent data.
+    // If flow control is blocking the stream, the status is stuck behind the unsent data, so reset
+    // the stream.
     if (error.code === "deadlineExceeded") this.#stream.resetIfWaiting();
   }
 

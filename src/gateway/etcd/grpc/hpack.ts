@@ -24,7 +24,9 @@ const staticTable: readonly Header[] = (
     return [name, value];
   });
 
-/** Maximum size of the dynamic table, which is the default of SETTINGS_HEADER_TABLE_SIZE. */
+/**
+ * Maximum size of the dynamic table. This is HTTP/2's default value for SETTINGS_HEADER_TABLE_SIZE.
+ */
 const tableBytesMax = 4096;
 /** The overhead counted for each table entry, in addition to its name and value. */
 const entryBytes = 32;
@@ -156,7 +158,10 @@ const huffmanCodes: ReadonlyMap<number, string> = (() => {
 
 function decodeHuffman(bytes: Uint8Array): string {
   let text = "";
-  /** The bits of the current code so far, preceded by a 1 bit that marks their length. */
+  /**
+   * The bits read so far for the current Huffman code. An extra leading 1 bit distinguishes codes
+   * of different lengths.
+   */
   let prefixed = 1;
   for (const byte of bytes) {
     for (let bit = 7; bit >= 0; bit--) {

@@ -193,8 +193,9 @@ export class Http2Connection {
   }
 
   /**
-   * Acknowledges a ping. Only one acknowledgment is delayed at a time, so that a client cannot make
-   * them pile up.
+   * Acknowledges a ping after a delay of `pingDelayMs`. If another acknowledgement is already being
+   * delayed, this one is sent immediately, so that a client cannot make delayed acknowledgements
+   * pile up.
    */
   #answerPing(payload: Uint8Array): void {
     const answer = () => this.writeFrame(frameTypes.ping, flags.acknowledged, 0, payload);
@@ -637,7 +638,10 @@ export class Http2Stream {
   }
 }
 
-/** The valid request pseudo-headers, each with its bit in a mask of the headers seen so far. */
+/**
+ * Maps each valid request pseudo-header to a bit. The bits are combined into a mask that tracks
+ * which headers have been seen.
+ */
 const pseudoHeaders: ReadonlyMap<string, number> = new Map([
   [":method", 1],
   [":scheme", 2],
@@ -668,8 +672,8 @@ function decodedBytes(headers: Headers): number {
 function areRequestHeaders(headers: Headers, earlier: Headers): boolean {
   let from = 0;
   while (from < headers.length && headers[from] === earlier[from]) from += 1;
-  // Pseudo-headers come before regular headers. If the prefix shared with `earlier` includes a
-  // regular header, all pseudo-headers have therefore been validated already.
+  // Pseudo-headers come before regular headers. So if any regular header matched `earlier`, all the
+  // pseudo-headers matched too and need no further validation.
   let hasRegular = from > 0 && headers[from - 1]![0][0] !== ":";
   let seen = hasRegular ? requiredPseudoHeaders : 0;
   for (let at = hasRegular ? from : 0; at < headers.length; at++) {

@@ -110,8 +110,8 @@ const schema = new protobuf.Root();
 const declarations: (() => protobuf.Type)[] = [];
 
 /**
- * A reader that copies `bytes` fields instead of returning views. A value may outlive the
- * connection's buffer, and creating a view of a small array is slow.
+ * A reader that copies `bytes` fields instead of returning views. It does so for two reasons: a
+ * value may outlive the connection's buffer, and creating a view of a small array is slow.
  */
 class Reader extends protobuf.Reader {
   override discardUnknown = false;

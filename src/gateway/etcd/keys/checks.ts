@@ -115,7 +115,7 @@ const isInSome = (ranges: readonly KeyRange[], key: string): boolean =>
 
 function writesOf({ requestPut, requestDeleteRange, requestTxn }: RequestOp): Writes {
   if (requestTxn !== null) {
-    // Only one of the two branches is executed, so they are allowed to write the same key.
+    // The two branches may write the same key, because only one of them is executed.
     const branches = [checkWrites(requestTxn.success), checkWrites(requestTxn.failure)];
     return {
       puts: branches.flatMap(({ puts }) => puts),

@@ -71,9 +71,9 @@ export function listedSource(
   };
   let isListing = false;
   const countAt = (at: Revision): Promise<Count> => {
-    // Use the cached count only if this source also reads pages of keys, since a page read detects
-    // a compacted revision. The cache cannot detect a compaction, so a count-only request must
-    // always go to a node.
+    // The cache cannot tell whether the revision has been compacted. Use the cached count only if
+    // the request also lists keys, since the list will detect a compaction. A count-only request
+    // must always go to a node.
     const keys = isListing ? store.remainingKeys.get(range, at) : undefined;
     if (keys !== undefined) return Promise.resolve({ keys, revision: at });
     return countPages({ count: read, list: read }, range, at);

@@ -28,7 +28,10 @@ import {
   throwIfCancelled,
 } from "./range-source.ts";
 
-/** After this many listings have failed because of compaction, the range is copied instead. */
+/**
+ * How many times to try listing a range page by page. If compaction interrupts every attempt, the
+ * gateway copies the range instead.
+ */
 const listAttemptsMax = 2;
 /**
  * Maximum size of a response: etcd's limit of 2 GiB, minus space for the header and the last page.
@@ -183,8 +186,8 @@ async function collect(
   let options = toSourceOptions(request, caller);
   let isReader = false;
   let hasEnded = false;
-  // If no reader slot is free, abandon the attempt, so that the range holds no pages in memory
-  // while it waits.
+  // Reading another page requires a reader slot. If none is free, abandon this attempt, so that the
+  // request does not keep its pages in memory while it waits for a slot.
   const onFurtherPage = (): void => {
     isReader ||= !hasEnded && store.ranges.readers.tryBegin();
     if (!isReader || hasEnded) throw new MustWait();
@@ -338,8 +341,8 @@ const toKeyValues = (request: RangeRequest, items: readonly KeyVersion[]): reado
 
 /**
  * Strips the value for a `keys_only` response. The lease is stripped too, unless the results are
- * sorted by value. The reason is that etcd stores the lease together with the value and loads the
- * pair only to sort by value.
+ * sorted by value. This matches etcd, which stores the lease with the value. For a `keys_only`
+ * request, etcd loads them only if it needs the values for sorting.
  */
 const withoutValue = (kv: KeyValue, { sortTarget }: RangeRequest): KeyValue => ({
   ...kv,

@@ -1,4 +1,4 @@
-/** Implements Txn of etcd's KV service. */
+/** Implements the `Txn` method of etcd's KV service. */
 import { assert } from "../../../base/assert.ts";
 import type { KeyRange, TxnRefusal } from "../../../store/operations/command.ts";
 import { readStatus } from "../auth/user-requests.ts";

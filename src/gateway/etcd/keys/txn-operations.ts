@@ -34,7 +34,7 @@ export type PastRanges = ReadonlyMap<RangeRequest, RangeResponse | EtcdError>;
 
 export type Translation = {
   readonly past: PastRanges;
-  /** Whether the transaction is sent without the size limits of feature level 1. */
+  /** True if the transaction is exempt from the size limits that apply at feature level 1. */
   readonly isUnbounded: boolean;
 };
 

@@ -145,9 +145,9 @@ export class TxnResponder {
       );
     const keys = toKeyRange(request);
     const isTouched = (other: KeyRange): boolean => overlap(keys, other);
-    // Reading at `revision` is correct in two cases. If the transaction has written nothing yet,
-    // `revision` is the revision before the transaction. If none of the transaction's later writes
-    // touch the range, the range is already in its final state.
+    // It is correct to read at `revision` in two cases. The first is that the transaction has
+    // written nothing yet, so `revision` refers to the state before the transaction. The second is
+    // that none of its later writes touch the range, so the range is already in its final state.
     if (this.#written.length === 0 || !this.#laterWrites.values().some(isTouched))
       return read(request, revision);
     const before = previousRevision(revision);
@@ -173,9 +173,9 @@ const toKeyVersion = ({ key, value, version, ...rest }: KeyValue): KeyVersion =>
 });
 
 /**
- * Rethrows an error from a read that follows a transaction. The transaction has already been
- * applied, so the error is rewritten to keep the client from concluding that the transaction
- * failed.
+ * Handles an error from a read that follows a transaction. The transaction has already been
+ * applied, so this throws a different error that the client will not mistake for a failed
+ * transaction.
  */
 function asApplied(error: unknown): never {
   if (!(error instanceof EtcdError) || error.code !== "resourceExhausted")

@@ -82,8 +82,8 @@ export async function deleteRange(
     return { header: store.header(reply.revision), deleted: reply.keys, prevKvs: [] };
   };
   const list = store.pageReader({ revision: 0, isStale: false })<ListOperation>;
-  // Only at feature level 1 is a range deleted in several parts. Each part then gets its own
-  // revision.
+  // At feature level 1, the range may be deleted in several parts, each with its own revision. At
+  // higher levels, there is always just one part.
   const parts = await Array.fromAsync(deleteInParts({ remove, list }, range));
   const deleted = parts.reduce((sum, part) => sum + part.deleted, 0);
   return { header: parts.at(-1)!.header, deleted, prevKvs: parts.flatMap((part) => part.prevKvs) };
@@ -95,7 +95,7 @@ export async function compact(
   revision: number,
 ): Promise<Header> {
   const { compacted, current } = await store.revisions();
-  // A compacted revision of 1 is the initial state, and means that no compaction has happened yet.
+  // `compacted` starts at 1, so that value means that the store has never been compacted.
   const isRepeated = revision <= compacted && compacted > 1;
   if (revision < 0 || isRepeated) throw etcdError("compacted");
   if (!isUint48(revision)) throw etcdError("futureRevision");

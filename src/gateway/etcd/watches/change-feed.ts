@@ -34,8 +34,8 @@ const limits = {
 
 export type FeedUpdate =
   /**
-   * All changes in the range since the last update and before revision `next`. They cover one or
-   * more complete revisions.
+   * All changes to the key range since the last update, up to but not including revision `next`.
+   * The changes make up one or more complete revisions.
    */
   | { readonly kind: "changes"; readonly changes: readonly KeyVersion[]; readonly next: Revision }
   /**
@@ -192,8 +192,8 @@ export class FeedReader implements Disposable {
    */
   #handling: Revision | null = null;
   /**
-   * The first revision that the consumer needs. The reader stays open if only changes before this
-   * revision are compacted.
+   * The first revision that the consumer needs. Compacting earlier changes does not close the
+   * reader.
    */
   neededFrom = noRevision;
 
@@ -223,7 +223,7 @@ export class FeedReader implements Disposable {
   }
 
   /**
-   * Records that the consumer has handled the changes of the current update that come before
+   * Records that the consumer has handled the current update up to, but not including, revision
    * `next`.
    */
   onHandled(next: Revision): void {
@@ -232,7 +232,7 @@ export class FeedReader implements Disposable {
 
   /**
    * Waits for the next update. Call this only after the previous update has been handled. Throws if
-   * no node serves the reader anymore.
+   * the nodes refuse to serve the reader's watch.
    */
   async read(): Promise<FeedUpdate> {
     this.#handling = null;

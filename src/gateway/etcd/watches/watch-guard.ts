@@ -62,8 +62,8 @@ export class WatchGuard {
   /** Resolves when the next periodic check has finished. Null if no check is scheduled. */
   #nextCheck: Promise<void> | null = null;
   /**
-   * An immediate check for permits that have never been confirmed. Resolves with whether it
-   * succeeded.
+   * A permission check that was started immediately because a permit had never been confirmed.
+   * Resolves with true if the check succeeds.
    */
   #urgentCheck: Promise<boolean> | null = null;
   #disabledUntil = never;
@@ -75,11 +75,12 @@ export class WatchGuard {
   }
 
   /**
-   * Returns a permit if the etcd caller behind `store` may read `range`, and an error otherwise.
+   * Checks whether the etcd caller that `store` acts for may read `range`. Returns a permit if so,
+   * and an error otherwise.
    *
-   * If `isResumed` is true and the leader has recently reported that authentication is disabled,
-   * this method does not ask the leader again. The Go client resumes its watches one at a time, so
-   * asking the leader for each watch would be slow.
+   * The check is skipped if `isResumed` is true and the leader has recently reported that
+   * authentication is disabled. The Go client resumes its watches one at a time, so asking the
+   * leader for each watch would be slow.
    */
   async admit(
     store: EtcdStore,
@@ -112,9 +113,9 @@ export class WatchGuard {
         return checked.checkedAt >= oldestValid();
       },
       confirm: async (isWanted) => {
-        // `needed` is the earliest time at which a permission check still counts as recent. Compute
-        // this cutoff once, outside the loop. If the cutoff advanced with the clock, slow checks
-        // might never be recent enough, and the watch's changes would be held back forever.
+        // A permission check counts as recent if it happened at or after `needed`. Compute this
+        // cutoff once, outside the loop. If it advanced with the clock, slow checks might never be
+        // recent enough, and the watch's changes would be held back forever.
         const needed = oldestValid();
         while (checked.checkedAt < needed && this.#held.has(checked) && isWanted())
           if (checked.checkedAt > never || !(await this.#checkNow())) await this.#nextCheck;
@@ -132,7 +133,8 @@ export class WatchGuard {
     await new Promise<void>((resolve) =>
       clock.scheduleAt(addMs(clock.now(), permitTiming.checkMs), resolve),
     );
-    // The check fails if there is no leader, and the permits then simply stay unconfirmed.
+    // The check fails if there is no leader. Ignore the error, which only means that the watches'
+    // permissions remain unconfirmed.
     if (this.#held.size > 0 && !this.#isClosed) await this.#check().catch(() => undefined);
     this.#nextCheck = this.#held.size > 0 ? this.#checkLater() : null;
   }
@@ -148,8 +150,8 @@ export class WatchGuard {
 
   async #check(): Promise<void> {
     const askedAt = this.#now;
-    // Capture the permits first, because the answer does not cover permits granted while the
-    // request is in flight.
+    // Copy the list of permits before requesting the status. The response says nothing about
+    // permits that are granted while the request is in flight.
     const asked = [...this.#held.keys()];
     const revision = revisionOf(await readStatus(this.#store));
     const outdated: Checked[] = [];

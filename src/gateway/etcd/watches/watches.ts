@@ -36,8 +36,8 @@ const noWatch = -1;
 
 const limits = {
   /**
-   * Approximate limits on the size of a response, needed because clients limit the message size. A
-   * revision is only split across responses if the client has enabled fragments.
+   * Approximate limits on the size of a response. Clients reject messages that are too large. The
+   * events of one revision are split across responses only if the client has enabled fragments.
    */
   responseEvents: 1000,
   responseBytes: 1 << 20,
@@ -59,8 +59,9 @@ export type ResponseWriter<Response> = {
   /** Sends a response, and resolves when the client is ready for more. */
   send(response: Response): Promise<void>;
   /**
-   * Sends one large response with a total length of `bytes`. Each piece is an encoded response that
-   * holds some of the fields, or some elements of a repeated field.
+   * Sends one large response in several pieces. `bytes` is the total length of the pieces. Each
+   * piece is itself an encoded response that holds only some of the fields, or only some elements
+   * of a repeated field.
    */
   sendInPieces?(bytes: number, pieces: Iterable<Uint8Array>): Promise<void>;
   /** Ends the stream with the given error, or successfully if it is null. */
@@ -87,8 +88,8 @@ class Responses {
   /** An upper bound on the revisions of all events sent so far. */
   revision = noRevision;
   /**
-   * Set while delivery is paused, and null otherwise. Events newer than `revision` are held back
-   * until this promise resolves.
+   * A promise that resolves when delivery resumes, or null if delivery is not paused. During a
+   * pause, events newer than `revision` are held back.
    */
   hold: PromiseWithResolvers<void> | null = null;
   isClosed = false;
@@ -170,11 +171,11 @@ export class WatchSession {
   };
 
   /**
-   * Returns the revision at which a watch is created. A watch without a start revision needs the
-   * exact current revision in order not to miss or repeat a change.
+   * Returns the store revision to use when creating a watch. A watch without a start revision needs
+   * the exact current revision, or it could miss or repeat a change.
    *
-   * Other watches use a cached revision. The Go client resumes its watches one at a time, so the
-   * cache makes reconnecting faster.
+   * A watch with a start revision uses a cached value instead. This speeds up reconnecting for the
+   * Go client, which resumes its watches one at a time.
    */
   #revisionFor({ startRevision }: WatchCreateRequest): Promise<Revision> {
     const { store } = this.#source;
