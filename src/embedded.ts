@@ -109,8 +109,8 @@ function reportFailure(
 ): BoatError {
   const message = `the embedded node has failed: ${cause.message}`;
   const error = new BoatError(message, { code: "node-failed", applied: "no", cause });
-  // Defer `log` and `onFailure` until the client has closed. Deferring also means that if either
-  // callback throws, the application sees an uncaught exception.
+  // Defer the calls to `log` and `onFailure` until the client has closed. As a side effect, an
+  // error thrown by either callback reaches the application as an uncaught exception.
   systemClock.defer(() => {
     log({ level: "error", message });
     onFailure?.(error);

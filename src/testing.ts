@@ -58,14 +58,14 @@ const electionMsMax = 60_000;
 const pollMs = 10;
 /**
  * The minimum and maximum time that the simulation waits for the cluster to react after the wall
- * clock changes. Only periods in which the cluster has a leader count toward these limits. `min` is
- * enough for a few sequential requests. `max` ends the wait if a client never becomes idle.
+ * clock changes. Time spent electing a leader does not count. `min` is long enough for a few
+ * sequential requests. `max` ends the wait if a client never becomes idle.
  */
 const reactionMs = { min: 100, max: 5000 };
 const openChannels: ClientMachine["openChannels"] = (options) => new SecureChannels(options);
 /**
- * Production election timeouts, but with less frequent heartbeats, because simulating heartbeats is
- * most of the cost of `advance`.
+ * Uses the production election timeouts but less frequent heartbeats. Simulating heartbeats
+ * accounts for most of the cost of `advance`.
  */
 const timing: RaftTiming = { ...defaultRaftTiming, heartbeatMs: 200 };
 
@@ -353,8 +353,8 @@ type Wait = {
 };
 
 /**
- * Maximum number of simulated events to run per iteration of the real event loop. An event for a
- * client ends the batch early.
+ * Maximum number of simulated events to run in one iteration of the real event loop. The iteration
+ * ends early after any event that is delivered to a client.
  */
 const eventsPerTurnMax = 1000;
 
@@ -371,9 +371,8 @@ class SimulatedTime implements Clock {
   #isRunning = false;
   #hasClientTurn = false;
   /**
-   * The highest revision that any node has reached. The value is cached because asking the nodes is
-   * unreliable. After a restart, a node reports a lower revision until it has recovered its state
-   * from disk.
+   * The highest revision that any node has reached. It is stored here because a restarted node
+   * reports a lower revision until it has recovered its state from disk.
    */
   #lastChange = noRevision;
 
@@ -430,9 +429,7 @@ class SimulatedTime implements Clock {
     nextTurn(this.#run);
   };
 
-  /**
-   * Returns the machines that are waiting on a watch that has not caught up to the latest revision.
-   */
+  /** Returns the simulated machines that are waiting on a watch with undelivered changes. */
   machinesWithUnreportedChanges(): Set<SimulatedMachine | null> {
     const machines = new Set<SimulatedMachine | null>();
     for (const { machine, nextChange } of this.#waits)

@@ -11,7 +11,8 @@ export function addAbortListener(signal: AbortSignal | undefined, listener: () =
   try {
     setMaxListeners(0, signal);
   } catch {
-    // The signal comes from jsdom or a polyfill, which has no listener limit.
+    // `setMaxListeners` throws if the signal comes from jsdom or a polyfill. Such signals have no
+    // listener limit anyway.
   }
   signal.addEventListener("abort", listener);
 }

@@ -319,8 +319,8 @@ export class Calls {
 }
 
 /**
- * Converts a reply to the result of `settle`. Applications check that result for deep equality with
- * `{ applied }`, so `succeeded` is non-enumerable to keep such checks passing.
+ * Converts a reply to the result of `settle`. The `succeeded` property is non-enumerable, so that
+ * applications can still compare the result with `{ applied }` using deep equality.
  */
 function settledBy(reply: Reply, isApplied: IsApplied): SettledOutcome {
   const outcome = { applied: isApplied(reply) };

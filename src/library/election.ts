@@ -66,7 +66,7 @@ export function observe(
   return generator;
 }
 
-/** Yields from `items` until `end` or any of the signals is aborted. */
+/** Yields from `items`, and stops as soon as `end` or one of `signals` is aborted. */
 async function* untilEnded<T>(
   items: AsyncIterable<T>,
   end: AbortController,

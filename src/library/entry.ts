@@ -201,8 +201,8 @@ export const entryOf = (
   );
 
 /**
- * @internal Converts a page of keys to the result of `list`. The items are full entries if the page
- * includes values.
+ * @internal Converts a page of keys to the value that `list` returns. If the page includes values,
+ * each item is a full `Entry`.
  */
 export function toListed(page: {
   readonly items: readonly KeyVersion[];

@@ -180,8 +180,8 @@ export class BoatError extends Error {
 }
 
 /**
- * Thrown when a conditional write finds that the key has a different revision than required, or
- * exists when it must not. Nothing was written.
+ * Thrown when a conditional write fails because the key does not have the expected revision, or
+ * because the key was expected to be absent but exists. Nothing was written.
  */
 export class ConditionFailedError extends BoatError {
   override readonly name = "ConditionFailedError";
@@ -230,8 +230,8 @@ export class AddManyError extends BoatError {
   /** The IDs of all jobs passed to `addMany`, in the same order. */
   declare readonly ids: readonly string[];
   /**
-   * The number of jobs, counted from the start of the list, that were either added or skipped as
-   * duplicates.
+   * The number of jobs that were either added or skipped as duplicates. These are always the first
+   * jobs in the list.
    */
   doneCount: number;
   /**
@@ -280,7 +280,8 @@ for (const [name, errorClass] of Object.entries(classes)) {
   Object.defineProperty(errorClass.prototype, mark, { value: true });
   Object.defineProperty(errorClass, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
-      // Subclasses defined by the application inherit this method, and need the standard check.
+      // Application-defined subclasses inherit this method, so fall back to the standard
+      // `instanceof` check for them.
       if (this !== errorClass) return Function.prototype[Symbol.hasInstance].call(this, value);
       return typeof value === "object" && value !== null && mark in value;
     },
@@ -355,7 +356,8 @@ const withAdvice = ({ reason, advice }: Failure): string =>
   advice === undefined ? reason : `${reason}: ${advice}`;
 
 /**
- * @internal Creates the error for a request that the cluster answered without changing anything.
+ * @internal Creates the error for a failure reply from the cluster. Such a reply means that the
+ * request had no effect.
  */
 export function replyError(reply: Reply, operation?: Operation): BoatError {
   const failure = classifyReply(reply, operation);
@@ -369,8 +371,8 @@ export function replyError(reply: Reply, operation?: Operation): BoatError {
 export const racesMax = 20;
 
 /**
- * @internal Creates the `conflict` error for a call that lost the race on every attempt. `cause`
- * describes what kept happening.
+ * @internal Creates the `conflict` error for a call whose attempts all failed because of concurrent
+ * changes. `cause` describes the recurring conflict.
  */
 export const racesLostError = (
   call: string,

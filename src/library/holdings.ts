@@ -37,8 +37,8 @@ export type HoldArguments<T> = readonly (LockOptions | Work<T> | undefined)[];
 const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"];
 
 /**
- * The default time that `dispose` waits for aborted lock callbacks to return. If the client's
- * timeout is longer, that timeout is used instead.
+ * How long `dispose` waits by default for aborted lock callbacks to return. If the client's timeout
+ * is longer, that timeout is used instead.
  */
 const windDownMs = 10_000;
 
@@ -164,7 +164,8 @@ export class Holdings {
     }
     if (this.#isDisposing) throw closedError();
     if (work === undefined) return lock;
-    // Start `work` in a later microtask, so that it is already in `#works` if it calls `dispose`.
+    // Start `work` in a later microtask. It may call `dispose`, and its promise must be registered
+    // in `#works` by then.
     const running = Promise.resolve(lock).then(work);
     this.#works.set(lock, running);
     let wasHeld = false;

@@ -18,7 +18,8 @@ const convert = "convert it to a plain object, or give it a toJSON method";
 const bytesAdvice = "store bytes as the whole value, or encode them as base64";
 const circularLoss: Loss = ["a circular reference", "omit it"];
 /**
- * Replaces the null that `toJSON` returns for an invalid Date, so that the Date can be reported.
+ * Stands for an invalid Date. `toJSON` returns null for such a Date. That null is replaced with
+ * this symbol so that the invalid Date can be reported instead of passing as an ordinary null.
  */
 const invalidDate = Symbol("invalid Date");
 const streamLoss: Loss = ["a stream", "read it first, and pass its bytes or text"];

@@ -38,7 +38,7 @@ export type KeyCalls = {
     options: CallOptions,
   ): Promise<QueryReply<Topic>>;
   /**
-   * Runs one step of a bulk change to a queue. This and `removalRequests` require the
+   * Runs one step of a bulk change to a queue. Both this method and `removalRequests` require the
    * "job-selectors" feature.
    */
   sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply>;

@@ -182,8 +182,9 @@ export class Lock implements Held {
   }
 
   /**
-   * @internal Cancels the wait for the lock or, if the lock is held, aborts `signal` to ask the
-   * holder to stop. A held lock continues to be renewed. Called when the client is disposed.
+   * @internal Called when the client is disposed. If the lock has not been acquired yet, cancels
+   * the wait. If the lock is held, aborts `signal` to ask the holder to stop, but keeps renewing
+   * the lock.
    */
   abort(): void {
     if (this.#held === null) return this.#cancel(closedError());

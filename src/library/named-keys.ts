@@ -16,8 +16,8 @@ import { invalidOperationError } from "./errors.ts";
 import { warnOnce } from "./recipes/warnings.ts";
 
 /**
- * Options for `createKey` and `childKey`. A prefix also grants access to the locks, elections,
- * semaphores, queues and rate limits whose names start with it.
+ * Options for `createKey` and `childKey`. Access to a prefix also covers any lock, election,
+ * semaphore, queue or rate limit whose name starts with that prefix.
  */
 export type KeyOptions = CallOptions & {
   /** The key prefixes that the credential may read and watch. Use `""` for all keys. */
@@ -54,7 +54,7 @@ export type NamedKey = KeyRights & {
   readonly createdAt: Date;
   /** The named key's storage quota in bytes. Absent if it has no quota. */
   readonly quotaBytes?: number;
-  /** Bytes stored under the named key's `write` prefixes. Absent if it has no quota. */
+  /** Bytes stored under the named key's `write` prefixes. Absent if the named key has no quota. */
   readonly usedBytes?: number;
 };
 
@@ -62,7 +62,10 @@ export type NamedKey = KeyRights & {
 export type Identity = KeyRights & {
   /** The kind of credential that the client uses. The cluster secret is reported as "operator". */
   readonly role: "operator" | "client" | "reader" | "named" | "child";
-  /** The name of the named key, or the parent's name for a child key. Null for a role key. */
+  /**
+   * The credential's name. For a child key, this is the name of its parent key. Null for a role
+   * key.
+   */
   readonly name: string | null;
 };
 

@@ -13,8 +13,8 @@ import type { Requests } from "./calls.ts";
 const absolute = Symbol("absolute");
 
 /**
- * @internal Marks a condition or step as using absolute keys, to which a namespace does not add its
- * prefix. Used for the keys of locks and queues.
+ * @internal Marks the keys of a condition or step as absolute, so that a namespace does not add its
+ * prefix to them. Used for the keys of locks and queues.
  */
 export const markAbsolute = <Part extends object>(part: Part): Part => ({
   ...part,
@@ -134,9 +134,9 @@ function compareBelow(prefix: string, compare: Compare): Compare {
 }
 
 /**
- * Strips the namespace prefix from the keys in a reply. This function cannot tell which steps used
- * absolute keys (see `markAbsolute`), so the keys in the replies to those steps are truncated too.
- * Callers must not use the truncated keys.
+ * Strips the namespace prefix from the keys in a reply. This function cannot tell which keys are
+ * absolute (see `markAbsolute`), so it cuts the same number of characters off every key. Callers
+ * must therefore not use the keys returned for a step that was marked as absolute.
  */
 function removePrefix<Kind extends Reply>(prefix: string, reply: Kind): Kind {
   const strip = (key: string): string => key.slice(prefix.length);

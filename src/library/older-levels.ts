@@ -34,9 +34,9 @@ export async function sendTraced(
 }
 
 /**
- * Returns whether the step is a `schedule` step with a fallback for older clusters. Such a step
- * normally uses the store's real-time clock. Below feature level 3, the step can use the key named
- * in `clock` instead.
+ * Returns whether this is a `schedule` step that has a fallback for older clusters. The step
+ * normally uses the store's real-time clock. Below feature level 3, it can fall back to the key
+ * named in `clock`.
  */
 const hasFallback = (step: TxnOperation): step is Extract<TxnOperation, { kind: "schedule" }> =>
   step.kind === "schedule" && step.time === "real" && step.clock !== "" && step.runAt === undefined;

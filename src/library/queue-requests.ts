@@ -57,8 +57,8 @@ export async function sweepQueue(
 }
 
 /**
- * @internal A queue could not be removed because producers keep adding jobs. Applications see a
- * plain BoatError.
+ * @internal Thrown when a queue cannot be removed because producers keep adding jobs. To
+ * applications, it looks like a plain BoatError.
  */
 export class OutpacedError extends BoatError {}
 

@@ -172,7 +172,8 @@ export async function remainingTtl(
 ): Promise<number | null> {
   const encoded = checkedKey(key, { call: "ttl", name: "key" });
   checkOptions(options, callOptions, "ttl");
-  // Use a list rather than a get, because a list can omit the value.
+  // Use a "list" operation rather than a "get", because only "list" can read a key without fetching
+  // its value.
   const first = { ...listAllKeys, prefix: encoded, limit: 1 };
   const readKey = async () => {
     const [item] = (await reader(calls, options, "listed")(first)).items;
@@ -221,10 +222,9 @@ export async function readClock(
   checkOptions(options, callOptions, "readClock");
   const { reply } = await calls.read(operation, options);
   if (reply.kind !== "found" && reply.kind !== "absent") throw replyError(reply);
-  // List leases to get the cluster time, because no other read reports that time. The clock key
-  // must be read first. If the order were reversed, the key could hold a later time than the
-  // cluster time that we read. `clockReading` would then wrongly conclude that the store had been
-  // restored.
+  // A lease listing is the only read that reports the cluster time. It must come after the read of
+  // the clock key. In the opposite order, the time in the key could be later than the reported
+  // cluster time. `clockReading` would then wrongly conclude that the store had been restored.
   const leases = { kind: "leases", after: idLimits.uint48Max, limit: 1 } as const;
   const { now } = await reader(calls, options, "leases-listed")(leases);
   return clockReading(reply.kind === "found" ? reply : undefined, now).now;

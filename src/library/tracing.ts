@@ -12,8 +12,8 @@ import { BoatError } from "./errors.ts";
  */
 export type TracingMessage<Attributes> = {
   /**
-   * The OpenTelemetry attributes. After a failure, `error.type` is set to the code of a BoatError,
-   * or to the name of any other error.
+   * The OpenTelemetry attributes. After a failure, `error.type` holds the error's code if the error
+   * is a BoatError, and its name otherwise.
    */
   readonly attributes: Attributes & { "error.type"?: string };
   /**
@@ -77,7 +77,10 @@ export class Channel<Own extends Message> {
     return start.hasSubscribers || asyncEnd.hasSubscribers || error.hasSubscribers;
   }
 
-  /** Traces `call` on this channel. It publishes `start` and invokes `call` synchronously. */
+  /**
+   * Traces `call` on this channel. The `start` event is published and `call` is invoked before this
+   * method returns.
+   */
   publish<T>(message: Own, call: () => Promise<T>): Promise<T> {
     const described = async (): Promise<T> => {
       try {

@@ -66,9 +66,11 @@ export type TxnCondition = ({ readonly key: string } | Range) &
     | { readonly exists: boolean }
     | { readonly value: Value }
     | { readonly revision: number }
-    /** Holds if no existing key was written after this revision. */
+    /** True if none of the selected keys that currently exist was written after this revision. */
     | { readonly maxRevision: number }
-    /** Holds if exactly this many keys exist. Requires feature level 2. */
+    /**
+     * True if the number of existing keys in the range equals `count`. Requires feature level 2.
+     */
     | { readonly count: number }
   );
 
@@ -138,9 +140,9 @@ export type TxnTimedStep =
       readonly group?: string | undefined;
     }
   /**
-   * Moves keys that are due from the prefix given in `take` to the prefix given in `into`. The
-   * moved keys keep their values and are scheduled again. The step moves at most `limit` keys
-   * (default: 1), starting with the first key that is due.
+   * Moves due keys from the `take` prefix to the `into` prefix, starting with the first due key.
+   * The moved keys keep their values and are scheduled again. The step moves at most `limit` keys
+   * (default: 1).
    */
   | {
       readonly take: string;
@@ -162,8 +164,8 @@ export type TxnTimedStep =
       readonly suspects?: { readonly crashes: number; readonly jobs: number } | undefined;
     }
   /**
-   * Counts a call against the rate limit stored in the key `admit`, unless that would exceed the
-   * limit. If `mode` is given, the result includes `resetMs`.
+   * Counts a call against a rate limit, unless the call would exceed the limit. `admit` is the name
+   * of the key that stores the rate limit. If `mode` is given, the result includes `resetMs`.
    */
   | ({ readonly admit: string; readonly mode?: "count" | "look" | "refund" } & Rate);
 
@@ -172,7 +174,8 @@ export type Scheduled = {
   /** The scheduled keys that the step created. */
   readonly entries: readonly Entry[];
   /**
-   * For `take`, the milliseconds until the next remaining key is due, or null if no keys remain.
+   * For a `take` step, the number of milliseconds until the next unclaimed key is due, or null if
+   * no keys remain.
    */
   readonly nextMs: number | null;
   /** @internal */
@@ -269,8 +272,8 @@ function encodeTransaction(
 const tracedValue = Symbol("traced value");
 
 /**
- * A variant of a step's value that includes a trace context. `guard` is a no-op step that makes the
- * transaction fail below feature level 4.
+ * An alternative value for a transaction step, with the trace context included. `guard` is a no-op
+ * step whose only purpose is to make the transaction fail below feature level 4.
  */
 type TracedValue = { readonly value: Uint8Array; readonly guard: AnyTxnStep };
 type TracedStep = AnyTxnStep & { readonly [tracedValue]?: TracedValue };
@@ -283,8 +286,8 @@ export const withTracedValue = (step: AnyTxnStep, traced: TracedValue): AnyTxnSt
   ({ ...step, [tracedValue]: traced }) as TracedStep;
 
 /**
- * Returns a copy of the transaction in which the steps write their values with trace contexts.
- * Returns null if no step has a trace context.
+ * Returns a copy of the transaction in which each step that has a trace context includes that
+ * context in its value. Returns null if no step has a trace context.
  */
 function withTracedValues(transaction: Transaction<TracedStep>): Transaction<AnyTxnStep> | null {
   const guard = transaction.do.find((step) => step[tracedValue])?.[tracedValue]?.guard;

@@ -150,9 +150,9 @@ export const queueMetricTable: readonly QueueMetric[] = [
     samples: skippedRuns,
   },
   {
-    // Earlier releases exported this gauge, so dashboards may depend on its name and type. The
-    // counter above reports the same number under a different base name. If the counter were named
-    // `…_moments_total`, OpenMetrics would treat it and this gauge as one metric family.
+    // This gauge duplicates the counter above. It is kept because earlier releases exported it, and
+    // dashboards may depend on its name and type. The counter cannot be named `…_moments_total`,
+    // because OpenMetrics would then treat the counter and this gauge as one metric family.
     name: "rusty_boat_queue_skipped_moments",
     help: "The same number as rusty_boat_queue_skipped_runs_total, as a gauge. Prefer the counter.",
     samples: skippedRuns,

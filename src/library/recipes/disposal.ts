@@ -9,9 +9,9 @@ import { warn } from "./warnings.ts";
 /** Options for `dispose`. */
 export type DisposeOptions = {
   /**
-   * The time in milliseconds that running jobs are given to finish. The rest of the shutdown then
-   * takes at most 4 more seconds. If you omit this option, jobs are given 10 seconds and the rest
-   * of the shutdown can take longer than 4 seconds.
+   * How long to wait for running jobs to finish, in milliseconds. Default: 10 seconds. Setting this
+   * option also limits the rest of the shutdown to 4 more seconds. That limit does not apply if you
+   * omit the option.
    */
   readonly timeoutMs?: number;
 };
@@ -32,8 +32,8 @@ export type StopLimits = {
 };
 
 /**
- * @internal How long to wait for callbacks running under locks (`workMs`), and then for the
- * requests that release the locks (`releaseMs`).
+ * @internal Timeouts for releasing locks. `workMs` is how long to wait for callbacks that still
+ * hold a lock. `releaseMs` is how long to wait for the release requests after that.
  */
 export type ReleaseLimits = { readonly workMs: number; readonly releaseMs: number };
 
@@ -48,9 +48,9 @@ export type Workers = {
 };
 
 /**
- * @internal The time limit for each shutdown step that remains once the `timeoutMs` of `dispose`
- * has elapsed. These steps include waiting for aborted job handlers, requeuing the aborted jobs,
- * and releasing locks.
+ * @internal Once the timeout passed to `dispose` has elapsed, each remaining shutdown step may take
+ * at most this long. These steps include waiting for aborted job handlers, requeuing the aborted
+ * jobs, and releasing locks.
  */
 export const lastStepMs = 1000;
 

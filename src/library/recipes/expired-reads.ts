@@ -11,8 +11,8 @@ import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
 
 /**
- * A read made at the revision of the transaction's first read, together with the entries that it
- * returned.
+ * One of a transaction's later reads, and the entries that it returned. Later reads use the same
+ * revision as the first read.
  */
 type LaterRead = {
   readonly calls: KeyCalls;
@@ -55,7 +55,7 @@ export class ExpiredReads {
     const expired = expiring.find(({ key, revision, expiresAt }) => {
       const now = present.get(key);
       if (now === undefined) return true;
-      // A key that was overwritten before its TTL ran out did not expire.
+      // A key does not count as expired if it was overwritten before its TTL ran out.
       return now.revision !== revision && (now.changedAt ?? Infinity) >= expiresAt!;
     });
     return expired?.key ?? null;

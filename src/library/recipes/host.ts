@@ -21,8 +21,8 @@ export type PublicCalls = KeyCalls & { watch(options: WatchOptions): Watch };
 /** @internal */
 export type Host = {
   /**
-   * The client's calls, relative to its namespace. `root` has the same calls without the namespace
-   * prefix.
+   * The client's methods, which add the client's namespace prefix to every key. `root` has the same
+   * methods but does not add the prefix.
    */
   readonly boat: PublicCalls;
   readonly root: PublicCalls;

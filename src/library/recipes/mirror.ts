@@ -167,9 +167,10 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * Waits until a node has started serving the watch. If `deadline` is null, the wait is limited by
-   * the client's timeout, as with `watch.ready`. Otherwise the wait ends at `deadline`. Reaching
-   * `deadline` is not an error, because the mirror is already usable, even if possibly out of date.
+   * Waits until a node has started serving the watch. If `deadline` is null, the client's timeout
+   * applies, as it does for `watch.ready`. If `deadline` is set, this method stops waiting at that
+   * time without throwing. The mirror is already usable at that point, although it may be out of
+   * date.
    */
   async #waitUntilServed(watch: Watch, deadline: number | null): Promise<void> {
     const host = this.#host;
@@ -205,8 +206,8 @@ export class Mirror<T = unknown> {
   }
 
   /**
-   * Lists the keys, updates the copy to match, and returns a watch that continues from that
-   * revision.
+   * Lists the keys and updates the mirror's local copy to match. Returns a watch that reports the
+   * changes made after the listing.
    */
   async #list(limits: CallOptions): Promise<Watch> {
     const { boat } = this.#host.inOneStore({});

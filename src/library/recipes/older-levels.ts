@@ -28,19 +28,20 @@ export async function countAtAnyLevel<Result>(
 export const shorterWindows = "/:window/";
 const rememberedNamesMax = 10_000;
 /**
- * Per-client state: the longest window seen for each recently used name, and whether the client has
- * already warned about mixed windows.
+ * Each client's rate limit state. `longest` maps each recently used rate limit to the longest
+ * window seen for it. `hasWarned` is true once the client has warned that a rate limit was used
+ * with different window lengths.
  */
 const seen = new WeakMap<object, { readonly longest: Map<string, number>; hasWarned: boolean }>();
 
 /**
- * Returns the key that stores one window of a rate limit below feature level 3, where each key can
- * hold only one window. The longest window is stored in `key` itself, as in earlier releases. Each
- * shorter window is stored in a separate key.
+ * Returns the key in which to store one of a rate limit's windows. Used below feature level 3,
+ * where a key can hold only one window. The longest window is stored in `key` itself, as in earlier
+ * releases. Each shorter window gets its own key.
  *
- * A client only knows about the windows that it has used, so the client's first call for a rate
- * limit always uses `key`. If another process uses `key` for a longer window, that first call can
- * erase part of the other process's count.
+ * A client only knows about the windows that it has used itself, so its first call for a rate limit
+ * always uses `key`. If another process keeps a longer window in `key`, that call can erase part of
+ * the longer window's count.
  */
 function keyBelowLevel3(host: Host, key: string, windowMs: number): string {
   const known = seen.get(host.closed) ?? { longest: new Map<string, number>(), hasWarned: false };

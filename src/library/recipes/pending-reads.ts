@@ -14,9 +14,9 @@ import type { BoatError } from "../errors.ts";
  */
 const pendingLimits = { reads: 500_000, cancels: 100_000, keyLength: 2 ** 32 } as const;
 /**
- * The number of pending reads above which new reads are deferred by a microtask instead of being
- * sent immediately. If a synchronous loop starts too many reads, the loop then exceeds
- * `pendingLimits` and fails before any deferred read is sent.
+ * Once more than this many reads are pending, new reads are sent in a later microtask instead of
+ * immediately. That way, a synchronous loop that starts too many reads exceeds `pendingLimits` and
+ * fails before the deferred reads are sent.
  */
 const eagerReadsMax = 1000;
 

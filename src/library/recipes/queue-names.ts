@@ -48,7 +48,8 @@ export async function pageOfQueues(
 }
 
 /**
- * @internal Returns whether a queue exists. A queue is created by its first job, schedule or pause.
+ * @internal Returns whether a queue exists. A queue is created implicitly when a job or schedule is
+ * first added to it, or when it is paused.
  */
 export const queueExists = async (
   boat: KeyCalls,

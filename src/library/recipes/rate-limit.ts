@@ -32,7 +32,10 @@ function keyOf(host: Host, name: string, call: string): string {
   return start + name;
 }
 
-/** Validates the arguments. Returns the rate limit's key and a function that sends the step. */
+/**
+ * Validates the arguments. Returns the rate limit's key, and a function that sends a transaction
+ * with an "admit" step for that key.
+ */
 function prepare(
   host: Host,
   { name, call }: Record<"name" | "call", string>,
@@ -62,8 +65,8 @@ export async function rateLimit(
   if (isLook) return await send({ mode: "look" });
   const { windowMs } = options;
   const { resetMs = windowMs, ...admission } = await countAtAnyLevel(host, { key, windowMs }, send);
-  // Applications check this result for deep equality with `{ allowed, remaining, retryAfterMs }`,
-  // so `resetMs` is non-enumerable to keep such checks passing.
+  // Make `resetMs` non-enumerable so that it does not break applications that compare this result
+  // with `{ allowed, remaining, retryAfterMs }` by deep equality.
   return Object.defineProperty(admission as RateLimitResult, "resetMs", { value: resetMs });
 }
 

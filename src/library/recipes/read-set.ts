@@ -17,9 +17,8 @@ type ReadRange = {
 };
 
 /**
- * @internal The maximum number of conditions that a transaction can have at any feature level. The
- * store counts the "and" that combines the conditions as one more condition, so this value is one
- * below the store's limit.
+ * @internal The maximum number of conditions per transaction that works at every feature level.
+ * This is one less than the store's limit, because the enclosing "and" also counts as a condition.
  */
 export const conditionsMax = firstLevelLimits.compareNodesMax - 1;
 
@@ -69,8 +68,8 @@ export class ReadSet {
   }
 
   /**
-   * Records a range read. If the result was truncated by its limit, the range only counts as read
-   * up to the last returned key.
+   * Records that a range was read. If the limit cut the result short, only the part of the range up
+   * to the last returned key is recorded.
    */
   addRange({ prefix = "", from = "", to }: Range, stored: Listed): void {
     const entries = [...stored];

@@ -36,8 +36,9 @@ export type Commit = (
 /** @internal A conflict that makes a transaction's callback run again. */
 export type Conflict = {
   /**
-   * The key that changed, including its namespace prefix. Null if the read revision was compacted,
-   * or the key has since changed back.
+   * The changed key that caused the conflict, including its namespace prefix. Null if the key
+   * cannot be identified, either because the revision that the transaction read has been compacted
+   * or because the change has since been undone.
    */
   readonly key: string | null;
   /** The number of conflicts in this call so far, including this one. */
@@ -80,7 +81,8 @@ const requestMsMin = 500;
 const reservesAfter = { losses: 2, ms: 100 };
 /**
  * The minimum interval between warnings about repeated conflicts. Conflicts can repeat
- * indefinitely, because writers such as `put` and workers do not wait for reservations.
+ * indefinitely, because some writers ignore reservations. Examples are queue workers and plain
+ * `put` calls.
  */
 const conflictWarningMs = 60_000;
 /** The time of each client's last conflict warning, keyed by the client's `closed` signal. */
@@ -136,9 +138,9 @@ function commitError(error: BoatError): BoatError {
 }
 
 /**
- * @internal Runs the callback `parts.work` until the transaction commits. An error from `commit` is
- * not retried. The commit may have succeeded anyway, and another attempt would then apply the
- * writes twice.
+ * @internal Runs the callback `parts.work`, retrying until the transaction commits. If `commit`
+ * throws, there is no retry. The commit may have succeeded despite the error, and another attempt
+ * would then apply the writes twice.
  */
 export const runUntilCommitted = <T>(
   host: Host,
@@ -171,8 +173,9 @@ class Runs<T> {
    */
   readonly #lost = { count: 0, ms: 0, longestMs: 0 };
   /**
-   * The keys to reserve if the conflicts continue. `keys` holds the keys that the last failed
-   * attempt read. `listed` holds the keys that caused conflicts in range reads.
+   * The keys to reserve if the transaction keeps running into conflicts. `keys` contains the keys
+   * read by the last failed attempt. `listed` contains the keys that caused a range read to
+   * conflict.
    */
   readonly #contended = { keys: [] as string[], listed: [] as string[] };
   #release: (() => Promise<void>) | null = null;
@@ -330,13 +333,13 @@ class Runs<T> {
       if (key !== null) return { key };
       conditions = [];
     }
-    // Before committing, a transaction normally waits for other transactions' reservations on the
-    // keys that it writes. There are two exceptions:
+    // Before committing, a transaction normally waits until no other transaction has a reservation
+    // on the keys that it is about to write. There are two exceptions:
     //
     // - The transaction holds a reservation itself. If reservation holders waited, two holders
     //   could end up waiting for each other.
-    // - The transaction completes a job and has no reads. Such a commit can only be batched if it
-    //   has no conditions.
+    // - The transaction completes a job and has no reads. Checking for reservations would add
+    //   conditions to the commit, which could then no longer be batched.
     const yields = this.#release === null && (reservedSteps === undefined || !reads.isEmpty);
     const awaited = yields ? await reservablesOfWrites(host, tx.writtenKeys(), this.#limits()) : [];
     awaited.splice(Math.max(0, conditionsMax - conditions.length));
@@ -437,9 +440,9 @@ function takeLatch(host: Host, names: ReadonlySet<string>): Latch {
 }
 
 /**
- * Runs the transaction's callback once and returns the result. Returns null if the attempt was
- * reading at an outdated revision and must be repeated. The result is null even if the callback
- * caught the error from the failed read.
+ * Runs the transaction's callback once and returns its result. Returns null if the attempt must be
+ * repeated because a read found that the attempt's revision is outdated. Such a read throws, but
+ * this function returns null even if the callback catches that error.
  */
 async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result: T } | null> {
   try {

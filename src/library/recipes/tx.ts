@@ -57,8 +57,8 @@ export const latchKinds = { key: "key ", range: "range " } as const;
 
 const nextMicrotask = Promise.resolve();
 /**
- * The maximum number of reads in a transaction that writes. Each read becomes a comparison in the
- * commit, and the enclosing "and" counts as one more.
+ * The maximum number of reads in a read-write transaction. Each read becomes a comparison in the
+ * commit. The "and" that combines them also counts toward the store's limit on comparisons.
  */
 const comparedReadsMax = storeLimits.compareNodesMax - 1;
 
@@ -158,9 +158,9 @@ export class Tx {
       [...this.#writes].filter(([key]) => isInRange(encoded, encodeKey(key))),
     );
     let stored = await this.#read(range, limit + written.size);
-    // When a read is truncated, we record a range that ends at the last returned key. However, a
-    // key that is not valid UTF-8 cannot serve as the end of a range. In that case, read the whole
-    // range.
+    // If the limit cuts a read short, the range that we record ends at the last key returned.
+    // However, a key that is not valid UTF-8 cannot be the end of a range. If the last key is such
+    // a key, read the whole range instead.
     if (stored.hasMore && isInexact(stored.at(-1)!)) stored = await this.#read(range, Infinity);
     this.reads.addRange(range, stored);
     if (this.#stepCount > 0) this.#checkComparisons("tx.list");
@@ -227,9 +227,9 @@ export class Tx {
   }
 
   /**
-   * Cancels a job when the transaction commits, like `queue.cancel`. Returns whether the job is
-   * waiting, delayed or running. If that changes before the commit, the transaction has a conflict
-   * and runs again. Requires feature level 3.
+   * Cancels a job when the transaction commits, like `queue.cancel`. Returns true if the job can be
+   * canceled, meaning that it is waiting, delayed or running. If this result changes before the
+   * commit, the transaction has a conflict and runs again. Requires feature level 3.
    */
   cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
     // This method is deliberately not async. If it were, an error in a call that is not awaited
@@ -244,8 +244,8 @@ export class Tx {
   }
 
   /**
-   * @internal A rejected promise if any read exceeded a limit, or null otherwise. Reads that the
-   * transaction's callback did not await are included.
+   * @internal A rejected promise if any read exceeded a limit, or null otherwise. A read counts
+   * even if the transaction's callback did not await it.
    */
   get refusal(): Promise<never> | null {
     return this.#pending.refusal;

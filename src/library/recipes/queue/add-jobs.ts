@@ -46,8 +46,9 @@ const commitLimits = { jobs: 2000, bytes: 1 << 20 } as const;
 const newJobFields = ["data", ...jobOptions];
 
 /**
- * @internal Validates the options of `queue` and returns the job defaults. Unknown options only
- * cause a warning, because release 0.3.0 ignored this argument entirely.
+ * @internal Validates the options passed to `queue` and returns the job defaults. Unknown options
+ * cause a warning rather than an error, for compatibility with release 0.3.0, which ignored the
+ * `options` argument.
  */
 export function checkDefaults(name: string, options: QueueOptions | undefined): JobDefaults {
   // Ignore non-objects, such as the index that `names.map(boat.queue)` passes.

@@ -50,8 +50,8 @@ export async function changeJobs(
 }
 
 /**
- * @internal Implements `retry` and `discard` for either a failed job's ID or a selector. Returns
- * the number of jobs changed.
+ * @internal Implements `retry` and `discard`. `target` is either the ID of one failed job or a job
+ * selector. Returns the number of jobs changed.
  */
 export async function resolveJobs(
   root: KeyCalls,
@@ -164,8 +164,8 @@ function checkBulkOptions(options: BulkOptions, call: string) {
 }
 
 /**
- * Validates the options, runs the steps while reporting progress, and returns the total number of
- * jobs.
+ * Validates the options and runs a bulk change step by step, reporting progress after each step.
+ * Returns the total number of jobs processed.
  */
 async function sumSteps(
   call: string,

@@ -66,8 +66,8 @@ function warnOfMeaning(
 }
 
 /**
- * Normalizes the steps in one cron field. "5/10" becomes "5-59/10", and a step larger than the
- * field's range is reduced to its start value.
+ * Normalizes the steps in one cron field. For example, "5/10" becomes "5-59/10". If a step is
+ * larger than the field's range, the step is dropped and only the start value remains.
  */
 function withStandardSteps(
   text: string,

@@ -84,8 +84,8 @@ export async function resolveFailedJob(
 }
 
 /**
- * @internal Retries, deletes or counts the selected failed jobs from the client, for clusters below
- * feature level 5. Yields the number of jobs in each page.
+ * @internal Retries, deletes or counts the selected failed jobs, one page at a time. This is the
+ * client-side fallback for clusters below feature level 5. Yields the number of jobs in each page.
  */
 export async function* resolveFailedOneByOne(
   boat: KeyCalls,

@@ -85,9 +85,9 @@ type ReschedulingCalls = QueueCalls & { readonly sleep?: (ms: number) => Promise
  * @internal Changes the due time of a waiting or delayed job. Returns true if the job was
  * rescheduled.
  *
- * In the store, a job that a worker has only prefetched looks the same as a job whose handler has
- * started. If `calls.sleep` is provided, this function waits long enough for the worker to requeue
- * a prefetched job.
+ * A job that appears to be running may only have been prefetched by a worker. The store cannot tell
+ * the difference. If `calls.sleep` is provided, this function waits long enough for the worker to
+ * requeue a prefetched job, and then tries again.
  */
 export async function rescheduleJob(
   calls: ReschedulingCalls,
@@ -114,8 +114,8 @@ export async function rescheduleJob(
 }
 
 /**
- * Returns a version of `record` that gives the job an `id/ID` key when the job is requeued. The job
- * may not have that key yet, because producers at feature level 2 omit the key for generated IDs.
+ * Adjusts `record` so that the job gets an `id/ID` key when it is requeued. The job may not have
+ * that key yet, because producers at feature level 2 omit it for generated IDs.
  */
 const withIdKey = (record: JobRecord): JobRecord =>
   record.keepIdMs === undefined ? { ...record, keepIdMs: 0, isRecent: true } : record;

@@ -223,8 +223,8 @@ async function sourcesOf(
     return [
       ...plain.map((range) => jobsIn(range, "queued", `${formatRank(plainRank)}-`)),
       jobsIn(ready, "queued"),
-      // Groups are listed by name. The order in which grouped jobs will start depends on which
-      // running jobs finish first, so that order cannot be predicted.
+      // Grouped jobs are sorted by group name. Their actual start order cannot be predicted,
+      // because it depends on which running jobs finish first.
       jobsIn(groupedReady, "queued", "y"),
       jobsIn(unsorted, "queued", "z"),
       jobsIn(groupedUnsorted, "queued", "z"),

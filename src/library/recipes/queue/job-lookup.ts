@@ -70,9 +70,9 @@ export function findJob(
     const { revision } = listed;
     const job = await new Search(boat, keys, id, { ...options, at: revision }).find(listed[0]);
     // Before serving a read, the store deletes expired keys, but only in the range being read. Our
-    // first read covered just `id/ID`. If the job has no `id/ID` key, that read cannot have deleted
-    // the job, and the search may have found a job whose TTL has already expired. Read the job's
-    // own key to check that the job still exists.
+    // first read covered just `id/ID`. If the job has no such key, that read did not trigger the
+    // job's deletion, so the search may have found a job whose TTL has already expired. Read the
+    // job's own key to check that the job still exists.
     const mayBeExpired = listed.length === 0 && job?.entry.expiresAt !== undefined;
     if (mayBeExpired && (await boat.get(job.entry.key, { ...options, at: 0 })) === null)
       return { job: null, revision };
@@ -81,9 +81,9 @@ export function findJob(
 }
 
 /**
- * @internal Finds the current key of a running job after a lease renewal. A renewal changes only
- * the time in the key, so one read is enough. Returns null if the run that `runningKey` belongs to
- * has ended.
+ * @internal Finds a running job's current key after its lease was renewed. A renewal changes only
+ * the time in the key, so one read is enough. Returns null if the attempt identified by
+ * `runningKey` has ended.
  */
 export async function findRenewed(
   boat: KeyCalls,
@@ -97,8 +97,8 @@ export async function findRenewed(
 }
 
 /**
- * @internal Parses the value of an `id/ID` key as a completed job. Returns null if the value is the
- * stamp of an unfinished job.
+ * @internal Parses the value of an `id/ID` key as a completed job. Returns null if the job has not
+ * finished, in which case the value is only a pointer to the job.
  */
 export function completedJob(entry: Entry): StoredJob | null {
   const record = entry.text().startsWith("{") ? parseJob(entry) : null;
@@ -160,10 +160,12 @@ class Search {
   }
 
   /**
-   * Returns the keys under which the job could be waiting, including variants with a due time of 0.
+   * Returns the keys under which the job could be waiting, including a variant with a due time
+   * of 0.
    *
-   * A running job's key normally includes a label with the start time and the worker's name. If a
-   * job was claimed without a label, it is requeued with a due time of 0.
+   * That variant is needed for jobs that were claimed without a label, because they are requeued
+   * with a due time of 0. The label is the part of a running job's key that normally holds the
+   * start time and the worker's name.
    */
   #queuedKeys(position: JobPosition): string[] {
     const atFront = { ...position, stamp: withTime(position.stamp, 0) };
@@ -184,9 +186,9 @@ class Search {
    * Searches for the job among the running jobs. The search is cheap, because workers can only hold
    * a limited number of jobs.
    *
-   * This method first checks the keys that contain the arrival number `arrival`. However, that
-   * number may be missing from the key of a job that was scheduled with the queue's clock key
-   * instead of the store's real-time clock. The method therefore checks such jobs next.
+   * The method first checks the jobs whose keys contain the arrival number `arrival`. If that finds
+   * nothing, it checks the jobs that were scheduled using the queue's clock key instead of the
+   * store's real-time clock. The keys of those jobs may lack the arrival number.
    */
   async #running(arrival: string | undefined): Promise<StoredJob | null> {
     const listed = await this.#boat.list(

@@ -32,9 +32,9 @@ const call = "result";
 const lookupPause = { firstMs: 500, maxMs: 16_000 };
 
 /**
- * @internal Returns the step that briefly publishes a result under `result/ID`. The step is used
- * for jobs that do not keep an `id/ID` key after they complete. `value` is the completed job's
- * record.
+ * @internal Returns the transaction step that stores a job's result under `result/ID` for a short
+ * time. It is used for jobs whose `id/ID` key is deleted on completion. `value` is the completed
+ * job's record.
  */
 export const resultStep = (keys: QueueKeys, id: string, value: Uint8Array): AnyTxnStep =>
   markAbsolute({ put: keys.result + id, value, ttlMs: storeLimits.leaseMsMin });

@@ -1,6 +1,7 @@
 /**
- * Publishes job additions and job runs on tracing channels. From feature level 4, the trace context
- * that a subscriber attaches is stored in the record of the job or schedule.
+ * Publishes a message on a tracing channel whenever a job is added or run. A subscriber can attach
+ * a trace context. At feature level 4 and above, that context is stored in the job's or schedule's
+ * record.
  */
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import { Channel, type JobMessage, type JobTrace, within } from "../../tracing.ts";
@@ -91,9 +92,9 @@ export function withTrace(
 }
 
 /**
- * @internal Builds the tracing message for a job run. Only the first run continues the producer's
- * trace, and later runs link to that trace. A run counts as a later run if the job has failed or
- * lost its lease before. This rule also recognizes earlier runs on workers of release 0.3.0.
+ * @internal Builds the tracing message for a job run. The first run continues the producer's trace,
+ * while later runs only link to it. A job is considered to have run before if it has ever failed or
+ * lost its lease. This check works even if the earlier run was on a worker from release 0.3.0.
  */
 export const runMessage = (keys: QueueKeys, record: JobRecord): JobMessage => ({
   attributes: {

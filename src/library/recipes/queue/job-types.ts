@@ -57,8 +57,8 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   readonly id: string;
   readonly state: JobState;
   /**
-   * The job's data. A completed job keeps at most 16 KiB of data, so this is undefined if it had
-   * more.
+   * The job's data. Data larger than 16 KiB is dropped when the job completes, and this field is
+   * then undefined.
    */
   readonly data: Data;
   readonly priority: number;
@@ -101,7 +101,8 @@ const withoutUndefined = <Fields extends object>(fields: object): Fields =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as Fields;
 
 /**
- * @internal Converts a stored job to its public form. `now` may be null unless the job is queued.
+ * @internal Converts a stored job to its public form. `now` is required for a queued job, and may
+ * be null for any other job.
  */
 export function describeJob(
   keys: QueueKeys,
@@ -110,9 +111,9 @@ export function describeJob(
 ): JobInfo {
   const { id, data, priority = 0, failures, addedAt, progress, result, schedule, error } = record;
   const due = place === "queued" ? dueOfQueued(keys, entry.key) : 0;
-  // A due time of 0 means that the real due time is unknown. A running job's key normally includes
-  // a label with the start time and the worker's name. If a job was claimed without a label, it is
-  // requeued with a due time of 0.
+  // A due time of 0 means "unknown". A job is requeued with this due time if it was claimed without
+  // a label. (The label is the part of a running job's key that holds the start time and the
+  // worker's name.)
   const waitMs = now === null || due === 0 ? null : msUntil(due, now);
   const run =
     place === "running"

@@ -124,11 +124,11 @@ export type JobRecord = {
   readonly keepIdMs?: number | undefined;
   /**
    * True if the job should be listed under `recent/` after it completes. Workers at feature level 2
-   * ignore this field, so the job also has `keepIdMs` set to 0 for those workers.
+   * ignore this field, so `keepIdMs` is also set to 0 for their benefit.
    */
   readonly isRecent?: true | undefined;
   readonly addedAt?: number | undefined;
-  /** The wall-clock time that the job is waiting for, if it was given one. See moments.ts. */
+  /** The wall-clock time at which the job should run, if one was specified. See moments.ts. */
   readonly runAt?: number | undefined;
   readonly priority?: number | undefined;
   readonly attempts?: number | undefined;
@@ -143,15 +143,18 @@ export type JobRecord = {
   readonly overlap?: "skip" | "wait" | undefined;
   readonly errors?: readonly JobError[] | undefined;
   readonly progress?: unknown;
-  /** The producer's trace context, stored from feature level 4. See job-tracing.ts. */
+  /**
+   * The producer's trace context. It is stored only at feature level 4 and above. See
+   * job-tracing.ts.
+   */
   readonly trace?: JobTrace | undefined;
   /** The message of the last error. Present only in failed jobs. */
   readonly error?: string | undefined;
   /** Details of the last run. Present only in failed and completed jobs. */
   readonly end?: JobEnd | undefined;
   /**
-   * The handler's return value, present only in completed jobs. If it could not be kept,
-   * `lostResult` holds the reason.
+   * The handler's return value. Only completed jobs have this field. If the value could not be
+   * stored, `lostResult` explains why.
    */
   readonly result?: unknown;
   readonly lostResult?: string | undefined;
@@ -184,13 +187,13 @@ const jobLimit: JsonLimit = {
   rule: `at most ${jobBytesMax} bytes of JSON, with the id`,
 };
 /**
- * The size of the fixed fields in every job record. They do not count toward `jobBytesMax`, but the
- * ID does.
+ * The size of the fixed fields in every job record. These fields do not count toward `jobBytesMax`.
+ * The job's ID does count.
  */
 const recordBytes = 56;
 /**
- * The maximum length of a queue's keys. The limit is low because each job has several keys, and one
- * request can claim hundreds of jobs.
+ * The maximum length of a key in a queue. The limit is low because each job has several keys, and
+ * one request can claim hundreds of jobs.
  */
 const keyBytesMax = 1024;
 
@@ -210,8 +213,8 @@ export function keysOfQueue(name: string): QueueKeys {
 }
 
 /**
- * @internal Throws if `text` is too long to be used as part of a key. `otherBytes` is the number of
- * bytes that the longest such key needs in addition to `text`.
+ * @internal Throws if `text` is too long to be used as part of a key. `otherBytes` is the maximum
+ * number of bytes that the rest of the key can take up.
  */
 export function checkKeyLength(argument: Argument, text: string, otherBytes: number): void {
   const bytesMax = keyBytesMax - otherBytes;
@@ -228,8 +231,8 @@ export function checkJobId(keys: QueueKeys, id: string, call: string, name = "id
 
 /**
  * @internal Starts the call's timeout and returns a function that decides whether to retry after a
- * conflict. That function takes the number of attempts so far, and returns false once the attempts
- * or the time have run out.
+ * conflict. Given the number of attempts so far, that function returns false once the attempt limit
+ * is reached or the timeout has expired.
  */
 export function attemptLimit(
   { unixMs }: QueueCalls,
@@ -383,8 +386,8 @@ export function newJob(
 const runAtOf = (time: DueTime): number | undefined => ("runAt" in time ? time.runAt : undefined);
 
 /**
- * @internal The field that makes a step use the store's real-time clock. Below feature level 3, a
- * step that also has a `clock` falls back to cluster time.
+ * @internal Spread this object into a step to make it use the store's "real" time, which includes
+ * downtime. Below feature level 3, a step that also has a `clock` falls back to cluster time.
  */
 export const inRealTime = { time: "real" } as const;
 
@@ -413,9 +416,9 @@ export function scheduleStep(
 }
 
 /**
- * @internal Returns the current revision, so that several reads can use the same revision. This
- * function obtains the revision by listing the failed jobs. As a side effect of that request, the
- * store first deletes any failed jobs whose TTL has expired.
+ * @internal Returns the current revision, so that the caller can make several reads at that
+ * revision. It is taken from the reply to a request that lists the failed jobs. As a side effect,
+ * that request makes the store delete any failed jobs whose TTL has expired before it replies.
  */
 export const presentRevision = async (
   root: KeyCalls,
@@ -425,8 +428,8 @@ export const presentRevision = async (
   (await root.list({ prefix: keys.failed }, { ...options, limit: 1, keysOnly: true })).revision;
 
 /**
- * @internal Returns the trace context for a requeued job, whose next run links to the trace instead
- * of continuing it.
+ * @internal Returns the trace context for a requeued job. The job's next run links to the original
+ * trace instead of continuing it.
  */
 export const linkedTrace = ({ trace }: JobRecord): JobTrace | undefined =>
   trace && { ...trace, isLinked: true };
@@ -451,7 +454,10 @@ export function enqueueAgain(keys: QueueKeys, record: JobRecord, time: DueTime):
 export const deleteId = (keys: QueueKeys, { id, keepIdMs }: JobRecord): AnyTxnStep[] =>
   keepIdMs === undefined ? [] : [{ delete: keys.id + id }];
 
-/** @internal Returns a no-op `take` step that makes its transaction fail below feature level 3. */
+/**
+ * @internal Returns a `take` step that changes nothing. A transaction that includes this step fails
+ * if the cluster is below feature level 3.
+ */
 export const needsLevel3 = ({ waiting, clock, running }: QueueKeys): AnyTxnStep => ({
   take: waiting,
   clock,
@@ -467,7 +473,10 @@ export const needsLevel4 = (keys: QueueKeys): AnyTxnStep => ({
   withGroups: true,
 });
 
-/** @internal Returns a no-op `take` step that makes its transaction fail below feature level 5. */
+/**
+ * @internal Returns a no-op `take` step. A transaction that includes this step fails unless the
+ * cluster is at feature level 5 or higher.
+ */
 export const needsLevel5 = (keys: QueueKeys): AnyTxnStep => ({
   ...needsLevel4(keys),
   suspects: { crashes: 1, jobs: 0 },
@@ -551,7 +560,10 @@ export function parseJob(entry: Entry): JobRecord | null {
   }
 }
 
-/** @internal Returns a failed job record that stands in for a value that is not a valid job. */
+/**
+ * @internal Returns a placeholder record for a stored value that is not a valid job. The record
+ * describes a failed job.
+ */
 export const malformedJob = (id: string, entry: Entry): JobRecord => ({
   id,
   failures: 0,

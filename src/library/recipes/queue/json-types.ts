@@ -28,27 +28,28 @@ export type AsJson<Value> = Value extends object
   : Value;
 
 /**
- * The data type that `add` accepts: `Data` itself or, if `Data` is `AsJson<Value>`, the original
- * `Value` as well.
+ * The type of job data that `add` accepts. This is normally just `Data`. If `Data` is
+ * `AsJson<Value>`, `add` also accepts the original `Value`.
  */
 export type JobInput<Data> =
   | Data
   | (Data extends unknown ? NonNullable<Data[keyof Data & typeof source]> : never);
 
 /**
- * The types that a handler may return besides `Result`. The check is lenient, and only reports a
- * compile error if no value of the returned type could be a `Result` after conversion to JSON. For
- * example, `string` is accepted if `Result` is a union of string literals.
+ * The types that a handler may return besides `Result`. The check is lenient: a return type is
+ * accepted if at least one of its values could be a `Result` after conversion to JSON. For example,
+ * `string` is accepted if `Result` is a union of string literals.
  */
 export type OtherResult<Returned, Result> = Returned &
   Allowed<Result>[IsImpossible<Awaited<Returned>, Result> extends true ? Any : "possible"];
 
 /**
- * A lookup table that replaces a conditional type in `OtherResult`. If `OtherResult` were a
- * conditional type, TypeScript would leave it unresolved in generic code and reject every handler.
- * Instead, `OtherResult` uses the condition to compute an index into this table. The index is
- * either `any` or "possible". In generic code, TypeScript ignores the `any` branch, so the index
- * resolves to "possible".
+ * A lookup table that `OtherResult` uses instead of a conditional type. In generic code, TypeScript
+ * would leave a conditional type unresolved and reject every handler.
+ *
+ * `OtherResult` therefore uses its condition only to choose an index into this table, either `any`
+ * or "possible". In generic code, TypeScript ignores the `any` branch and uses "possible", so the
+ * handler is accepted.
  */
 type Allowed<Result> = { possible: Any; [impossible: string]: Result };
 type Any = ReturnType<typeof JSON.parse>;
@@ -106,8 +107,8 @@ type WrongFields<Value, Result, Depth extends 0[]> = {
 }[keyof Result];
 
 /**
- * The type of the field `Name` in `Value`. If the result type has an index signature, `Name` is
- * `string` and any field can match.
+ * The type of the field `Name` in `Value`. If `Name` is `string`, as it is for an index signature,
+ * this is the union of all field types in `Value`.
  */
 type FieldOf<Value, Name> = Name extends keyof Value
   ? Value[Name]

@@ -22,10 +22,9 @@ const pageJobsMax = 200;
 const isNear = (a: number, b: number): boolean => Math.abs(a - b) <= shiftMsMax;
 
 /**
- * @internal Reschedules delayed jobs that have a `runAt`, if the system clocks have been adjusted
- * since the last call. The store reports the total adjustment as `shiftedMs`, and `checkedAt` is
- * the value of `shiftedMs` that was last handled. Returns the value to pass as `checkedAt` next
- * time.
+ * @internal If the system clocks have been adjusted since the last call, reschedules the delayed
+ * jobs that have a `runAt`. The store reports the total adjustment as `shiftedMs`. `checkedAt` is
+ * the total that has already been handled. Returns the value to pass as `checkedAt` next time.
  */
 export async function realignDelayedJobs(
   root: KeyCalls,
@@ -55,9 +54,9 @@ export async function realignDelayedJobs(
 }
 
 /**
- * Reschedules one job if the due time in its key no longer matches its `runAt`. If another client
- * changes the job concurrently, this function skips the job. The other client has already computed
- * the due time from the adjusted clock.
+ * Reschedules a job if a clock adjustment has made the due time in its key differ from its `runAt`.
+ * The job is skipped if another client changes it concurrently, since that client computes the due
+ * time from the adjusted clock.
  */
 async function moveJob(
   root: KeyCalls,

@@ -66,8 +66,8 @@ export type QueueSummary = QueueCounts & {
 };
 
 /**
- * @internal Returns the sorted names of the queues that start with `prefix`. Reads at most one page
- * of keys per queue, no matter how many jobs the queue holds.
+ * @internal Returns the queue names that start with `prefix`, in sorted order. Reads at most one
+ * page of keys per queue, no matter how many jobs the queue holds.
  */
 export async function queueNames(
   boat: KeyCalls,

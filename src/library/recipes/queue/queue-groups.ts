@@ -110,14 +110,14 @@ export async function explainFullStore(
 }
 
 /**
- * @internal Returns the sentence to append to a "store-full" error, or an empty string if the
- * client cannot find a large queue.
+ * @internal Returns a sentence about the largest queue, to be appended to a "store-full" error.
+ * Returns an empty string if the client finds no queue large enough to mention.
  */
 export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<string> {
   return (
     readLargestQueue(root, queuesPrefix)
-      // The client's credential may only grant read access to this queue. If reading all queues
-      // fails, read just this queue.
+      // Reading all queues can fail if the client's credential is limited to this queue. Fall back
+      // to reading just this one.
       .catch(() => readLargestQueue(root, keys.all))
       .then(describeSpace, () => "")
   );

@@ -91,7 +91,7 @@ export async function readLimits(
 }
 
 /**
- * The data that `summary` has already read about a queue that has waiting jobs and is not paused.
+ * Describes an unpaused queue with waiting jobs, using the data that `summary` has already read.
  */
 type WaitingQueue = {
   readonly keys: QueueKeys;
@@ -134,9 +134,9 @@ export async function findBlocker(
   if (isRateReached) return "rate";
   // Every job start writes the clock key, so that key holds the time of the last start.
   const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
-  // Report "no-worker" only if a worker would have something to do. Waiting jobs can be unable to
-  // start even though no job is running. For example, a job from a schedule blocks the schedule's
-  // later jobs while it waits to be retried.
+  // Report "no-worker" only if a worker would have something to do. Waiting jobs may be blocked
+  // even when no job is running. For example, while a job from a schedule is waiting to be retried,
+  // it blocks that schedule's later jobs.
   if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
   const isFull = running >= (limits.running ?? Number.POSITIVE_INFINITY);
   return isFull || !hasFreeJob ? "running" : undefined;

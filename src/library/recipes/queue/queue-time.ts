@@ -8,8 +8,8 @@ import { formatDue, rankedLater, rankedReady } from "../../../store/operations/t
 import type { QueueKeys } from "./jobs.ts";
 
 /**
- * @internal The same instant on three clocks: the queue's clock key, the store's real-time clock,
- * and the wall clock.
+ * @internal One instant, expressed in three ways: as cluster time (from the queue's `clock` key),
+ * on the store's real-time clock, and as wall-clock time.
  */
 export type QueueTime = Readonly<Record<"cluster" | "realTime" | "unixMs", number>>;
 

@@ -181,8 +181,8 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * The client calls to use for operations that take several requests. All of these calls go to the
-   * same store, so the operation fails if a restore replaces the store partway through.
+   * The client methods to use when an operation takes several requests. They send every request to
+   * the same store, so the operation fails if a restore replaces the store partway through.
    */
   get #oneStore(): Host["root"] {
     return this.#host.inOneStore({}).root;
@@ -200,7 +200,7 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Changes when a job may start. Returns false if the job does not exist or its handler has
+   * Changes a job's earliest start time. Returns false if the job does not exist or its handler has
    * already started. Requires feature level 3.
    */
   reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {

@@ -5,7 +5,7 @@ import { quote, shorten } from "../../errors.ts";
 import { warnOnce } from "../warnings.ts";
 import { nextCronTime, toStandardCron } from "./cron-expression.ts";
 
-/** When a schedule adds its jobs. Set either `cron` or `everyMs`. */
+/** The times at which a schedule adds jobs. Set either `cron` or `everyMs`. */
 export type ScheduleTiming = {
   /**
    * A cron expression such as "0 7 * * MON-FRI". It has five fields, from minute to day of the
@@ -134,8 +134,8 @@ export function nextRun(
 
 /**
  * @internal The largest backward clock adjustment that schedules ignore. If the system clocks are
- * set back by less than this amount, a schedule keeps its next run time. If the next run were moved
- * earlier instead, workers could add a job for the same run twice.
+ * set back by less than this amount, a schedule keeps its next run time. Moving that time back
+ * could make workers add the same scheduled job twice.
  */
 export const setBackMsMax = 60_000;
 
@@ -146,8 +146,8 @@ type ScheduleTimes = {
 };
 
 /**
- * @internal Returns the corrected time of the next run if clocks were set back after `nextAt` was
- * computed, otherwise null.
+ * @internal If the clock was set back after `nextAt` was computed, returns the corrected time of
+ * the next run. Otherwise returns null.
  */
 export function rewoundRun({ timing, nextAt, lastAt }: ScheduleTimes, now: number): number | null {
   const firstAfter = (time: number): number | null => {

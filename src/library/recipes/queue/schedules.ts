@@ -86,7 +86,7 @@ export type RepeatOptions = ScheduleTiming &
 export type Schedule<Data = unknown> = ScheduleTiming & {
   readonly name: string;
   readonly data: Data;
-  /** The time of the next run, or null if `cron` has no future match. */
+  /** The time of the next run, or null if the `cron` expression matches no future time. */
   readonly nextAt: number | null;
   /** The scheduled time of the last run for which a job was added. */
   readonly lastAt?: number;
@@ -142,8 +142,8 @@ const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).to
 const triggerPrefix = (keys: QueueKeys, { rules }: ScheduleRecord): string =>
   groupOf(rules) === undefined ? keys.trigger : keys.groupedTrigger;
 /**
- * Returns the reservation for a schedule. The reservation is stored under the queue's prefix, so
- * any client with write access to the queue can reserve the schedule.
+ * Returns the key and name used to reserve a schedule. The key is under the queue's prefix, so any
+ * client with write access to the queue can reserve the schedule.
  */
 const reservableOf = (keys: QueueKeys, name: string): Reservable => ({
   key: keys.reserved + name,
@@ -287,8 +287,9 @@ async function writeSchedule(
     return { changed: false, nextAt: before.nextAt };
   const { unixMs: now } = await root.readTime(limits);
   const { lastAt, skipped } = before ?? {};
-  // Compute a cron schedule's next run from its last run. If the clocks had been set back slightly,
-  // computing from the current time would repeat runs whose jobs have already been added.
+  // Compute a cron schedule's next run from its last run, not from the current time. The clocks may
+  // have been set back slightly, and using the current time would then add jobs for the same runs
+  // again.
   const last = timing.cron === undefined ? now : (lastAt ?? now);
   const chosen = keepsTiming ? before.nextAt : nextRun(timing, { last, now });
   const nextAt = rewoundRun({ timing, nextAt: chosen, lastAt }, now) ?? chosen;
@@ -298,8 +299,8 @@ async function writeSchedule(
     if: [{ key, revision: entry?.revision ?? 0 }],
     do: [
       ...steps.with(-1, withTrace(keys, steps.at(-1)!, trace)),
-      // Release the reservation in the same commit that signals the workers. The schedule is then
-      // no longer reserved when the workers wake up.
+      // Release the reservation in the same commit that signals the workers, so that they do not
+      // wake up to find the schedule still reserved.
       { delete: reservableOf(keys, name).key },
       signalStep(keys, {}),
     ],
@@ -348,9 +349,9 @@ export async function removeSchedule(
   const entry = await root.get(keys.repeat + name, options);
   if (entry === null) return false;
   const steps = replaceSteps(keys, name, { before: parseSchedule(entry), after: null });
-  // A worker may have advanced the schedule and written a new trigger key since our read. This
-  // transaction leaves such a key behind, but `runTrigger` later deletes the key without adding a
-  // job.
+  // Since our read, a worker may have advanced the schedule and written a new trigger key. This
+  // transaction would not delete that key. That is harmless: `runTrigger` deletes it later without
+  // adding a job.
   return (await root.txn({ if: [{ key: entry.key, exists: true }], do: steps }, options)).succeeded;
 }
 
@@ -438,9 +439,9 @@ export async function runTrigger(
     return isSettled(added);
   }
   if (added.succeeded || !isSettled(added)) return added.succeeded;
-  // The job was not added, for one of two reasons. If an earlier run is still unfinished, the
-  // transaction below records this run as skipped. If another worker has already advanced the
-  // schedule, the transaction below fails and records nothing.
+  // The job was not added, either because an earlier run is still unfinished or because another
+  // worker has already advanced the schedule. In the first case, the transaction below records this
+  // run as skipped. In the second case, it fails and records nothing.
   const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
   return isSettled(await commit(replaceSteps(keys, name, { before, after })));
 }

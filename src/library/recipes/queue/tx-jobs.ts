@@ -1,6 +1,6 @@
 /**
- * Collects the jobs that one transaction attempt adds and cancels. The steps for these jobs are
- * appended to the commit in the order of the calls.
+ * Collects the jobs that are added or canceled during one attempt of a transaction. The
+ * corresponding steps are appended to the commit in the order in which the calls were made.
  */
 import { checkFields, checkValue } from "../../arguments.ts";
 import { markAbsolute } from "../../namespace.ts";
@@ -24,8 +24,8 @@ import {
 /** Options for `tx.add`. */
 export type TxJobOptions = JobOptions & {
   /**
-   * Called after the commit if the job was not added because the queue already has its ID. By
-   * default, a warning is printed once per queue.
+   * Called after the commit if the job was skipped because the queue already has a job with the
+   * same ID. By default, a warning is printed once per queue.
    */
   readonly onDuplicate?: (id: string) => void;
 };
@@ -36,7 +36,7 @@ export type TxJobOptions = JobOptions & {
 export type QueueOf<Data> = { readonly name: string; add(data: Data): unknown };
 
 type Transaction = {
-  /** Counts the steps toward the transaction's size limits, and throws if they exceed one. */
+  /** Counts the steps toward the transaction's size limits. Throws if a limit is exceeded. */
   readonly reserve: (steps: readonly AnyTxnStep[], call: string) => void;
   /**
    * Looks up a job at the transaction's read revision. Any later change to the job's `id/ID` key
@@ -111,9 +111,9 @@ export class TxJobs {
       earlier?.then((found): Cancellation => (found === "ended" ? found : "absent")) ??
       this.#cancelStored({ kind: "cancel", keys, id, steps: [] });
     this.#cancelled.set(idKey, stored);
-    // `cancel` returns true if it canceled either a stored job or a job that this transaction added
-    // earlier. An added job only counts if its ID was unused. If the ID had been in use, the
-    // earlier `add` would have been skipped as a duplicate, leaving nothing to cancel.
+    // `cancel` returns true if it canceled a stored job, or a job added earlier in this
+    // transaction. The second case applies only if no stored job has the same ID. An `add` with an
+    // existing ID is skipped as a duplicate, so it leaves nothing to cancel.
     const result = stored.then(
       (found) => found === "cancelled" || (found === "absent" && added.length > 0),
     );
@@ -166,8 +166,9 @@ export class TxJobs {
   }
 
   /**
-   * Reports jobs that were not added because of a duplicate ID. `results` covers the whole commit,
-   * and ends with the results of `steps()`.
+   * Reports the jobs that were not added because their ID already existed. `results` has one result
+   * for each step in the committed transaction. The results for the steps returned by `steps()`
+   * come last.
    */
   onCommitted(results: AnyTxnResult["results"]): void {
     let at = results.length - this.#parts.reduce((sum, { steps }) => sum + steps.length, 0);

@@ -51,9 +51,9 @@ export async function chooseBackoffMs(
 
 /**
  * Returns whether a backoff function returned -1 ("do not retry") by accident. An expression such
- * as `retryAt - Date.now()` equals -1 for one millisecond, and should then mean "retry immediately"
- * like any other negative delay. To detect this case, we call the backoff function again after a
- * short wait.
+ * as `retryAt - Date.now()` happens to equal -1 exactly one millisecond after `retryAt`. That
+ * result should mean "retry immediately", like any other negative delay. To detect this case, we
+ * wait briefly and check whether the backoff function's result has changed.
  */
 async function changesWithTime(host: Host, ask: () => number): Promise<boolean> {
   const recheckAt = Date.now() + recheckMs;

@@ -33,20 +33,20 @@ type DueJobsOptions = {
 
 /** @internal */
 export class DueJobs {
-  /** The local clock time at which the next job may be able to start. */
+  /** The time, on the local clock, at which another job might be ready to start. */
   dueAt = 0;
   readonly #host: Host;
   readonly #options: DueJobsOptions;
   /** The store revision of the last request for jobs (the `take` step). */
   #takenRevision = 0;
   /**
-   * The latest revisions at which the watch saw a new job (`job`), and a change to the pause or
-   * `wake` key (`control`).
+   * `job` is the revision of the latest new job that the watch has seen. `control` is the revision
+   * of the latest change that it has seen to the `paused` or `wake` key.
    */
   readonly #seen = { job: 0, control: 0 };
   /**
-   * True while a rate limit's window is full. New jobs cannot start then, so they do not wake the
-   * worker.
+   * True while a rate limit has been reached. No job can start during that time, so newly added
+   * jobs do not wake the worker.
    */
   #isRateReached = false;
   /**
@@ -111,8 +111,8 @@ export class DueJobs {
         await sleep(this.#host, retryMs, { signal });
       }
     }
-    // The watch has ended. A new watch is started once a request for jobs leaves no due jobs in the
-    // queue.
+    // The watch has ended. The worker starts a new one the next time a reply shows that the queue
+    // has no more due jobs.
     this.#isWatching = false;
     this.#seen.job = 0;
     this.#seen.control = 0;

@@ -11,8 +11,8 @@ export class FullStore {
   readonly #host: Host;
   readonly #stopping: AbortSignal;
   /**
-   * The promise for the last commit in the line of commits that are waiting for space. Commits are
-   * retried one at a time, so only the commit at the front of the line sends requests.
+   * Commits that are waiting for space form a promise chain, and this is its tail. They are retried
+   * one at a time, so only the first commit in the chain sends requests.
    */
   #last: Promise<unknown> = Promise.resolve();
 

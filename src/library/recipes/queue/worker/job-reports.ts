@@ -1,5 +1,5 @@
 /**
- * Reports a worker's completions to `onCompleted` and its errors to `onError`. If there is no
+ * Reports a worker's completed jobs to `onCompleted` and its errors to `onError`. If there is no
  * `onError`, errors that need attention are emitted as process warnings.
  */
 import { pluralize } from "../../../../base/plural.ts";
@@ -64,8 +64,8 @@ export class Reports {
   }
 
   /**
-   * Reports an error after which the job will be retried. If `onError` is not set, no warning is
-   * emitted, because the error is stored in the job record.
+   * Passes the error of a job that will be retried to `onError`. If `onError` is not set, this
+   * method does not fall back to a warning, because the error is stored in the job record anyway.
    */
   onRetried(error: unknown, job: TakenJob): void {
     this.#report(error, { taken: job, isLastAttempt: false }, () => undefined);

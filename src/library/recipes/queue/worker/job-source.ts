@@ -18,8 +18,9 @@ export type JobRequest = {
   /** The worker's `limit` option. */
   readonly rate: JobLimit | undefined;
   /**
-   * The limit on jobs that are suspected of crashing workers. A job is a suspect if its lease has
-   * expired at least `crashes` times, and the store returns at most `jobs` suspects.
+   * Limits how many suspects the store returns. A suspect is a job that may be crashing its
+   * workers: its lease has expired at least `crashes` times. `jobs` is the maximum number of
+   * suspects to return.
    */
   readonly suspects: { readonly crashes: number; readonly jobs: number };
 };

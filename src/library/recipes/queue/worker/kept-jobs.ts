@@ -18,8 +18,8 @@ const resultLimit: JsonLimit = { lengthMax: 262_144, rule: "at most 262144 chara
 const encoder = new TextEncoder();
 
 /**
- * @internal Encodes the record of a completed job. The job's data is omitted if it is too large.
- * `storedBytes` is the size that the stored job had when the worker claimed it.
+ * @internal Encodes the record of a completed job. If the job's data is too large, the data is left
+ * out. `storedBytes` is the job's size in the store at the time the worker claimed it.
  */
 export function encodeCompleted(
   record: JobRecord,

@@ -37,8 +37,8 @@ export async function takeAtAnyLevel(
   { hasBacklog, onError }: Options,
 ): Promise<JobReply & { readonly admittedCount: number }> {
   const { host, count, rate } = request;
-  // If the queue has no backlog of jobs, try a feature even if the cluster did not support that
-  // feature before. The cluster may have been upgraded in the meantime.
+  // The cluster may have been upgraded since it last rejected a feature. Try the feature again, but
+  // only when the queue has no backlog of jobs.
   const using = (feature: Feature, take: () => Promise<JobReply>) =>
     host.supports(feature) || !hasBacklog ? ifSupported(take()) : null;
   const reply =
@@ -91,10 +91,10 @@ async function admitJobs(
 export const announcesResults = (host: Host): boolean => host.supports("time-of-day");
 
 /**
- * @internal Calls the `take` callback in such a way that running jobs keep their labels. A label is
- * the part of a job's key that records the start time and the worker's name. The callback receives
- * an empty label, which tells the store to keep the existing labels. However, feature level 2 does
- * not support labels, so at that level the callback receives no argument.
+ * @internal Calls `take` with an empty label, which tells the store to keep the running jobs'
+ * existing labels. A label is the part of a job's key that records the start time and the worker's
+ * name. Feature level 2 does not support labels, so at that level `take` is called without an
+ * argument.
  */
 export async function keepingLabels<Result>(
   host: Host,

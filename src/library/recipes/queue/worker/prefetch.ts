@@ -9,8 +9,8 @@
  */
 
 /**
- * The maximum request duration that is used to compute the prefetch count. A slower request was
- * more likely delayed by a failover than by network latency.
+ * Request durations are capped at this value when the prefetch count is computed. A longer duration
+ * is more likely due to a failover than to network latency.
  */
 const requestMsMax = 20;
 

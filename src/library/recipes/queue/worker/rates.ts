@@ -1,8 +1,7 @@
 /**
- * Keeps rate limits consistent with the actual number of handler calls. When a worker claims a job,
- * the store counts the job against the limits once. The worker corrects this count in two cases. If
- * the handler was never called, the worker refunds the job. If a conflict makes the handler run
- * again, the worker counts the job again.
+ * Keeps rate limits consistent with the actual number of handler calls. The store charges a job
+ * against the limits once, when a worker claims it. If the handler is never called, the worker
+ * refunds the charge. If a conflict makes the handler run again, the worker adds another charge.
  */
 import { limitKey, rateKey } from "../../../../store/operations/queue-keys.ts";
 import type { Admission } from "../../../transaction.ts";
@@ -20,8 +19,8 @@ export class Rates {
   readonly #keys: QueueKeys;
   readonly #workerLimit: JobLimit | undefined;
   /**
-   * The next batch of refunds, which has not been sent yet. `requestedAt` holds the time at which
-   * each job was requested.
+   * The next batch of rate limit refunds, which has not been sent yet. `requestedAt` holds the time
+   * at which each refunded job was requested.
    */
   #next: { readonly requestedAt: number[]; readonly done: Promise<void> } | null = null;
 
@@ -46,7 +45,10 @@ export class Rates {
     ];
   }
 
-  /** Refunds one job to the rate limits. Jobs that are requeued together share a request. */
+  /**
+   * Refunds the rate limit charge for one job. Refunds for jobs that are requeued together are sent
+   * in a single request.
+   */
   refund(requestedAt: number): Promise<void> {
     if (this.#next === null) {
       const times: number[] = [];
@@ -70,8 +72,8 @@ export class Rates {
         : { ...window, cost: Math.min(length, window.limit), mode: "refund" as const };
     });
     if (steps.length === 0) return;
-    // Wake the workers that are waiting on the rate limit, or they would sleep until the window
-    // ends.
+    // Wake the workers that are waiting on the rate limit, so that they do not sleep until the
+    // window ends.
     const wake = { put: this.#keys.wake, value: "" };
     const isKnown = { key: steps[0]!.admit, exists: true };
     await this.#host.root.txn({ if: [isKnown], do: [...steps, wake] }, untilAnswered);

@@ -134,8 +134,8 @@ export class JobRun {
   }
 
   /**
-   * Runs the attempt, including its commit, in a trace. Only the handler runs in the trace's async
-   * context, because a commit can be shared by several jobs.
+   * Runs and traces the attempt, including its commit. Only the handler runs in the trace's async
+   * context. The commit does not, because several jobs can share one commit.
    */
   #trace(attempt: () => Promise<void>): Promise<void> {
     const taken = this.#taken;

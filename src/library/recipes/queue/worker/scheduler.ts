@@ -26,9 +26,9 @@ export class Scheduler {
   /** The local clock time of the next check. */
   #dueAt = 0;
   /**
-   * The offset of the store's real-time clock from the store's wall clock, as of the last time that
-   * the scheduler found all schedules correct. The real-time clock never goes backward. If the
-   * offset has grown since that check, the wall clock must have been set back.
+   * The offset between the store's real-time clock and its wall clock when the scheduler last
+   * verified that all schedules were correct. The real-time clock never goes backward, so an
+   * increase in this offset means that the wall clock was set back.
    */
   #checkedOffsetMs: number | null = null;
 
@@ -79,9 +79,8 @@ export class Scheduler {
     const outcomes = await Promise.allSettled(
       triggers.map(async (trigger) => {
         if (waitMsOf(trigger) > 0) return waitMsOf(trigger);
-        // If the schedule is reserved, poll again later. The process that holds the reservation
-        // normally signals the workers when it commits. However, that process might die before
-        // committing.
+        // If another process has reserved the schedule, poll again later. That process normally
+        // signals the workers when it commits, but it might die first.
         return (await runTrigger(root, keys, { key: trigger.key, now })) ? 0 : retryMs;
       }),
     );

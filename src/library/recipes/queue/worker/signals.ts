@@ -18,8 +18,8 @@ type SignalsOptions = {
 
 /**
  * @internal Passes a queue's notifications, such as job cancellations, to `onSignal` until `signal`
- * is aborted. Missing a cancellation is safe. The store still rejects the canceled job's writes,
- * and the worker aborts the job at its next lease renewal.
+ * is aborted. It is safe if a cancellation is missed: the store still rejects the canceled job's
+ * writes, and the worker aborts the job at its next lease renewal.
  */
 export async function followSignals(
   host: Host,

@@ -55,7 +55,10 @@ type Outcome = "left" | "conflict" | AnyTxnResult["results"];
 
 type Replacement = {
   readonly conditions?: TxnCondition[];
-  /** Set if the worker keeps the job after the change. Returns the job's new key. */
+  /**
+   * Provide this callback if the worker should still hold the job after the change. The callback
+   * returns the job's new key.
+   */
   readonly keeps?: (results: AnyTxnResult["results"], key: string) => string;
   readonly send?: Send;
 };
@@ -87,8 +90,8 @@ export class TakenJob {
   /** The value currently stored in the job's key. A renewal copies it to the new key. */
   #stored: Uint8Array | JobRecord;
   /**
-   * Settles when the latest change has finished. Changes are sent one at a time, because each
-   * replaces the job's key.
+   * Settles when the latest update to the job has finished. Updates are sent one at a time, because
+   * each one replaces the job's key.
    */
   #change: Promise<unknown> = Promise.resolve();
   #unsentProgress: Promise<unknown> | null = null;
@@ -141,11 +144,11 @@ export class TakenJob {
   }
 
   /**
-   * Keeps renewing the lease for as long as this worker owns the job. `since` is the earliest time
-   * at which the lease can have started.
+   * Keeps renewing the lease for as long as this worker owns the job. `since` is a lower bound on
+   * the time when the lease started.
    *
-   * If half of the lease has already elapsed, or the job needs a longer lease, the lease is renewed
-   * immediately. Returns the promise of that renewal, or null if no immediate renewal was needed.
+   * The lease is renewed immediately if half of its TTL has already elapsed or the job needs a
+   * longer lease. In that case, returns a promise for the renewal. Otherwise returns null.
    */
   hold(workerTtlMs: number, since: number, longLeases: LongLeases): Promise<void> | null {
     const now = this.#host.clock.now();
@@ -192,7 +195,7 @@ export class TakenJob {
     return now >= this.#leaseEndsAt;
   }
 
-  /** Resolves when all changes made so far have been answered. */
+  /** Resolves once all changes requested so far for this job have finished. */
   get settled(): Promise<unknown> {
     return this.#change;
   }
@@ -241,8 +244,8 @@ export class TakenJob {
   }
 
   /**
-   * Stops renewing the lease and lets go of the job. If its running key still exists, the job is
-   * requeued when the lease expires.
+   * Stops renewing the job's lease and gives up the job. If the key that marks the job as running
+   * still exists, the job is requeued when the lease expires.
    */
   drop(): void {
     if (this.#entry !== null) this.onLeft?.();
@@ -279,8 +282,8 @@ export class TakenJob {
   }
 
   /**
-   * Atomically deletes the running job and commits `steps`. `isWhole` means that the handler ran to
-   * completion. Pass false if the handler may have returned early because of an abort.
+   * Atomically deletes the running job and commits `steps`. Set `isWhole` to true if the handler
+   * ran to completion, or to false if an abort may have made it return early.
    */
   complete(
     conditions: TxnCondition[],

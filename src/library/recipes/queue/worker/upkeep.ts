@@ -28,8 +28,8 @@ const idBatchMs = 1000;
 const momentsIntervalMs = 30_000;
 const waitMsMax = 3_600_000;
 /**
- * The approximate limit on the total size of the completed jobs under `recent/`. Each worker
- * enforces the limit whenever its own newly completed jobs add up to an eighth of this size.
+ * The approximate limit on the total size of the completed jobs under `recent/`. A worker enforces
+ * the limit each time it has written another `recentBytesMax / 8` bytes of completed jobs.
  */
 const recentBytesMax = 4 << 20;
 const trimmedNotesMax = 100;
@@ -42,7 +42,8 @@ type UpkeepOptions = {
   readonly signal: AbortSignal;
   readonly reports: Reports;
   /**
-   * Waits until the worker has renewed or completed each of its own jobs whose lease has run out.
+   * If any of this worker's jobs have an expired lease, waits until the worker has renewed or
+   * completed those jobs.
    */
   readonly awaitLateJobs: () => Promise<void>;
 };
@@ -61,8 +62,8 @@ export class Upkeep {
    */
   #recent = { jobs: 0, bytes: 0 };
   /**
-   * The last result of `realignDelayedJobs`. `#momentsDueAt` is the local clock time at which to
-   * call it again.
+   * The store's total clock adjustment, as last returned by `realignDelayedJobs`. `#momentsDueAt`
+   * is the time on the local clock at which to call that function again.
    */
   #shiftedMs = 0;
   #momentsDueAt = 0;

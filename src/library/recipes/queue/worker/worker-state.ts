@@ -19,7 +19,10 @@ export type JobFacts = {
   readonly revision: number;
   /** The number of times the job's lease has expired. */
   readonly expiries: number;
-  /** True if the lease has expired so often that the job itself may be crashing its workers. */
+  /**
+   * True if the job's lease has expired so many times that the job is suspected of crashing its
+   * workers.
+   */
   readonly isSuspect: boolean;
 };
 
@@ -43,19 +46,19 @@ export type SeenSignal = { readonly signal: Signal; readonly revision: number };
 export type PendingTake = {
   readonly sentAt: number;
   /**
-   * The signals received while the request was pending. They may concern jobs that arrive in the
-   * reply.
+   * The signals that were received while the request was pending. Some of them may be meant for
+   * jobs that will arrive in the reply.
    */
   readonly signals: SeenSignal[];
   /**
-   * True if the worker requeued jobs while this request for jobs was pending. The requeued jobs
-   * should run before the jobs in the reply. To preserve that order, the worker requeues the jobs
-   * in the reply too.
+   * True if the worker put jobs back in the queue while this request was pending. Those jobs should
+   * run before any jobs that the request returns. To preserve that order, the worker puts the
+   * returned jobs back too.
    */
   isOutdated: boolean;
   /**
-   * True if a handler returned while the request was pending. The store sees that job's completion
-   * only after it has processed the request.
+   * True if a job's handler returned while this request for jobs was pending. In that case, the
+   * store processes the request before it learns that the job has completed.
    */
   hasHandledJob: boolean;
 };
@@ -67,7 +70,8 @@ export type WorkerState<Job extends JobFacts> = {
   phase: "working" | "stopping" | "stopped";
   take: PendingTake | null;
   /**
-   * All jobs that the worker holds. Only `setJobState` may change this map, `counts` and `line`.
+   * All jobs that the worker holds. `jobs`, `counts` and `line` must be changed only through
+   * `setJobState`.
    */
   readonly jobs: Map<Job, JobState>;
   readonly counts: Record<JobState["kind"], number>;

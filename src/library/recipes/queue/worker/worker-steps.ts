@@ -82,9 +82,10 @@ type Step<Job extends JobFacts> = {
 };
 
 /**
- * @internal Returns how many jobs to request now. The worker aims to have
- * `concurrency + prefetch.count` jobs running or prefetched. It also holds jobs whose completion is
- * still being committed, but never more than twice that target in total.
+ * @internal Returns how many jobs to request now. The target is to have
+ * `concurrency + prefetch.count` jobs running or prefetched. The worker may also hold finished jobs
+ * whose completion is still being committed. Including those, it never holds more than twice the
+ * target.
  */
 export function jobsToTake(state: WorkerState<JobFacts>): number {
   const { counts, prefetch } = state;
@@ -101,9 +102,9 @@ export function jobsToTake(state: WorkerState<JobFacts>): number {
 }
 
 /**
- * @internal Returns whether the worker became idle because a handler returned while a request for
- * jobs was pending. If so, the store's reply to that request does not yet reflect the completion of
- * the handler's job.
+ * @internal Returns true if the worker is idle and one of its handlers returned during the pending
+ * request for jobs. In that case, the reply to the request will still treat that handler's job as
+ * running.
  */
 export const hasOutrunTake = (state: WorkerState<JobFacts>): boolean =>
   state.take?.hasHandledJob === true && busyCount(state) === 0;
@@ -184,7 +185,8 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   const { state, now } = current;
   const take = must(state.take, "a reply follows a request");
   state.take = null;
-  // Do not prefetch without a backlog, because that would take jobs away from idle workers.
+  // Prefetch only if the queue has a backlog. With no backlog, prefetching would take jobs away
+  // from idle workers.
   if (!taken.hasBacklog) state.prefetch.count = 0;
   else state.prefetch.onTaken({ requestMs: now - take.sentAt, unsent: taken.unsentCount });
   const earlierCount = state.line.length;
@@ -213,11 +215,11 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   // Requeue the prefetched jobs in two cases:
   //
   // - The jobs were counted against a rate limit. Starting them later could exceed that limit.
-  // - The worker holds a job whose lease has expired before. That job may crash this process, and
-  //   jobs that never started must not be blamed for the crash.
+  // - The worker holds a job whose lease expired on an earlier attempt. That job may crash this
+  //   process, and jobs that never started must not be blamed for the crash.
   //
-  // In the second case, a job that is suspected of crashing workers stays prefetched. Groups are
-  // served round-robin, and claiming the job has already used up its group's turn. If the job were
+  // In the second case, do not requeue a job that is itself suspected of crashing workers. Groups
+  // are served round-robin, and claiming the job has already used up its group's turn. If it were
   // requeued, it might never start.
   const { suspect, line } = state;
   const isRisky = suspect !== null || line.some((job) => job.expiries > 0);
@@ -249,8 +251,8 @@ function recordRunTime<Job extends JobFacts>({ state, now }: Step<Job>, job: Job
 }
 
 /**
- * Applies a cancellation or pause signal. A signal only affects jobs that were claimed before it
- * was written.
+ * Applies a cancellation or pause signal. Jobs that were claimed after the signal was written are
+ * not affected.
  */
 function obey<Job extends JobFacts>(current: Step<Job>, { signal, revision }: SeenSignal): void {
   const { state, effects } = current;

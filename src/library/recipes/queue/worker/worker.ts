@@ -1,6 +1,7 @@
 /**
- * A queue worker. It performs the I/O for the decisions made in worker-steps.ts. Workers claim the
- * first due jobs in a single transaction step, so they never conflict with each other.
+ * A queue worker. worker-steps.ts decides what to do, and this file performs the I/O. A single
+ * transaction step both finds and claims the next due jobs, so workers never conflict with each
+ * other.
  *
  * due-jobs.ts wakes the worker, run-job.ts runs each job, upkeep.ts requeues the jobs of dead
  * workers, and scheduler.ts adds scheduled jobs.
@@ -45,14 +46,14 @@ import {
 
 const stopMsDefault = 10_000;
 /**
- * The number of lease expiries after which a job is suspected of crashing its worker. A process can
- * also die for unrelated reasons. With a threshold of 1, every job in such a process would become a
- * suspect. However, the worker does lower the threshold to 1 if `maxCrashes` is 2 or less.
+ * A job is suspected of crashing its worker once its lease has expired this many times. One expiry
+ * is weak evidence: if a process dies for an unrelated reason, the leases of all its jobs expire.
+ * The worker lowers the threshold to 1 only if `maxCrashes` is 2 or less.
  */
 const suspectCrashes = 2;
 /**
- * The delay for postponing a job that is suspected of crashing workers, if the worker already holds
- * another such job.
+ * How long to postpone a job that is suspected of crashing workers when this worker already holds
+ * another suspect job.
  */
 const postponedMs = 1000;
 /**
@@ -174,8 +175,8 @@ export class Worker {
     void this.#upkeep.run();
     void this.#scheduler.run();
     const stopFollowingTime = host.onTimeSkipped(() => this.#onTimeSkipped());
-    // Keep following signals until the worker has fully stopped, because its jobs can still be
-    // canceled during shutdown.
+    // Keep watching for the queue's signals until the worker has fully stopped, because its jobs
+    // can still be canceled during shutdown.
     void followSignals(host, this.#keys, {
       after: revision,
       signal: this.#ended.signal,
@@ -237,8 +238,8 @@ export class Worker {
   }
 
   /**
-   * Aborts and returns the jobs in the given states, skipping any that an earlier call already
-   * aborted.
+   * Aborts the jobs that are in one of the given states, and returns those jobs. Jobs aborted by an
+   * earlier call are skipped.
    */
   #cut(kinds: readonly JobState["kind"][]): HeldJob[] {
     const cut: HeldJob[] = [];
@@ -324,8 +325,8 @@ export class Worker {
   async #run(job: HeldJob): Promise<void> {
     const renewal = job.taken.hold(this.#settings.ttlMs, job.requestedAt, this.#longLeases);
     if (job.isSuspect) job.runner.reports.onSuspect(job.taken);
-    // If a job must renew its lease before it starts, later jobs wait for it so that they start in
-    // order.
+    // A job may have to renew its lease before it can start. Later jobs wait for that renewal too,
+    // so that all jobs start in order.
     if (renewal !== null) this.#lastStart = this.#lastStart.then(() => renewal);
     await this.#lastStart;
     const onHandled = (waitsForSpace: boolean): void =>
@@ -390,10 +391,10 @@ export class Worker {
     );
     const { entries, admittedCount } = reply;
     const hasRate = reply.rateRoom !== undefined;
-    // The reply may say that the limit on running jobs is reached, even though this worker has
-    // finished some jobs since sending the request. In that case, request jobs again immediately.
-    // Waiting for the store to announce the free slots would cost an extra round trip. The worker
-    // would also need a watch, and that watch would receive an event for every claimed job.
+    // The reply may say that the limit on running jobs has been reached, even though this worker
+    // has finished some jobs since it sent the request. In that case, request jobs again
+    // immediately. Waiting for the store to announce the free slots would cost an extra round trip.
+    // It would also require a watch, which would receive an event for every claimed job.
     const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
     const nextMs = freesSlots ? 0 : reply.nextMs;
     this.#hasBacklog = nextMs === 0;
@@ -420,9 +421,9 @@ export class Worker {
    */
   #startAfterNextTake(): void {
     const { clock, wait } = this.#host;
-    // The next request for jobs has not been created yet. The client will therefore queue the
-    // callback that sends the request behind our first deferred callback. Defer a second time so
-    // that the jobs start after the request is sent.
+    // Defer twice so that the jobs start after the next request for jobs is sent. That request has
+    // not been created yet, so the client will send it only after our first deferred callback has
+    // run.
     const sent = wait(new Promise<void>((resolve) => clock.defer(() => clock.defer(resolve))));
     this.#lastStart = this.#lastStart.then(() => sent);
   }
