@@ -12,8 +12,8 @@ export type KeyInfo = {
   /** The key's ID, as 32 hex digits. */
   readonly id: string;
   /**
-   * The key's name, as written in the key file. The name is not authenticated, and only serves to
-   * refer to a key whose ID the cluster does not recognize.
+   * The key's name, as written in the key file. The name is not authenticated. It is used only to
+   * describe the key when the cluster does not recognize the key's ID.
    */
   readonly name: string;
   /**

@@ -22,8 +22,8 @@ export const identityLevel: FeatureLevel = featureLevel(3);
 export const timeLevel: FeatureLevel = featureLevel(3);
 
 /**
- * The first level at which deadlines given as a wall-clock time are adjusted when the clock is
- * changed.
+ * Starting at this feature level, a deadline that was given as a wall-clock time is adjusted when
+ * the system clock changes.
  */
 export const momentsLevel: FeatureLevel = featureLevel(4);
 

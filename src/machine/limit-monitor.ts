@@ -17,16 +17,16 @@ import {
 
 const timing = {
   /**
-   * Maximum age of a measurement: `measureMs` normally, and `describeMs` when a status is
-   * requested. Every client requests the status once per second.
+   * A measurement is normally reused for up to `measureMs`. For a status request, it is reused only
+   * for up to `describeMs`. Every client sends a status request once per second.
    */
   measureMs: 1000,
   describeMs: 200,
   /** Delay between the steps of an incremental search for a limit's largest consumer. */
   searchMs: 50,
   /**
-   * How long a limit's largest consumer is cached. The search is repeated sooner if usage changes
-   * by more than `changeShare` of the limit.
+   * How long to cache the result of the search for a limit's largest consumer. The search is
+   * repeated sooner if usage changes by more than `changeShare` of the limit.
    */
   keepMs: 60_000,
 } as const;
@@ -48,8 +48,8 @@ export class LimitMonitor {
   #measuredAt: Millis = distantPast;
   #isSearching = false;
   /**
-   * For each limit that is nearly reached, the result of the last completed search for its largest
-   * consumer.
+   * Caches the largest consumer of each limit that is nearly reached, as found by the last
+   * completed search.
    */
   readonly #searches = new Map<SharedLimit, Search>();
 

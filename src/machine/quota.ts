@@ -7,9 +7,9 @@ export type StateCapacity = {
   /** The maximum state size that fits in memory. */
   readonly memoryBytes: number;
   /**
-   * The maximum state size that fits on disk, capped at `memoryBytes`. Every change to this value
-   * can result in a log entry. The cap avoids such entries by keeping the value constant while the
-   * disk has plenty of free space.
+   * The maximum state size that fits on disk, capped at `memoryBytes`. Any change to this value can
+   * add an entry to the log. The cap avoids needless entries by keeping the value constant while
+   * the disk has plenty of free space.
    */
   readonly diskBytes: number;
 };
@@ -27,8 +27,8 @@ export const quotaBytesOf = ({ memoryBytes, diskBytes }: StateCapacity): number 
   Math.min(memoryBytes, diskBytes);
 
 /**
- * Returns the largest state size that fits on the disks of a majority of the voters. If fewer than
- * a majority of the voters are represented in `rooms`, returns the smallest `diskBytes` in `rooms`.
+ * Returns the largest state size that a majority of the voters can fit on disk. If `rooms` covers
+ * less than a majority of the voters, returns its smallest `diskBytes`.
  */
 export function diskBytesOfMajority(rooms: readonly StateCapacity[], voterCount: number): number {
   const sizes = rooms.map(({ diskBytes }) => diskBytes).sort((a, b) => b - a);
@@ -40,5 +40,5 @@ export type Resource = "memory" | "disk";
 export const scarceResource = ({ memoryBytes, diskBytes }: StateCapacity): Resource =>
   diskBytes < memoryBytes ? "disk" : "memory";
 
-/** The fraction of the quota at which operators are warned. */
+/** Operators are warned when usage reaches this fraction of the quota. */
 export const quotaWarningShare = 0.8;

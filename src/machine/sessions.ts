@@ -31,7 +31,7 @@ export type SessionReply =
   | { readonly kind: "window-exceeded" };
 
 /**
- * The number of bytes that the reply cache charges for a reply without a payload. Such a reply is
+ * The size in bytes that the reply cache assumes for a reply with no payload. Such a reply is
  * cached even if the session has reached its size limit.
  */
 export const replyBytesMin = 64;
@@ -87,9 +87,9 @@ export type Sessions<Reply extends object> = {
 };
 
 /**
- * How often the reply maps of all sessions are shrunk, in number of session registrations. A reply
- * map grows with the number of in-flight writes. Without shrinking, the map would stay large after
- * the session's client has exited.
+ * The reply maps of all sessions are shrunk each time this many new sessions have been registered.
+ * A reply map grows with the number of in-flight writes, and would otherwise stay large after the
+ * session's client has exited.
  */
 const shrinkInterval = 256;
 

@@ -107,7 +107,7 @@ export const limitKind = (limit: SharedLimit): LimitKind => sharedLimits[limit];
 export type TopUser = {
   readonly name: string;
   readonly used: number;
-  /** If the consumer is a named key, the queue that is filling up that key's quota. */
+  /** The queue that is filling up the consumer's quota. Set only if the consumer is a named key. */
   readonly queue?: TopUser;
 };
 

@@ -19,8 +19,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   validate(command: Uint8Array): Proposal<Command> | null;
   /**
    * Applies a committed command and returns the reply. `decoded` comes from `validate` if this
-   * server proposed the command. For an unknown command, the method leaves the state unchanged and
-   * returns null. The server then stops.
+   * server proposed the command. If the command is unknown, the method leaves the state unchanged
+   * and returns null, which makes the server stop.
    */
   apply(command: Uint8Array, at: EntryPosition, decoded: Command | null): Reply | null;
   /**
@@ -54,7 +54,10 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   readonly expiry?: MachineExpiry<Command, Query>;
   /** Access control, for state machines that support named keys. */
   readonly access?: MachineAccess<Command, Query, Reply>;
-  /** Spreads work over several replica turns, for state machines whose state can be large. */
+  /**
+   * Lets a state machine with a potentially large state spread its work over several iterations of
+   * the replica's event loop.
+   */
   readonly pacing?: MachinePacing;
   /**
    * Cost estimates for scheduling snapshots. If omitted, snapshots are triggered by log size alone.
@@ -91,17 +94,19 @@ export type Proposal<Command> = WriteId & {
   /** The maximum number of changes that the command can make to the state. Default: 1. */
   readonly steps?: number;
   /**
-   * Set if the command has to wait for a timer command that has not been applied yet. The value is
-   * the lowest feature level at which the wait is required. For example, a session cannot be
-   * registered until the store has been assigned an ID. If the cluster has reached this level or
-   * may be about to, the leader responds with "busy" instead of proposing the waiting command.
+   * Set if the command depends on a timer command that has not been applied yet. For example, a
+   * session cannot be registered until the store has been assigned an ID.
+   *
+   * The value is the lowest feature level at which the dependency exists. If the cluster has
+   * reached that level, or may be about to, the leader responds with "busy" instead of proposing
+   * the command.
    */
   readonly waitsAtLevel?: FeatureLevel | undefined;
   /**
-   * True if the command takes away some callers' unrestricted access, for example by enabling
-   * authentication. `apply` does not recheck commands from unrestricted callers, so those callers
-   * could otherwise slip a command past the new restriction. Their further commands must therefore
-   * wait until the restricting command has been applied.
+   * True if the command restricts callers that previously had unrestricted access, for example by
+   * enabling authentication. Later commands from those callers must wait until this command has
+   * been applied. `apply` does not recheck commands from unrestricted callers, so without the wait,
+   * a command could slip past the new restriction.
    */
   readonly restrictsCallers?: boolean;
 };
@@ -137,9 +142,9 @@ export type MachineExpiry<Command = unknown, Query = unknown> = {
    */
   readonly timeSetAt: LogIndex | null;
   /**
-   * Returns whether the query must wait because it would see state that has expired but has not
-   * been removed yet. Expiry is checked against `time` and, if given, also against the wall-clock
-   * time `unixMs`.
+   * Returns whether the query must wait for expired state to be removed, so that it does not read
+   * that state. Expiry is checked against `time`, and also against the wall-clock time if `unixMs`
+   * is given.
    */
   delaysQuery(query: Query, time: Millis, unixMs?: number): boolean;
   /**
