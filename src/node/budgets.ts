@@ -1,6 +1,6 @@
 /**
  * Divides a node's memory and disk space into budgets for its log and its requests, and computes
- * how large a store fits in the rest (docs/reference/limits.md, "Quota").
+ * the largest store size that fits in the remaining space (docs/reference/limits.md, "Quota").
  */
 import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";
@@ -49,7 +49,7 @@ export type Budgets = {
   /** Size limit for writes that are waiting to be committed. */
   readonly pendingBytes: number;
   readonly historyBytes: number;
-  /** Size limit for changes that have been compacted but that watchers still need. */
+  /** Size limit for the changes that are kept after compaction because watchers still need them. */
   readonly watchBytes: number;
   /**
    * The size limit for the backlog when the store is at its quota. The backlog consists of the log
@@ -91,9 +91,9 @@ export function budgetsFor(machine: {
   const backlogBytes = (machine.isEmbedded === true ? 2 : 3) * wholeMib(machine.memoryBytes / 32);
   // Three of the budgets are counted twice:
   //
-  // - `pendingBytes`, because the client streams buffer the same amount again.
+  // - `pendingBytes`, because the client streams can buffer an equal amount.
   // - `historyBytes`, because an old key version can occupy up to twice its accounted size.
-  // - `watchBytes`, because the watched keys themselves use the same amount again.
+  // - `watchBytes`, because the watched keys themselves can take up an equal amount.
   const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
   const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
   const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
@@ -133,9 +133,8 @@ export type DiskUse = {
  */
 export function diskReserveBytes(budgets: Budgets): number {
   const { logBytes, keptLogBytes, segmentBytes, pendingBytes, historyBytes } = budgets;
-  // `historyBytes` is counted four times. There are two snapshots on disk. Each snapshot needs
-  // `historyBytes` once for the change history and once more for the key versions that those
-  // changes wrote.
+  // The factor of 4 comes from the two snapshots on disk. Each snapshot needs `historyBytes` for
+  // the change history, and the same amount again for the key versions that those changes wrote.
   return logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
 }
 
@@ -143,9 +142,9 @@ export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskU
   const { historyBytes, storeBytes } = budgets;
   const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
   // `copyBytes` is the disk space allotted to one copy of the store. If the store has shrunk, the
-  // current snapshot may be larger than `copyBytes`. That snapshot and a log of the same size stay
-  // on disk until the next snapshot is complete. Subtract the excess from the capacity to leave
-  // space for these files.
+  // current snapshot may exceed that allotment. The oversized snapshot and an equally large log
+  // stay on disk until the next snapshot is complete. To leave room for them, reduce the capacity
+  // by the amount that the snapshot exceeds its allotment.
   const excessBytes = Math.max(0, snapshotBytes - 2 * historyBytes - copyBytes);
   const onDisk = Math.max(0, Math.floor(copyBytes - excessBytes));
   return { memoryBytes: storeBytes, diskBytes: Math.min(storeBytes, onDisk), historyBytes };

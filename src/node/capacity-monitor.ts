@@ -38,8 +38,8 @@ export type CapacityMonitor = {
 
 export async function startCapacityMonitor(config: NodeConfig): Promise<CapacityMonitor> {
   const { id, dataFolder, memoryBytesMax: memoryBytes, segmentBytesMax, isEmbedded } = config;
-  // Only segments and snapshots count as reclaimable space, because the node never removes its
-  // saved copies of damaged files.
+  // Only segments and snapshots count as reclaimable space. Saved copies of damaged files do not
+  // count, because the node never removes them.
   const ownFiles = (names: readonly string[]): readonly string[] => [
     activeSegmentName(id),
     ...closedSegmentNames(id, names),

@@ -47,9 +47,9 @@ export type NodeConfig = {
   readonly join: JoinOptions | null;
   readonly dataFolder: string;
   /**
-   * The cluster ID, from 1 to 2^48 - 1. The value 0 means that the node uses the ID in its journal.
-   * If there is no journal to read the ID from, a joining node asks the cluster for the ID. Any
-   * other node generates a new ID.
+   * The cluster ID, from 1 to 2^48 - 1, or 0 to use the ID in the node's journal. If the value is 0
+   * and there is no journal, the node asks the cluster that it is joining for the ID. If it is not
+   * joining a cluster, it generates a new ID.
    */
   readonly clusterId: number;
   /** Path of the secret file, or null with `--insecure`. */
@@ -331,8 +331,8 @@ export function nodeArguments(config: NodeConfig): string[] {
 }
 
 /**
- * Formats flags for a command line: `--name=value`, `--name` or `--no-name`. Omits null and
- * undefined.
+ * Formats each flag for a command line as `--name=value`, `--name` or `--no-name`. Flags whose
+ * value is null or undefined are omitted.
  */
 export const formatFlags = (flags: Flags): readonly string[] =>
   Object.entries(flags).flatMap(([name, value]) => {

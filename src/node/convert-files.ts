@@ -92,8 +92,8 @@ const findFormat = (
   findNodes(folder, (disk) => nodes.filter((node) => detectFormat(filesOf(disk), node) === format));
 
 /**
- * Returns the node IDs that `find` selects from the folder's files, or an empty array if the folder
- * does not exist.
+ * Calls `find` on the folder's files and returns the node IDs that it finds. Returns an empty array
+ * if the folder does not exist.
  */
 const findNodes = (folder: string, find: (disk: Disk) => readonly NodeId[]): readonly NodeId[] =>
   existsSync(folder) ? readFolder(folder, find) : [];
@@ -107,9 +107,9 @@ async function convertLocked(
     disk,
     nodes: request.nodes.filter((node) => isFormat1(disk, node)),
   });
-  // Acquiring the folder's locks creates lock files, which would stay behind if the conversion
-  // failed. A starting node therefore checks that its journal can be converted before acquiring the
-  // locks. A failed check leaves the folder unchanged.
+  // A starting node checks that its journal can be converted before it locks the folder. Locking
+  // creates lock files, which a failed conversion would leave behind. A failed check, in contrast,
+  // leaves the folder unchanged.
   const check = (): void => {
     if (request.scope !== "node") return;
     readFolder(folder, (disk) =>

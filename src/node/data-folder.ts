@@ -34,8 +34,8 @@ export type Purpose =
   | "accept-copy";
 
 /**
- * The kinds of locks that are available on a runtime. If a lock is already held, its function
- * throws an `OperatorError` that names the holder.
+ * The functions that acquire each kind of lock available on a runtime. If the lock is already held,
+ * the function throws an `OperatorError` that names the holder.
  */
 export type FolderLocks = {
   readonly journal: (folder: string, node: NodeId) => Promise<FileLock>;
@@ -50,7 +50,10 @@ export type FolderLocks = {
 
 export type ClaimRequest = {
   readonly locks: FolderLocks;
-  /** A check that runs before the journal locks create any files. It throws to abort the claim. */
+  /**
+   * Called before the journal locks are acquired, and thus before they create any files. Throw from
+   * this callback to abort the claim.
+   */
   readonly check?: () => void;
 } & (
   | { readonly purpose: "delete" }
@@ -59,7 +62,7 @@ export type ClaimRequest = {
 
 type ClaimState = "locking" | "held" | "supervising" | "released";
 
-/** The subset of a claim that a node uses. The node disposes of it after stopping. */
+/** The part of `FolderClaim` that a node uses. The node disposes of the claim after stopping. */
 export type NodeClaim = Pick<FolderClaim, "openDisk"> & Disposable;
 
 type OnSynced = ConstructorParameters<typeof FileDisk>[1];
@@ -139,8 +142,9 @@ export class FolderClaim {
   }
 
   /**
-   * Lends the claim to a node without giving up ownership, so that the node can be replaced while
-   * the folder stays locked. Disposing of the result closes the open disks but keeps the locks.
+   * Lets a node use this claim on the data folder without owning it. The folder then stays locked
+   * even if the node is replaced. Disposing of the returned object closes the open disks but keeps
+   * the locks.
    */
   lend(): NodeClaim {
     return { openDisk: this.openDisk.bind(this), [Symbol.dispose]: () => this.#closeDisks() };

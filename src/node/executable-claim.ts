@@ -1,4 +1,6 @@
-/** Claims a data folder (data-folder.ts) on behalf of the executable. These locks require Bun. */
+/**
+ * The executable's way of claiming a data folder (data-folder.ts). It uses locks that require Bun.
+ */
 import type { NodeId } from "../base/ids.ts";
 import { folderError } from "../platform/disk.ts";
 import { flockJournals, lockJournal, lockSupervisor } from "../platform/locks/file-lock.ts";

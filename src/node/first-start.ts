@@ -41,9 +41,8 @@ export async function checkFirstStart(
     [...peers].map(async ([peer, address]) => ({ peer, address, isOwn: await isOwn(address) })),
   );
   const others = entries.filter(({ peer }) => peer !== id);
-  // Several members' addresses can appear to belong to this machine, as happens with Kubernetes
-  // service IPs. Accept this situation as long as the address listed for this node's ID is among
-  // those addresses.
+  // Several members' addresses can appear to belong to this machine, for example with Kubernetes
+  // service IPs. This is fine as long as the address listed for this node is one of them.
   const hasOwnAddress = entries.some(({ peer, isOwn }) => peer === id && isOwn);
   const taken = others.find(
     ({ address, isOwn }) => addressesEqual(address, advertise) || (isOwn && !hasOwnAddress),

@@ -2,8 +2,8 @@
  * Detects when a running node's files are deleted, moved or replaced. The operating system still
  * accepts writes to the open files, but the node would not find the files after a restart.
  *
- * The guard has no timer. The driver calls the guard before each replica turn, and a file system
- * watcher reports changes while the node is asleep.
+ * The guard needs no timer. It runs before each iteration of the replica's event loop, and a file
+ * system watcher reports changes while the node is asleep.
  */
 import { existsSync, watch } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
@@ -19,21 +19,23 @@ import { folderLostError } from "./folder-lost.ts";
  */
 const checkMs = {
   /**
-   * The check interval while the replica is only processing datagrams, and no disk operation has
-   * completed.
+   * The interval to use while the replica is only processing datagrams and has not completed any
+   * disk operation.
    */
   idle: 1000,
   /**
-   * The check interval when `idle` does not apply and other voters also store the data. Late
-   * detection is harmless in that case, because the cluster merely sees the files being lost
-   * slightly later. A sole voter ignores this interval and checks every time.
+   * The minimum interval between checks if other voters also store the data. The longer `idle`
+   * interval takes precedence when it applies. Noticing lost files late is harmless here, because
+   * to the cluster it just looks as if they were lost slightly later. A sole voter ignores this
+   * interval and checks every time.
    */
   replicated: 20,
 } as const;
 
 /**
- * Returns a function to call before each replica turn. That function throws an `OperatorError` if
- * the journal file is no longer in place. The journal must already be open.
+ * Returns a function that throws an `OperatorError` if the journal file is no longer in place. Call
+ * the returned function before each iteration of the replica's event loop. The journal must already
+ * be open.
  */
 export function guardFolder(
   disk: Pick<FileDisk, "folder" | "isInPlace">,
@@ -55,9 +57,9 @@ export function guardFolder(
 }
 
 /**
- * Calls `onChange` when the folder or its files change. Returns a function that stops watching. A
- * failure to watch the folder is ignored, because the check before the next replica turn detects
- * any change anyway.
+ * Calls `onChange` when the folder or its files change. Returns a function that stops watching. If
+ * the folder cannot be watched, the error is ignored. The node also checks the folder before the
+ * replica processes its inputs, so it still detects the change.
  */
 export function watchFolder(folder: string, onChange: () => void): () => void {
   try {
@@ -77,8 +79,8 @@ const toolFolders = [".next", ".nuxt", ".output", ".svelte-kit", ".vercel", "nod
 const outputFolders = ["dist", "build", "out"];
 
 /**
- * Returns the build output or package installation folder that contains `folder`, or null if there
- * is none.
+ * If `folder` is inside a folder that holds build output or installed packages, returns that
+ * enclosing folder. Otherwise returns null.
  */
 export function findBuildOutput(folder: string): string | null {
   for (let path = resolve(folder); path !== dirname(path); path = dirname(path)) {

@@ -9,8 +9,8 @@ import type { LogLevel } from "./config.ts";
 
 export type Logger = {
   /**
-   * Writes text without a timestamp, regardless of the log level. The text may contain color codes,
-   * so the caller is responsible for escaping it.
+   * Writes text without a timestamp, regardless of the log level. The text is not escaped, so that
+   * it can contain color codes. The caller must do any escaping.
    */
   readonly print: (text: string) => void;
   readonly info: (message: string) => void;

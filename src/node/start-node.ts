@@ -1,9 +1,9 @@
 /**
- * Starts one node in the current thread. Several nodes can run side by side. `serve` shows the
+ * Starts one node in the current thread. Several nodes can run side by side. See `serve` for the
  * lifecycle: open the journal, run the replica on a socket, join the cluster, and stop.
  *
- * Signals, exit codes and gateways are handled by the `node` command. An embedded node runs this
- * same code, including on Node.js 20, and `NodeHost` captures the differences.
+ * Signals, exit codes and gateways are handled by the `node` command. Embedded nodes run this same
+ * code, even on Node.js 20. `NodeHost` abstracts over the differences between these environments.
  */
 
 import type { Address } from "../base/address.ts";
@@ -62,7 +62,10 @@ const transferTiming = { waitMs: 1500, pollMs: 2 } as const;
 const lastSnapshotTiming = { waitMs: 2000, pollMs: 2 } as const;
 /** On shutdown, a node waits up to `waitMs` for its final fsync. */
 const lastSyncTiming = { waitMs: 1000, pollMs: 5 } as const;
-/** A single-member cluster waits up to `waitMs` for a higher feature level to be applied. */
+/**
+ * When the node of a single-member cluster raises the feature level, it waits up to `waitMs` for
+ * the new level to take effect.
+ */
 const levelTiming = { waitMs: 10_000, pollMs: 10 } as const;
 
 /**
