@@ -22,9 +22,9 @@ const refusal = signal<string | null>(null);
  */
 const collectMs = { min: 100, max: 1000 } as const;
 /**
- * The delay between renders, as a multiple of the duration of the last render. On a busy machine,
- * the UI therefore renders less often. This leaves CPU time for any nodes that run on the same
- * machine as the browser.
+ * The delay between renders is this many times the duration of the last render. Renders take longer
+ * on a busy machine, so the UI then renders less often. This leaves CPU time for any nodes running
+ * on the same machine as the browser.
  */
 const updatePeriods = 10;
 let waitMs: number = collectMs.min;

@@ -37,7 +37,7 @@ export type Loaded<Value> = {
    * feature level is too low.
    */
   readonly isRejected?: boolean;
-  /** False while `value` still belongs to a previous set of inputs. */
+  /** False if the inputs have changed and `value` has not been reloaded yet. */
   readonly isCurrent: boolean;
 };
 
@@ -50,8 +50,8 @@ export const readUntil =
   };
 
 /**
- * Hook that calls `load` periodically, and immediately whenever `inputs` change. `load` receives
- * the last result for the same `inputs` as `previous`.
+ * A hook that calls `load` periodically, and also as soon as `inputs` change. The `previous`
+ * argument of `load` is the last result that was loaded with the same `inputs`.
  */
 export function useLoaded<Value>(
   load: (read: Read, previous: Value | null) => Promise<Value>,

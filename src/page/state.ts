@@ -55,7 +55,10 @@ export const view = computed((): ClusterView => {
   return value === null ? noCluster : clusterAt(value.recording, viewTime.value);
 });
 
-/** All leaderships in the recording, regardless of the selected time. */
+/**
+ * All periods in the recording during which a node was the leader. The selected time does not
+ * affect this list.
+ */
 export const allLeaderships = computed((): readonly Leadership[] => {
   revision.value;
   return source.value === null ? [] : leaderships(source.value.recording);

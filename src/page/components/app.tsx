@@ -67,8 +67,8 @@ function diagnosisAt(recording: Recording, { at, leader }: ClusterView): Diagnos
     return { state: "broken", text: "Waiting for the first response from a node." };
   if (at < recording.start)
     return { state: "broken", text: "The nodes no longer have data for this time." };
-  // The selected time is before the web UI was opened. The nodes keep a history of events but not
-  // of link and disk health, so the diagnosis can only say which node was the leader.
+  // The selected time is from before the web UI was opened. The nodes keep a history of events, but
+  // no history of link or disk health, so the diagnosis can only say which node was the leader.
   return leader === null
     ? { state: "broken", text: "No leader." }
     : { state: "well", text: `Node ${leader.id} is the leader.` };

@@ -16,8 +16,8 @@ import { Name, ValuePreview } from "./stored-text.tsx";
 const shownMax = 20;
 
 /**
- * `linkTo` renders a link to a key's full value and editor. If it is omitted, the panel offers a
- * delete button instead.
+ * `linkTo` renders a link to the page where a key's full value can be viewed and edited. Without
+ * `linkTo`, the panel shows a delete button instead of the link.
  */
 type Props = { readonly linkTo?: (name: string) => ComponentChildren };
 

@@ -30,7 +30,8 @@ function confirmationFor(control: Control, cluster: ClusterSource): Question | n
   );
   const before = { voters, stopped, cuts: new Set(down) };
   const stops = control.kind === "kill" || control.kind === "stop" || control.kind === "pause";
-  // A local cluster supports only one partition at a time, so new cuts replace the existing ones.
+  // A local cluster supports only one network partition at a time, so the new set of cut links
+  // replaces the existing set.
   const after = stops
     ? { ...before, stopped: [...stopped, control.node] }
     : { ...before, cuts: cutsAfter(control, { cuts: new Set(), nodes: ids }) };

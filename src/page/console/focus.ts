@@ -5,7 +5,10 @@
  */
 
 export function keepFocus(page: HTMLElement): void {
-  /** The last focused control, followed by the ancestors it had at the time. */
+  /**
+   * The most recently focused control, followed by the elements that contained it when it received
+   * focus.
+   */
   let path: readonly HTMLElement[] = [];
   let wasDisabled = false;
   page.addEventListener("focusin", (event) => {

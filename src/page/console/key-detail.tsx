@@ -285,8 +285,8 @@ async function readVersions(read: Read, key: string, before: Revision): Promise<
     "history",
   );
   if (page.items.length !== 1 || !page.hasMore) return page;
-  // If the key's values are large, a reply may hold only one version. Showing a diff also requires
-  // the previous version, so fetch the previous version with a second request.
+  // If the key's values are large, a reply may hold only one version. A diff needs two, so fetch
+  // the previous version with a second request.
   const next = expectReply(
     await read({ kind: "history", key, before: page.items[0]!.revision, limit: 1 }),
     "history",

@@ -291,7 +291,9 @@ function Matches({ query }: { readonly query: SearchQuery }) {
   const [search, setSearch] = useState<Search>(newSearch);
   const [total, setTotal] = useState<number | null>(null);
   const [error, setError] = useState<string | null>(null);
-  /** Maximum number of names for the running search to scan, or null if no search is running. */
+  /**
+   * The maximum number of key names that the current search may scan. Null if no search is running.
+   */
   const [namesMax, setNamesMax] = useState<number | null>(searchLimits.firstNames);
   useEffect(() => {
     if (namesMax === null) return;

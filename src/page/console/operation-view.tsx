@@ -149,7 +149,7 @@ function MemberCells(props: {
         {lag < lagEntriesMin ? "up to date" : `${formatNumber(lag)} entries behind`}
       </td>
       <td data-title="Memory capacity">{room(memoryBytes, false)}</td>
-      {/* Reported disk capacity is capped at the memory capacity, so the disk may be larger. */}
+      {/* A node never reports more disk capacity than memory capacity, so the actual disk capacity may be higher. */}
       <td data-title="Disk capacity">{room(diskBytes, diskBytes >= memoryBytes)}</td>
     </>
   );

@@ -38,8 +38,8 @@ export type Seen = { readonly revision: Revision; readonly lease: LeaseId } | nu
 
 /**
  * Writes `value` if the key is still at the `seen` version. Returns the new revision, or null if
- * the key has changed in the meantime. By default the key keeps its lease. Pass `changed` to set a
- * different expiry, or null to remove the expiry.
+ * the key has changed in the meantime. By default the key keeps its lease. To change the expiry,
+ * pass the new one as `changed`. To remove the expiry, pass null.
  */
 export async function replaceValue(
   key: string,

@@ -128,9 +128,9 @@ export function Difference({
 }
 
 /**
- * Returns the text of the line that replaces, or is replaced by, the diff line at index `at`.
- * Returns null unless exactly one removed line is followed by exactly one added line at that
- * position.
+ * Returns the text of the counterpart of the diff line at index `at`: the new text for a removed
+ * line, or the old text for an added line. Returns null unless the change replaces exactly one line
+ * with exactly one other line.
  */
 function counterpartOf(lines: readonly DifferenceLine[], at: number): string | null {
   const first = lines[at]!.kind === "removed" ? at : at - 1;

@@ -49,7 +49,7 @@ export class LiveCluster implements ClusterSource {
   readonly writes = [];
   readonly notes: Note[] = [];
   readonly permissions: Permissions;
-  /** The reason why no updates are arriving from the cluster, or null if they are. */
+  /** Explains why no updates are arriving from the cluster. Null while updates are arriving. */
   problem: string | null = null;
   readonly requests: Requests;
   /** Identity and permissions of the key that the user signed in with. */

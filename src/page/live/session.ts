@@ -71,8 +71,8 @@ async function openRole(key: string): Promise<Session> {
     role === "reader" ? { read: [""], write: [] } : { read: [], write: [""] },
   );
   // If the WebSocket connection to the nodes fails, fall back to HTTP requests through the gateway.
-  // The fallback is needed in two cases: the nodes do not accept the token from a `cluster up`
-  // link, and some proxies do not forward WebSockets.
+  // This happens if the user signed in with the token from a `cluster up` link, which the nodes do
+  // not accept. It also happens behind a proxy that does not forward WebSockets.
   const requests = await connectToNodes(key).then(
     ({ calls }) => calls,
     (error) => (error instanceof BoatError ? throughGateway(key) : Promise.reject(error)),

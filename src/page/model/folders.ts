@@ -25,8 +25,8 @@ export const folderLimits = {
    */
   folderBytesMax: 1000,
   /**
-   * Budget for the value bytes downloaded in one refresh of a page. The next refresh fetches the
-   * remaining previews.
+   * Limits how many bytes of values are downloaded each time a page is refreshed. Previews that do
+   * not fit are fetched by the next refresh.
    */
   valueBytesMax: 1 << 20,
   previewBytes: 160,
@@ -123,7 +123,10 @@ export async function readFolder(
   return { rows: await addPreviews(read, rows, previous?.rows), next, total, before, revision };
 }
 
-/** A folder together with its first key, or a plain key if `folder` is null. */
+/**
+ * An item in a folder listing. For a subfolder, `first` is the first key in that subfolder. For a
+ * plain key, `folder` is null and `first` is the key itself.
+ */
 type Entry = { readonly folder: string | null; readonly first: KeyVersion };
 
 async function listEntries(

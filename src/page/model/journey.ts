@@ -129,8 +129,9 @@ export function inCausalOrder(
 }
 
 /**
- * Returns the first event after the time `after` in which the node's progress for `step` is at
- * least `index`. The search runs backward, because users mostly look at recent log entries.
+ * Returns the first event that shows the node's `step` at or past `index`. Only events later than
+ * the time `after` are considered. The search runs backward, because users mostly look at recent
+ * log entries.
  */
 function firstReaching(
   progress: readonly ProgressEvent[],
@@ -140,7 +141,7 @@ function firstReaching(
   let first = progress.length;
   while (first > 0 && progress[first - 1]!.at > after && progress[first - 1]![step] >= index)
     first -= 1;
-  // If even the oldest recorded event is already at or past `index`, the step may have happened
-  // before the recording began. The time of the step is then unknown.
+  // If the oldest recorded event has already reached `index`, the step may have happened before the
+  // recording began, so its time is unknown.
   return first === 0 ? null : (progress[first] ?? null);
 }

@@ -52,7 +52,10 @@ export type Election = {
   readonly parts: readonly ElectionPart[];
   readonly startedAt: number;
   readonly totalMs: number;
-  /** Candidates whose elections failed between the previous leadership and this one. */
+  /**
+   * The candidates that lost an election after the previous leader's term and before this leader
+   * was elected.
+   */
   readonly losers: readonly { readonly node: number; readonly term: number }[];
 };
 

@@ -23,7 +23,10 @@ export type ListedLock = {
    * entry's lease.
    */
   readonly entries: readonly (KeyVersion & { readonly remainingMs: number | null })[];
-  /** Name of the access key that wrote the first entry, if it was written with a named key. */
+  /**
+   * The name of the access key used to write the first entry in the wait queue. Set only if a named
+   * key was used.
+   */
   readonly author?: string | undefined;
   readonly length: number;
   /**

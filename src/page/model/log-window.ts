@@ -17,8 +17,8 @@ export type LogCell = {
   /** The entry's term, or null if it is unknown. */
   readonly term: number | null;
   /**
-   * If an entry at this index was recently removed because it conflicted with the leader's log, the
-   * term of that entry. Otherwise null.
+   * The term of the entry that was recently removed from this index because it conflicted with the
+   * leader's log. Null if there is no such entry.
    */
   readonly removedTerm: number | null;
 };

@@ -57,7 +57,7 @@ export type ClusterSource = {
   /** Writes sent by simulated clients, oldest first. Empty for a real cluster. */
   readonly writes: readonly ClientWrite[];
   readonly permissions: Permissions;
-  /** The reason why the recording is not receiving updates, or null if it is. */
+  /** The reason why the recording is not receiving updates, or null if there is no problem. */
   readonly problem: string | null;
   /** The user's actions and the faults injected by a test, oldest first. */
   readonly notes: readonly Note[];

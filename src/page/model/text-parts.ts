@@ -31,7 +31,8 @@ export function partFrom(text: string, from: number): Part {
 const contextCharacters = 200;
 
 /**
- * Returns a part that starts shortly before offset `at`. A short text is returned as a single part.
+ * Returns a part of `text` that starts shortly before offset `at`. If `text` fits in one part, the
+ * whole text is returned.
  */
 export function partAround(text: string, at: number): Part {
   const first = partFrom(text, 0);

@@ -18,8 +18,8 @@ const escapeOf = (code: number): string =>
   (code < 0x80 ? `\\x${hexOf(code)}` : `\\u{${hexOf(code)}}`);
 
 /**
- * Splits text into printable runs and escapes for invisible characters. If `hasLines` is true, line
- * feeds and tabs are not escaped.
+ * Splits text into pieces. Each piece is either a run of printable characters or the escape
+ * sequence for an invisible character. If `hasLines` is true, line feeds and tabs are not escaped.
  */
 export function textPieces(text: string, hasLines = false): readonly Piece[] {
   // NUL is safe to use as a separator, because any NUL in the text is itself replaced by an escape.

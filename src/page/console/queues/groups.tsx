@@ -1,5 +1,6 @@
 /**
- * Table of a queue's job groups with the largest backlogs, with buttons to pause and resume them.
+ * Table of the job groups that have the largest backlogs in a queue. It includes buttons to pause
+ * and resume each group.
  */
 import { ifSupported } from "../../../connection/features.ts";
 import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
