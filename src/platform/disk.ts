@@ -44,8 +44,8 @@ import { countCpuThrottles } from "./resources.ts";
 
 const fileMode = 0o600;
 /**
- * One page of zeros, used to zero-fill files a page at a time. Linux would cache a larger write as
- * a single unit, and such a unit is slower to sync.
+ * One page of zeros. Files are zero-filled one page at a time, because Linux would cache a larger
+ * write as a single unit, which is slower to sync.
  */
 const zeroPage = new Uint8Array(4096);
 /**
@@ -345,7 +345,7 @@ export class FileDisk implements Disk {
 export type OpenFile = {
   readonly path: string;
   readonly inode: number;
-  /** Returns a reader for the file, with the size that the file has at the time of the call. */
+  /** Returns a reader for the file. The reader's size is fixed at the time of this call. */
   readonly source: () => ByteSource;
   readonly close: () => void;
 };
@@ -414,8 +414,8 @@ function tryOpen(path: string): number | null {
 }
 
 /**
- * Closes a descriptor in the thread pool. Errors are ignored, because nothing was written through
- * it.
+ * Closes a file descriptor on a thread pool thread. Nothing was written to the descriptor, so
+ * errors are safe to ignore.
  */
 const closeInThread = (descriptor: number): Promise<void> =>
   new Promise((resolve) => close(descriptor, () => resolve()));
@@ -502,10 +502,9 @@ export const fsyncLimits = {
   /** A sync of more than this many bytes runs in the thread pool, however fast the disk is. */
   bytesMax: 1 << 18,
   /**
-   * Syncs run on the event loop only if the fraction of syncs that finish within `fastMs` is at
-   * least `fastShareMin`. The required fraction is low on purpose. When the CPU is busy, most syncs
-   * are slow even on a fast disk. Moving those syncs to the thread pool would only add to the CPU
-   * load.
+   * Syncs run on the event loop only if enough of them finish within `fastMs`. `fastShareMin` is
+   * the required fraction, and it is low on purpose. When the CPU is busy, most syncs are slow even
+   * on a fast disk, and moving them to the thread pool would only add to the CPU load.
    */
   fastMs: 1,
   fastShareMin: 1 / 8,
@@ -517,8 +516,8 @@ export const fsyncLimits = {
    */
   slowMs: 30,
   /**
-   * The longest sync that may be blamed on CPU throttling rather than on the disk. It equals two of
-   * the kernel's 100 ms CPU quota periods.
+   * A slow sync may be attributed to CPU throttling rather than to the disk only if it took at most
+   * this long. The limit equals two of the kernel's 100 ms CPU quota periods.
    */
   throttledMsMax: 200,
   /**
@@ -559,7 +558,7 @@ export class FsyncPolicy {
   #fastShare = 0;
   #fastSyncsLeft: number = fsyncLimits.fastSyncsNeeded.atFirst;
   readonly #countThrottles: () => number;
-  /** The result of `#countThrottles` at the previous slow sync. */
+  /** The value that `#countThrottles` returned after the previous slow sync. */
   #throttleCount = 0;
 
   constructor({
@@ -572,7 +571,7 @@ export class FsyncPolicy {
     this.isAlwaysInline = isAlwaysInline;
   }
 
-  /** Returns where a sync of `bytes` bytes should run. */
+  /** Decides whether to sync `bytes` bytes inline on the event loop or in the thread pool. */
   modeFor(bytes: number): "inline" | "thread-pool" {
     if (this.#isNeverInline || bytes > fsyncLimits.bytesMax) return "thread-pool";
     const { fastShareMin, averageMsMax } = fsyncLimits;
@@ -613,7 +612,7 @@ function createFolder(folder: string): void {
   for (const made of missing.toReversed()) syncFolder(dirname(made));
 }
 
-/** Like createFolder, but throws an OperatorError. */
+/** Like `createFolder`, but throws an `OperatorError` on failure. */
 export function createDataFolder(folder: string): void {
   try {
     createFolder(folder);

@@ -115,8 +115,8 @@ export class FcntlFlush implements DriveFlush {
 }
 
 /**
- * Flushes the drive's write cache on this platform. Null if fsync already flushes that cache. On
- * Node.js, fsync does so even on macOS.
+ * This platform's way to flush the drive's write cache, or null if fsync already flushes it.
+ * Node.js's fsync flushes the cache even on macOS.
  */
 export const systemDriveFlush: DriveFlush | null =
   process.platform === "darwin" && loadFfi() !== null ? new FcntlFlush(darwinCall) : null;

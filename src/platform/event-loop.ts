@@ -60,9 +60,9 @@ export class EventLoop {
    * Cancels the timer if it would fire before `time`. Call this method only from the `turn`
    * callback. The callback must then return `time`, so that the timer is set again.
    *
-   * The method is meant for a deadline that every input postpones. If inputs were rare and the
-   * outdated timer stayed in place, each input would be followed by a useless wake-up. When inputs
-   * are frequent, the cost stays low because the timer is reset at most once per `timerMsMin`.
+   * Use this method for a deadline that moves later with every input. Without it, infrequent inputs
+   * would each be followed by a useless wake-up from the outdated timer. The method stays cheap
+   * when inputs are frequent, because it resets the timer at most once per `timerMsMin`.
    */
   dropEarlyTimer(now: Millis, time: Millis): void {
     if (time <= this.#timerAt || now - this.#timerSetAt < timerMsMin) return;

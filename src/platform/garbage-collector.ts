@@ -15,8 +15,8 @@ export const garbageLimits = {
    */
   overheadBytes: 96 << 20,
   /**
-   * Additional overhead allowed, as a fraction of the live size, so that a large heap is not
-   * scanned too often.
+   * Memory allowed in addition to `overheadBytes`, as a fraction of the total size of the live
+   * objects. This allowance keeps a large heap from being scanned too often.
    */
   overheadShare: 1 / 16,
   /**
@@ -65,9 +65,9 @@ export const garbageLimits = {
    */
   uncheckedBytesMax: 1 << 20,
   /**
-   * Memory use is checked after this many bytes have been encoded or decoded, even in the middle of
-   * a replica turn. The threshold is low because small keys produce a lot of garbage per byte, and
-   * the timer cannot fire while a node applies a long log.
+   * Memory use is checked whenever this many bytes have been encoded or decoded, even in the middle
+   * of an event loop iteration. A timer is not enough, because it cannot fire while the node is
+   * applying a long log. The threshold is low because small keys produce a lot of garbage per byte.
    */
   uncheckedWorkBytesMax: 64 << 10,
   /**
@@ -83,14 +83,14 @@ export const garbageLimits = {
    */
   youngLiveBytesMin: 128 << 20,
   /**
-   * Determines how often a worker thread collects garbage. It does so after every
-   * `threadTrafficShare * memory limit` bytes of network or disk traffic.
+   * A worker thread collects garbage after every `threadTrafficShare * memory limit` bytes of
+   * network or disk traffic.
    */
   threadTrafficShare: 1 / 64,
   /**
-   * A worker thread also collects garbage once its heap has grown by this fraction of the thread's
-   * memory limit. Processing a tiny key produces garbage a hundred times the size of the key. Left
-   * to itself, the runtime would let that garbage grow as large as the store.
+   * A worker thread collects garbage whenever its heap has grown by this fraction of its memory
+   * limit, regardless of traffic. Processing a tiny key produces a hundred times the key's size in
+   * garbage. Without this threshold, the runtime would let the garbage grow as large as the store.
    */
   threadGrowthShare: 1 / 64,
   /**
@@ -99,9 +99,9 @@ export const garbageLimits = {
    */
   threadCheckShare: 1 / 16_384,
   /**
-   * Number of bytes that each turn of the replica is assumed to process, for the purpose of
-   * estimating garbage. A fixed amount is needed because some turns produce garbage without any
-   * I/O, for example by scanning for watchers or counting keys.
+   * When estimating garbage, each replica turn counts as this many bytes of work. This accounts for
+   * turns that produce garbage without any I/O, such as those that count keys or scan changes for
+   * watchers.
    */
   turnBytes: 2048,
 } as const;

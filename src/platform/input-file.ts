@@ -18,9 +18,9 @@ type KeptInput = {
   readonly inode: number | null;
   readonly bytes: Uint8Array;
   /**
-   * True if the input's contents cannot change. False for a path such as /dev/fd/9 whose descriptor
-   * refers to a regular file. Such a file is reread on every use. The copy in memory is only kept
-   * for passing to child processes.
+   * True if the input's contents cannot change. False if the path is a descriptor (such as
+   * /dev/fd/9) that refers to a regular file. In that case, the file is reread on every use, and
+   * `bytes` is kept only to be passed to child processes.
    */
   readonly isFinal: boolean;
 };
@@ -88,7 +88,8 @@ export const isPipedInput = (name: string): boolean =>
 function finalBytesOf(path: string): Uint8Array | null {
   const input = kept.get(path);
   if (input?.isFinal !== true) return null;
-  // A named pipe is often deleted after use, so the kept contents remain valid if the path is gone.
+  // Treat the cached contents as valid even if the path no longer exists. Named pipes are often
+  // deleted after use.
   const inode = input.inode === null ? null : statSync(path, { throwIfNoEntry: false })?.ino;
   return (inode ?? input.inode) === input.inode ? input.bytes : null;
 }
@@ -163,8 +164,8 @@ function readChunk(descriptor: number): Uint8Array {
 }
 
 /**
- * Streams a large input that is read only once. See `readPipe` for why a descriptor is not
- * reopened.
+ * Streams a large input that only needs to be read once. If `path` refers to a pipe's file
+ * descriptor, the descriptor is read directly. `readPipe` explains why.
  */
 export function streamInputFile(path: string): AsyncIterable<Uint8Array> {
   const descriptor = descriptorOf(resolve(path));
@@ -174,9 +175,9 @@ export function streamInputFile(path: string): AsyncIterable<Uint8Array> {
 }
 
 /**
- * Returns the input files that are kept in memory, for passing to a child process or thread. A
- * child process treats the contents of every input as final. A thread, however, shares our file
- * descriptors and can still reread an input whose descriptor refers to a regular file.
+ * Returns the in-memory input files so that they can be passed to a child process or thread. A
+ * child process always uses these copies and never rereads an input. A thread shares our file
+ * descriptors, so it can still reread an input whose descriptor refers to a regular file.
  */
 export const exportKeptInputs = (receiver: "process" | "thread"): KeptInputs =>
   Array.from(kept, ([path, { bytes, isFinal }]) => ({

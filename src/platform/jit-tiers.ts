@@ -1,6 +1,6 @@
 /**
- * Tunes the thresholds at which the JIT compiler in a node compiles a function. Handling one put
- * request calls about 800 functions a few times each. The lower JIT tiers therefore pay off early,
+ * Tunes the JIT compilation thresholds for a node's process. A single put request runs about 800
+ * functions, and calls each of them only a few times. The lower JIT tiers therefore pay off early,
  * while the top tier pays off only under sustained load (see docs/performance.md). Bun reads the
  * JIT options only at startup, and only from environment variables.
  */
@@ -96,7 +96,7 @@ function isInherited(descriptor: string): boolean {
   try {
     return !readlinkSync(`/proc/self/fd/${descriptor}`).startsWith("anon_inode:");
   } catch {
-    // This was the descriptor used to list /proc/self/fd, which has since been closed.
+    // The descriptor is already closed. It is the one that was opened to list /proc/self/fd.
     return false;
   }
 }

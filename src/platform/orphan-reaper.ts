@@ -1,7 +1,7 @@
 /**
- * The orphan reaper stops a command that this process started, in case this process is killed. The
- * reaper is a small shell script. It runs in its own session, so signals sent to our process group
- * do not reach it.
+ * If this process is killed while a command that it started is still running, the orphan reaper
+ * stops that command. The reaper is a small shell script. It runs in its own session, so signals
+ * sent to our process group do not reach it.
  */
 import { closeSync, writeSync } from "node:fs";
 
@@ -132,7 +132,7 @@ export function startOrphanReaper(gracePeriodMs: number): OrphanReaper | null {
       try {
         if (typeof pipe === "number") writeSync(pipe, `${line}\n`);
       } catch {
-        // The reaper has exited, so the command continues without it.
+        // The write failed because the reaper has exited. Let the command run without a reaper.
       }
     };
     return {

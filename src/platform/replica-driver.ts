@@ -23,7 +23,10 @@ type ReplicaDriverOptions = {
   readonly disk: Disk;
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
   readonly log: (event: NodeEvent) => void;
-  /** Called before each turn. If it throws, the turn does not run and the replica stops. */
+  /**
+   * Called before each iteration of the replica's event loop. If this callback throws, the
+   * iteration does not run and the replica stops.
+   */
   readonly beforeTurn?: (now: Millis, inputs: readonly ReplicaInput[]) => void;
   readonly afterTurn?: () => void;
   /**
@@ -41,8 +44,8 @@ type ReplicaDriverOptions = {
  */
 const inboxBytesMax = 1 << 20;
 /**
- * Multiplier for estimating the memory used by a `watch-filters` message from its size. The message
- * decodes into many small objects, which take far more space than their encoding.
+ * A decoded `watch-filters` message is assumed to take this many times its encoded size in memory,
+ * because it consists of many small objects.
  */
 const filtersWeight = 20;
 
@@ -126,8 +129,8 @@ export class ReplicaDriver {
       this.#loop.schedule();
     }
     // A `wakeAt` in the past means that the replica has more to do, such as applying entries. We
-    // normally schedule its next turn immediately. After a turn without inputs, however, we use the
-    // timer, so that such turns cannot form a busy loop.
+    // normally schedule its next turn immediately. If this turn had no inputs, we wait for the
+    // timer instead, to avoid a busy loop.
     if (effects.wakeAt > now || inputs.length === 0) {
       this.#loop.dropEarlyTimer(now, effects.wakeAt);
       return effects.wakeAt;

@@ -98,7 +98,7 @@ export class HostResolver {
        * Called when a lookup fails. Consecutive failures for the same name are reported only once.
        */
       readonly onFailure?: (host: string) => void;
-      /** Called when a name that had no addresses is resolved. */
+      /** Called when a lookup finds addresses for a host name that previously had none. */
       readonly onFirstAddresses?: (host: string, addresses: readonly string[]) => void;
     } = {},
   ) {

@@ -109,7 +109,10 @@ function isInPlaceFileSystem({
   return type === fileSystemTypes.ext4 || type === fileSystemTypes.xfs;
 }
 
-/** Returns true if the folder is known to be on a disk file system that is not copy-on-write. */
+/**
+ * Returns true if the folder is known to be on a disk-based file system that overwrites data in
+ * place instead of using copy-on-write.
+ */
 export function overwritesInPlace(folder: string): boolean {
   try {
     return process.platform === "linux" && isInPlaceFileSystem(statfsSync(folder));
@@ -119,8 +122,8 @@ export function overwritesInPlace(folder: string): boolean {
 }
 
 /**
- * Returns the free space in a folder and the sizes of the selected files. It uses the thread pool,
- * so a hung disk does not block the caller.
+ * Returns the free space in a folder and the sizes of the selected files. The file system calls run
+ * in the thread pool, so a hung disk does not block the caller.
  */
 export async function measureFolder(
   folder: string,

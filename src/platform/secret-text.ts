@@ -32,7 +32,8 @@ export function parseSecret(text: string): Secret | null {
 }
 
 /**
- * Parses the contents of a secret file, with one secret per line. Returns null if they are invalid.
+ * Parses the text of a secret file, which has one secret per line. Returns null if the text is
+ * invalid.
  */
 export function parseSecrets(text: string): readonly Secret[] | null {
   const lines = text.trim().split(/[\r\n]\s*/);

@@ -60,8 +60,8 @@ export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"
 type SecureSocketOptions = Omit<SecureChannelsOptions, "random" | "transmit" | "streams"> &
   Pick<SocketEvents, "onConnectionRefused"> & {
     /**
-     * Called for each received datagram. `now` is the arrival time. It is omitted if the socket had
-     * no other reason to read the clock.
+     * Called for each received datagram. `now` is the arrival time, and is passed only if the
+     * socket has already read the clock for another reason.
      */
     readonly onDatagram: (datagram: ReceivedDatagram, now?: Millis) => void;
     /** The datagram size that the network is assumed to support, in bytes. */

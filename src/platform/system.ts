@@ -34,7 +34,7 @@ export const systemClock: Clock = {
     return () => cancel();
   },
   defer: realTime.defer,
-  // This uses a promise because test runners fake `queueMicrotask`.
+  // Use a promise instead of `queueMicrotask`, which test runners may replace with a fake.
   beforeInput: (callback) => void resolved.then(callback),
 };
 

@@ -75,7 +75,8 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   const receiveBuffer = enlargeBuffers(udp);
   const isIpv6 = udp.address.family === "IPv6";
   const offload = UdpOffload.open(descriptorOf(udp), { isIpv6 });
-  // Only Linux lets an IPv6 socket send to an unmapped IPv4 address.
+  // Only Linux lets an IPv6 socket send to a plain IPv4 address. Other systems need the IPv4-mapped
+  // IPv6 form.
   const mapsIpv4 = isIpv6 && process.platform !== "linux";
   if (events.acceptsJoined === true) offload?.joinReceived();
   const probes = new PortProbes((address) => events.onConnectionRefused?.(address));
@@ -168,8 +169,8 @@ function sendWithOffload(
       segmentBytesOf(other) === segmentBytes && other.isMtuProbe === first.isMtuProbe;
     while (to < datagrams.length && isAlike(datagrams[to]!)) to += 1;
     const run = to - from === datagrams.length ? datagrams : datagrams.slice(from, to);
-    // A rejected MTU probe is not counted as a failure, because it just means that the size is too
-    // large.
+    // Do not count a rejected MTU probe as a failure. The rejection only means that the probe was
+    // too large.
     if (first.isMtuProbe) offload.withoutFragments(() => sendAll(udp, run));
     else if (segmentBytes === 0) rejected += sendAll(udp, run);
     else {

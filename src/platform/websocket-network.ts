@@ -29,8 +29,8 @@ const limits = {
   /** Default timeout for connecting and receiving the gateway's greeting. */
   greetingMs: 5000,
   /**
-   * Initial timeout for opening a connection, and for receiving a response to the datagrams sent on
-   * it. After failures, the timeout doubles up to `silentMsMax`.
+   * Initial timeout for opening a connection and for receiving a response to a datagram. After
+   * failures, the timeout doubles until it reaches `silentMsMax`.
    */
   silentMsMin: 1500,
   silentMsMax: 6000,
@@ -269,7 +269,10 @@ export class WebSocketNetwork implements Network {
     this.#events.onDatagram(from, frame.datagram);
   }
 
-  /** Returns the current backoff, which doubles each time all URLs have failed. */
+  /**
+   * Returns the current backoff delay. The delay doubles after each round in which every URL has
+   * failed.
+   */
   #backoffMs(min: number, max: number): number {
     return exponentialBackoff({ min, max }, Math.floor(this.#failures / this.#urls.length));
   }

@@ -79,10 +79,9 @@ function lockUnlessSealed(folder: string, node: NodeId): FileLock | null {
 /**
  * Takes the journal's socket lock.
  *
- * `hasDatabase` is true if we already hold the journal's SQLite lock. Holding the SQLite lock
- * proves that no node on another machine is using the journal. If such a node ran in the
- * executable, it would hold the SQLite lock itself. If the node were embedded, it would have sealed
- * the journal, and the SQLite lock of a sealed journal cannot be taken.
+ * `hasDatabase` is true if we already hold the journal's SQLite lock, which proves that no node on
+ * another machine is using the journal. A standalone node would be holding the SQLite lock itself.
+ * An embedded node would have sealed the journal, which prevents anyone from taking that lock.
  */
 async function lockSocket(
   folder: string,
@@ -95,9 +94,9 @@ async function lockSocket(
     return await acquireSocketLock(folder, name, options);
   } catch (error) {
     if (!hasDatabase) throw error;
-    // The socket lock could not be created because the file system is full. An embedded node could
-    // not create that lock either, so continue without the lock unless another process already
-    // holds it.
+    // The socket lock could not be created because the file system is full. An embedded node would
+    // be unable to create it too, so it is safe to continue without the lock, unless another
+    // process already holds it.
     return (await findHolder(folder, name, options)) ?? { kind: "acquired", release: () => {} };
   }
 }
@@ -112,11 +111,12 @@ export const lockSupervisor = (folder: string): FileLock =>
 const exclusiveWithoutWaiting = 2 | 4;
 
 /**
- * Locks the given nodes' journals so that the first release of rusty-boat cannot open them. That
- * release recognizes only an `flock` on `node1.lock`. This function never creates a file.
+ * Locks the given nodes' journals so that the earliest version of rusty-boat cannot open them. That
+ * version checks for an `flock` on the node's lock file, such as `node1.lock`. This function never
+ * creates a file.
  *
- * Does nothing if the C library is unavailable. In that case the first release falls back to the
- * SQLite lock, which we take anyway.
+ * If the C library is unavailable, this function does nothing. Without the C library, the earliest
+ * version uses the SQLite lock instead, and we always take that lock.
  */
 export function flockJournals(folder: string, nodes: readonly NodeId[]): FileLock {
   const descriptors: number[] = [];

@@ -1,8 +1,8 @@
 /**
- * The journal lock that embedded nodes and the executable share (see socket-lock.ts), and the seal
- * that keeps earlier releases from opening a journal.
+ * Implements the journal lock, which both embedded nodes and the standalone executable use (see
+ * socket-lock.ts). Also implements the seal that keeps earlier releases from opening a journal.
  *
- * Earlier releases use SQLite to lock the database `node1.lock.sqlite`, and they do not see any
+ * Earlier releases use SQLite to lock the database `node1.lock.sqlite`, and they are unaware of any
  * other lock. The executable takes the SQLite lock too (file-lock.ts), but an embedded node cannot.
  * Instead, an embedded node "seals" the journal by replacing the database with a text file, which
  * SQLite refuses to open.
@@ -38,9 +38,9 @@ export const isSealed = (folder: string, node: NodeId): boolean =>
  * Seals the journal by putting a text file in place of its SQLite lock database. The caller must
  * hold the socket lock.
  *
- * If the database already exists, a process that runs an earlier release may have locked it. The
- * database is therefore overwritten only if `replaces` is true. Returns false if an existing
- * database prevented sealing. Throws system errors.
+ * An existing database may be locked by a process from an earlier release, so it is overwritten
+ * only if `replaces` is true. Returns false if the database exists and `replaces` is false. Throws
+ * system errors.
  */
 export function seal(
   folder: string,
@@ -51,8 +51,8 @@ export function seal(
   const temporary = `${path}.new`;
   try {
     rmSync(temporary, { force: true });
-    // Write the whole seal under a temporary name first, because SQLite would accept an empty file
-    // as a database.
+    // Write the seal text to a temporary file first. If we wrote it in place, the file would
+    // briefly be empty, and SQLite accepts an empty file as a valid database.
     writeFileSync(temporary, sealText, { mode: 0o600, flush: true });
     inheritOwner(temporary);
     if (replaces) {
@@ -108,9 +108,9 @@ export function nodeLockedError(
 export const useOtherFolder = "use another folder: --data FOLDER";
 
 /**
- * Returns the error for a journal that is locked by an application's embedded node. A sealed
- * journal is the sign of such a lock holder. The error does not suggest killing the holder, because
- * another of the application's processes would then take over the lock.
+ * Returns the error for a journal that is locked by an application's embedded node. Such a node can
+ * be recognized because it seals the journal (see `isSealed`). The error does not suggest killing
+ * the lock holder, because another of the application's processes would then take over the lock.
  */
 export function applicationLockedError(
   folder: string,

@@ -55,8 +55,8 @@ export type FileLock = { readonly release: () => void };
 export type LockHolder =
   | { readonly kind: "running"; readonly pid: number | null }
   /**
-   * The holder is on another machine, or is an executable in another container, so we cannot tell
-   * whether it is still running.
+   * We cannot tell whether the lock holder is still running. Either it is on another machine, or it
+   * is a `rusty-boat` executable in another container.
    */
   | { readonly kind: "elsewhere" }
   /** The current user does not have permission to connect to the lock's socket. */
@@ -122,8 +122,8 @@ export async function findHolder(
   try {
     for (const socket of readdirSync(join(folder, name))) {
       const [, pid, boot] = holderName.exec(socket) ?? [];
-      // A file whose name does not match was left by some other program, such as a file manager,
-      // and is removed below.
+      // If the name does not match `holderName`, the file was left by another program, such as a
+      // file manager. Such files are removed below.
       const path = join(folder, name, socket);
       if (pid !== undefined && lstatSync(path, { throwIfNoEntry: false })?.isFile() === true) {
         const isOver = hasDatabase || boot !== bootId();
@@ -246,8 +246,8 @@ const servers = new Set<Server>();
 function listen(path: string, { onConnection }: LockOptions): Promise<Server> {
   return new Promise((onListening, onFailed) => {
     const server = createServer(onConnection ?? ((connection) => connection.destroy()));
-    // The handler stays attached so that later errors, such as too many open files, are ignored and
-    // do not release the lock.
+    // Leave this handler attached after the server has started listening. It then swallows later
+    // errors, such as "too many open files", so that they do not release the lock.
     server.on("error", onFailed);
     server.on("close", () => servers.delete(server));
     // Without `exclusive`, a socket opened by a `node:cluster` worker would belong to the primary

@@ -36,7 +36,8 @@ export class PortProbes {
       if (open === undefined) this.#start(to);
       else open.send();
     } catch {
-      // The process is out of file descriptors, or the socket is not connected yet.
+      // Ignore the error. Sending can fail if the process is out of file descriptors or the socket
+      // is not connected yet.
     }
   };
 
