@@ -44,7 +44,10 @@ const number = new Schema<number>(
 const time = number as Schema<unknown> as Schema<Millis>;
 
 const activityEvent = union({
-  /** The node's role, term, vote or leader changed, or it received a vote as a candidate. */
+  /**
+   * The node's role, term, vote or known leader changed. This event is also recorded when a
+   * candidate receives a vote.
+   */
   state: [
     0,
     {
@@ -65,9 +68,9 @@ const activityEvent = union({
    * applied, look for the first event in which the corresponding index has reached that entry.
    *
    * The leader appends an entry as soon as it receives the client's request (in the same replica
-   * turn). It answers the client when the entry is applied. A busy node does not record all of
-   * these steps for every entry, but it always does for every 1,024th entry (see `progressLimits`
-   * in replica/activity-recorder.ts).
+   * turn). It answers the client when the entry is applied. A busy node skips recording some of
+   * these steps, but it always records all of them for every 1,024th entry (see `progressLimits` in
+   * replica/activity-recorder.ts).
    */
   progress: [
     1,
@@ -141,8 +144,8 @@ const link = struct({
    */
   roundTripMs: nullable(number),
   /**
-   * Number of recent link probes that should have arrived from the other node. `lostProbes` is how
-   * many of them did not.
+   * `probes` is the number of recent link probes expected from the other node. `lostProbes` is the
+   * number that did not arrive.
    */
   probes: uint,
   lostProbes: uint,

@@ -135,7 +135,10 @@ const adminOutcome = union({
   "not-leader": [2, { leader: nullable(node), address: nullable(addressText) }],
   /** The request was rejected, and retrying will not help. */
   refused: [3, { reason: adminRefusalReason }],
-  /** `expectedVersion` was null or out of date. The fields contain the current values. */
+  /**
+   * `expectedVersion` was null or out of date. `configurationIndex` and `term` give the current
+   * version.
+   */
   "version-conflict": [4, { configurationIndex: index, term }],
 });
 export type AdminOutcome = ValueOf<typeof adminOutcome>;

@@ -28,8 +28,8 @@ const backupQuery = union({
    */
   changes: [2, { from: revision, to: revision, skip: uint }],
   /**
-   * Reports a backup's progress to the node. The backup contains everything up to `revision`. That
-   * covers all writes made more than `ageMs` milliseconds ago.
+   * Reports a backup's progress to the node. The backup is complete up to `revision`, and includes
+   * every write made more than `ageMs` milliseconds ago.
    */
   stored: [3, { revision, ageMs: uint }],
   /**

@@ -1,6 +1,6 @@
 /**
- * The URLs at which members serve the etcd API. From feature level 2 on, they are replicated
- * through the log, as in etcd.
+ * The URLs at which members serve the etcd API. At feature level 2 and above, these URLs are
+ * replicated through the log, as in etcd.
  */
 import type { NodeId } from "../base/ids.ts";
 

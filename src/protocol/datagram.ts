@@ -226,8 +226,8 @@ export class SendBuffer {
   #isInUse = false;
 
   /**
-   * Returns a writable buffer of `length` bytes. It stays valid until the first `allocate` call
-   * after `endTurn`.
+   * Returns a writable buffer of `length` bytes. After `endTurn` has been called, the next
+   * `allocate` call may reuse the buffer's memory.
    */
   allocate(length: number): Uint8Array {
     if (length < pooledBytesMin) return new Uint8Array(length);

@@ -86,9 +86,9 @@ export function deriveRoleKey(secret: Uint8Array, role: Role): Uint8Array {
 }
 
 /**
- * Derives a key with HMAC-SHA-256. For domain separation, the first of `parts` must be a label that
- * identifies the derived key's purpose. If `key` is also used for another purpose, the input for
- * that purpose must never start with the same label.
+ * Derives a key with HMAC-SHA-256. For domain separation, the first element of `parts` must be a
+ * label that identifies the derived key's purpose. No other use of `key` may have an input that
+ * starts with the same label.
  */
 export function deriveSubkey(key: Uint8Array, ...parts: readonly Uint8Array[]): Uint8Array {
   const hmac = createHmac("sha256", key);

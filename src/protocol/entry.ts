@@ -263,8 +263,8 @@ function writeMemberInfo(
 }
 
 /**
- * Reads member info that must fill the bytes from `offset` to `end` exactly. Returns null if it is
- * malformed.
+ * Decodes the member info between `offset` and `end`. Returns null if the data is malformed or does
+ * not end exactly at `end`.
  */
 function readMemberInfo(bytes: Uint8Array, offset: number, end: number): MemberInfo[] | null {
   const members: MemberInfo[] = [];

@@ -148,7 +148,10 @@ export function deriveKeys(
   return deriveChannelKeys(roleKey.bytes, transcript);
 }
 
-/** The fields of an `open` message that echo the hello and the challenge. */
+/**
+ * The fields of an `open` message that repeat values from the earlier `hello` and `challenge`
+ * messages.
+ */
 export type OpenProof = {
   readonly role: Role;
   readonly nonce: Uint8Array;

@@ -15,7 +15,7 @@ import {
 } from "../base/sexpr.ts";
 
 export type LostCommits = {
-  /** The node that has the committed entries. */
+  /** The node that still has the committed entries that the leader is missing. */
   readonly node: number;
   /** The leader that is missing the entries. */
   readonly leader: number;

@@ -26,7 +26,8 @@ const library = new Packr({ useRecords: false, moreTypes: false, copyBuffers: tr
 
 /** Encodes numbers, booleans, strings, bytes, null, and arrays of these. */
 export function packValue(value: unknown): Uint8Array {
-  // Write after the current end of the buffer, because another body may be partly written there.
+  // The buffer may already hold part of another message body, so start writing after the existing
+  // contents.
   const from = end;
   writeValue(value);
   const bytes = buffer.slice(from, end);
@@ -106,7 +107,7 @@ export const packer = {
   },
   value: writeValue,
   offset: (): number => end,
-  /** Starts a body that is an array, whose number of elements is not known yet. */
+  /** Starts writing a message body that consists of an array whose length is not known yet. */
   beginBatch(): void {
     end = headerBytesMax.array;
   },
@@ -206,7 +207,8 @@ function writeUint8(token: number, value: number): void {
 }
 
 /**
- * Writes `token` and a big-endian u16, or `token + 1` and a big-endian u32 if the value needs it.
+ * Writes `token` followed by the value as a big-endian u16. If the value does not fit in 16 bits,
+ * writes `token + 1` followed by a big-endian u32 instead.
  */
 function writeUint16Or32(token: number, value: number): void {
   if (value < 0x10000) {
@@ -399,7 +401,7 @@ function readValue(depth: number): unknown {
  * the input.
  */
 function readElements(count: number, depth: number): unknown[] | undefined {
-  // The input may have ended in the middle of the count itself.
+  // `offset` is past the end of the input if the bytes that encode `count` were cut off.
   if (depth > depthMax || offset > source.length) return undefined;
   const elements: unknown[] = [];
   while (elements.length < count) {

@@ -18,7 +18,9 @@ export type PeerFeatures = {
 
 export const firstReleaseFeatures: PeerFeatures = { isFirstRelease: true, knowsTimes: false };
 
-/** The features assumed for a node, and for any process to which no channel is open. */
+/**
+ * The features that we assume a process has if it is a node, or if we have no open channel to it.
+ */
 export const basicFeatures: PeerFeatures = { isFirstRelease: false, knowsTimes: false };
 
 /** The features of a client running this release. */

@@ -79,7 +79,7 @@ const answer = oneOf({
 const reason = oneOf({ timeout: 0, transfer: 1 });
 
 /**
- * A term in which an election has started. It cannot be 0, because the first election starts
+ * The schema for a term number of at least 1. Term 0 is excluded because the first election starts
  * term 1.
  */
 const startedTerm = integer<Term>(1, idLimits.uint48Max);
@@ -332,7 +332,7 @@ function decodeEntries(
  */
 export const identityMessageSchema = union({
   request: [0, {}],
-  /** Contains the requester's incarnation, as durably stored by the responder. */
+  /** Contains the incarnation that the responding peer has on disk for the requesting server. */
   response: [1, { incarnation: positive }],
 });
 export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
@@ -356,10 +356,10 @@ export const levelMessageSchema = union({
   "client-urls": [3, { urls: clientUrlsSchema, wantsAnswer: boolean }],
   // A member's wall-clock time. Sent from feature level 3 on (store/facts/time-of-day.ts).
   clock: [6, { unixMs: uint, askedAt: uint, wantsAnswer: boolean }],
-  // Asks the leader to slow down writes. Sent from feature level 3 on
-  // (replica/snapshots/backlog.ts).
+  // Asks the leader to slow down writes (see replica/snapshots/backlog.ts). Sent only at feature
+  // level 3 and above.
   "slow-writes": [9, { step: uint }],
-  // The reply to a link probe from a node that is not a member of the cluster. This message is used
+  // Tells the sender of a link probe that it is not a member of the cluster. This message is used
   // at every feature level (replica/failover/removal-monitor.ts).
   "not-a-member": [12, { index: integer<LogIndex>(0, idLimits.uint48Max) }],
   // Identifies the first entry of the leader's term. Sent before a snapshot, at every feature level
@@ -463,8 +463,8 @@ export const repairAnswer = union({
    */
   conflict: [2, { committedEntry: entryId.where(isEntry) }],
   /**
-   * The responder's log and the damaged log have diverged. They share one of the request's
-   * `knownEntries`, but have different entries at the earlier index `previous.index`.
+   * The responder's log and the requester's damaged log have diverged. Both logs contain one of the
+   * request's `knownEntries`, yet they differ at an earlier index, `previous.index`.
    */
   diverged: [3, {}],
   "snapshot-chunk": [4, { offset: uint, chunk }],

@@ -84,8 +84,8 @@ export const senderLimits = {
 
 export const senderTiming = {
   /**
-   * Retransmission timeout until the round-trip time is known. After that, the timeout stays
-   * between `timeoutMsMin` and `timeoutMsMax`.
+   * The initial retransmission timeout, used until the round-trip time has been measured. After
+   * that, the timeout stays between `timeoutMsMin` and `timeoutMsMax`.
    */
   firstTimeoutMs: 200,
   timeoutMsMin: 50,
@@ -270,8 +270,8 @@ export class ReliableTransfer<Peer extends string | number> {
   }
 
   /**
-   * Handles a received datagram of this group. Reassembled messages do not share memory with
-   * `body`.
+   * Handles an incoming datagram that belongs to this instance's group (peer or client messages).
+   * Reassembled messages do not share memory with `body`.
    */
   receive(from: Peer, { kind, body }: TransferMessage, now: Millis): ReceiveResult {
     if (kind === this.#chunkKind) {
@@ -586,7 +586,10 @@ class OutgoingMessage {
     return now - this.#startedAt >= senderTiming.transferMsMax ? "expired" : "active";
   }
 
-  /** Returns when `nextChunk` will next have a chunk to send, which may be in the past. */
+  /**
+   * Returns the earliest time at which `nextChunk` will have a chunk to send. That time may be in
+   * the past.
+   */
   nextDeadline(): Millis {
     if (this.#canSendNew()) return immediately;
     let deadline = noDeadline;

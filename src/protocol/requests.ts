@@ -51,9 +51,9 @@ const readSchema = <Query>({
      */
     read: [0, { operation: query, consistency: oneOf({ linearizable: 0, stale: 1 }) }],
     /**
-     * A read that any node answers immediately if its state is at most `ageMsMax` old. If the state
-     * is older, the node first requests a read index from the leader (dissertation 6.4). An
-     * `ageMsMax` of 0 makes the read linearizable.
+     * A read with bounded staleness, which any node can serve. If the node's state is at most
+     * `ageMsMax` old, the node answers immediately. Otherwise, it first requests a read index from
+     * the leader (dissertation 6.4). An `ageMsMax` of 0 makes the read linearizable.
      */
     "bounded-staleness-read": [
       1,

@@ -15,8 +15,8 @@ export class RoundTrip {
   }
 
   /**
-   * Returns a timeout that few round trips will exceed, clamped to `min` and `max`. Returns
-   * `initial` until there is a sample.
+   * Returns a timeout that is long enough for almost all round trips, clamped between `min` and
+   * `max`. Returns `initial` if no round trip has been measured yet.
    */
   timeoutMs(bounds: {
     readonly initial: number;

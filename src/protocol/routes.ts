@@ -36,7 +36,10 @@ type RoutesOptions<To, Key> = {
   readonly keyOf: (to: To) => Key;
   readonly destinationOf: (key: Key) => To;
   readonly streamTo: (to: To) => ReturnType<StreamTo>;
-  /** Adds a message to the current turn's output. See `DatagramToSend` for the parameters. */
+  /**
+   * Queues a message to be sent with the current batch of datagrams. See `DatagramToSend` for the
+   * parameters.
+   */
   readonly emit: (to: To, kind: DatagramKind, body: Uint8Array, streamedAt?: Millis) => void;
   /**
    * Maximum number of chunked messages pending per destination. Further ones are rejected. By
@@ -123,7 +126,8 @@ export class Routes<To, Key extends string | number> {
   }
 
   receive(from: To, message: TransferMessage, now: Millis): ReceiveResult {
-    // Return early for ordinary messages, because `keyOf` allocates a new string for a client.
+    // Return early if the message is not part of a chunked transfer. This avoids calling `keyOf`,
+    // which allocates a string if the sender is a client.
     if (!this.#transfers.isTransferKind(message.kind)) return { kind: "message", message };
     return this.#transfers.receive(this.#options.keyOf(from), message, now);
   }

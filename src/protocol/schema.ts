@@ -85,8 +85,8 @@ export class Schema<Value> {
   }
 
   /**
-   * Returns a schema for another type with the same wire format. `from` can reject a value by
-   * returning `undefined`.
+   * Returns a schema that encodes another type in this schema's wire format. The `from` callback
+   * can reject a decoded value by returning `undefined`.
    */
   convert<Other>(
     to: (other: Other) => Value,

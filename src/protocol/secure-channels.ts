@@ -191,15 +191,15 @@ type Channel = {
   readonly order: number;
   readonly remote: Sender;
   /**
-   * The role key on which the channel is based. The channel is closed when this process stops
-   * accepting the key. If the client uses a named key, the server stores the peer role key in this
-   * field, because named keys are derived from that key.
+   * The role key that the channel depends on. The channel is closed when this process stops
+   * accepting that key. Named keys are derived from the key for the "peer" role, so a server stores
+   * that role key here if the client uses a named key.
    */
   readonly roleKey: RoleKey;
   /**
-   * Identifies the client's credential (see `Address.holder`). Set only on a server's channel to a
-   * client. The next field, `source`, caches an `Address` object that combines the client's latest
-   * address with this value.
+   * `holder` identifies the client's credential (see `Address.holder`). It is set only on a
+   * server's channel to a client. `source` caches an `Address` object that combines `holder` with
+   * the client's latest address.
    */
   readonly holder: string | null;
   source: Address | null;
@@ -213,8 +213,8 @@ type Channel = {
   /** The `Link` entry for the address from which this channel's most recent datagram arrived. */
   link: Link | null;
   /**
-   * The initiator's `open` message, which is resent before every datagram. Null once the responder
-   * has answered, and always null at the responder.
+   * The `open` message, which the initiator resends before every datagram until the responder
+   * answers. It is null after that, and is always null on the responder's side.
    */
   openMessage: Uint8Array | null;
   /**
@@ -223,8 +223,9 @@ type Channel = {
    */
   address: Address;
   /**
-   * Set at the initiator if it sent its hello to one address (`asked`) but received the challenge
-   * from another (`source`).
+   * Non-null if this process initiated the channel and the peer answered from a different address.
+   * `asked` is the address that the hello was sent to, and `source` is the address that the
+   * challenge came from.
    */
   readonly alias: { readonly source: Address; readonly asked: Address } | null;
   readonly hasStream: boolean;
@@ -276,8 +277,8 @@ export type SecureChannelsOptions = {
   /** Overrides `channelLimits.datagramsMax`. Only tests set it. */
   readonly datagramsMax?: number;
   /**
-   * Stream settings. If omitted, the process does not announce streams, like the releases that
-   * predate them.
+   * Stream settings. If omitted, the process does not announce stream support, so it behaves like
+   * an older release without streams.
    */
   readonly streams?: {
     readonly sizes: DatagramSizes;
@@ -306,7 +307,7 @@ export class SecureChannels {
   readonly #role: Secret["kind"];
   readonly #channels = new Map<number, Channel>();
   readonly #links = new AddressMap<Link>();
-  /** Links with a handshake in progress, by nonce. */
+  /** The links that have a handshake in progress, keyed by the handshake's nonce. */
   readonly #pendingHandshakes = new Map<string, Link>();
   #channelCount = 0;
   #cookieKeys: readonly [current: Uint8Array, previous: Uint8Array];
@@ -347,15 +348,16 @@ export class SecureChannels {
       onFailed: (channel) => {
         options.onDropped?.("stream-failed", channel.address);
         this.#close(channel);
-        // The next datagram to or from that process will trigger a new handshake.
+        // Once the link is removed, the next datagram to or from the channel's peer triggers a new
+        // handshake.
         this.#removeLink(channel);
       },
     });
   }
 
   /**
-   * The time at which `send` must be called again, even without any datagrams, to run the streams'
-   * timers.
+   * The time at which `send` must next be called so that the streams' timers run. The call is
+   * needed even if there are no datagrams to send.
    */
   get nextDeadline(): Millis {
     return this.#streams.nextDeadline;
@@ -387,9 +389,9 @@ export class SecureChannels {
   }
 
   /**
-   * Processes received bytes and returns the decrypted messages. `bytes` is either one datagram or
-   * several that the kernel has joined. Never throws, regardless of the input, and does not retain
-   * a reference to `bytes`.
+   * Processes received bytes and returns the decrypted messages. `bytes` holds either a single
+   * datagram or several datagrams coalesced by the kernel. This method never throws, whatever the
+   * input, and does not keep a reference to `bytes`.
    */
   receive(now: Millis, from: Address, bytes: Uint8Array): readonly ReceivedDatagram[] {
     this.#advanceTo(now);
@@ -512,9 +514,9 @@ export class SecureChannels {
         ? channel.holder === null || channel.remote.role !== "named"
         : to.holder === channel.holder;
     if (!isForHolder) return this.#options.onDropped?.("unsent-other-key", to);
-    // Update the stream's destination, which a delayed datagram may have reset to an old address.
-    // We cannot wait for the next incoming datagram to correct the address. If the remote process
-    // has switched to a different channel, no more datagrams will arrive on this channel.
+    // A delayed datagram may have reset the stream's destination to an old address, so update it
+    // here. We cannot rely on the next incoming datagram to correct it, because the remote process
+    // may have switched to a different channel.
     channel.address = to;
     if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
     if (streamedAt === undefined)
@@ -723,9 +725,9 @@ export class SecureChannels {
 
   /**
    * Binds the channel to an address and decides which channel to use for sending to that address.
-   * For a client, we use the channel on which its most recent datagram arrived. For a server,
-   * however, we use the newest channel. Otherwise a delayed datagram from before that server
-   * restarted could switch us back to its old channel.
+   * For a client, we use the channel on which its most recent datagram arrived. For a server, we
+   * always use the newest channel, so that a delayed datagram from before a restart cannot switch
+   * us back to the server's old channel.
    */
   #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.remote;
@@ -767,8 +769,8 @@ export class SecureChannels {
     const ticket = hasTicket ? bytes.subarray(helloTicketAt, helloTicketAt + ticketBytes) : null;
     const known = role === undefined ? [] : acceptedKeys(keys, role, ticket).map(({ key }) => key);
     const named = [readU32(bytes, keyIdsAt), readU32(bytes, keyIdsAt + 4)];
-    // If we have no key in common, answer with any key. The initiator will fail to verify the MAC
-    // and report "wrong-key".
+    // If the two sides have no key in common, authenticate the answer with any of our keys. The
+    // initiator will then fail to verify the MAC and will report "wrong-key".
     const key = known.find(({ id }) => named.includes(id)) ?? known[0];
     if (me.node === 0 || key === undefined) return "wrong-receiver";
     const nonce = bytes.subarray(handshakeAt + 1, handshakeAt + 1 + nonceBytes);
@@ -809,9 +811,8 @@ export class SecureChannels {
       .find((key) =>
         isSameMac(computeMac(key.bytes, bytes.subarray(0, macAt)), bytes.subarray(macAt)),
       );
-    // A challenge that does not announce streams comes from an old release. The missing
-    // announcement lets us recognize the releases without named keys, since none of those releases
-    // supports streams.
+    // A challenge that does not announce stream support comes from an old release. We use this to
+    // detect releases that lack named keys, since none of them supports streams either.
     const isOld = this.#options.streams !== undefined && bytes[3] === codes.challenge;
     if (roleKey === undefined)
       return isOld && this.#role === "named" ? "no-named-keys" : "wrong-key";
@@ -890,8 +891,8 @@ export class SecureChannels {
    */
   #onUnknownChannel(bytes: Uint8Array): DropReason | null {
     const channel = this.#channels.get(readU48(bytes, handshakeAt));
-    // Keep the channel while its `open` is unanswered, because a datagram may simply have overtaken
-    // the `open`.
+    // Keep the channel if its `open` message has not been answered yet. The other process may
+    // simply have received one of our datagrams before the `open` message.
     if (channel === undefined || channel.openMessage !== null) return "unknown-channel";
     for (const address of this.#stopSendingIn(channel)) this.#options.onChannelLost?.(address);
     return null;
@@ -1001,9 +1002,9 @@ export class SecureChannels {
       const isStillValid = ageMs < 2 * channelLimits.cookieMs;
       const previous = isStillValid ? current : this.#randomBytes(32);
       this.#cookieKeys = [this.#randomBytes(32), previous];
-      // Count from the scheduled rotation time. If we counted from now, a late rotation would
-      // extend the lifetime of the previous cookie key. `#makeRoom` relies on cookies expiring on
-      // time.
+      // Measure the new cookie key's age from when the rotation was due. If we measured it from
+      // now, a late rotation would extend the previous key's lifetime. `#makeRoom` relies on
+      // cookies expiring on time.
       this.#cookieKeysAt = isStillValid
         ? addMs(this.#cookieKeysAt, channelLimits.cookieMs)
         : this.#now;
@@ -1022,9 +1023,9 @@ const roleInHandshake = (kind: Secret["kind"]): (typeof roles)[number] =>
   kind === "named" ? "reader" : kind;
 
 /**
- * Returns the keys that the initiator of a handshake might be using. In each result, `key` is the
- * candidate. For a named key, `roleKey` is the local role key from which `key` is derived.
- * Otherwise `roleKey` is the same as `key`.
+ * Returns the candidate keys that the initiator of a handshake might be using. If a candidate `key`
+ * is a named key, `roleKey` is the local role key that it was derived from. For any other
+ * candidate, the two fields are the same.
  */
 function acceptedKeys(
   keys: RoleKeys,

@@ -7,8 +7,8 @@ import { addMs, distantPast, type Millis } from "../base/ids.ts";
 
 export const sourceBudget = {
   /**
-   * Maximum number of answers per host in each interval. An answer costs about 5 µs plus a system
-   * call.
+   * Maximum number of responses sent to one host per interval. Each response costs about 5 µs plus
+   * a system call.
    */
   datagramsMax: 200,
   intervalMs: 100,

@@ -7,13 +7,13 @@ const tuning = {
   /** The highest acceptable fraction of lost bursts. */
   lossMax: 0.05,
   /**
-   * Sets the assumed loss rate until a real one has been measured: one lost datagram per
-   * `initialDatagrams` sent.
+   * Until the loss rate has been measured, the sender assumes that one in this many datagrams is
+   * lost.
    */
   initialDatagrams: 160,
   /**
-   * When this many datagrams have been counted, the sent and lost counts are halved so that old
-   * losses fade.
+   * When the count of sent datagrams reaches this value, both the sent and the lost count are
+   * halved. This gives older losses less weight.
    */
   rememberedDatagrams: 4096,
 } as const;

@@ -100,9 +100,10 @@ export class BurstAssembler {
   #spare: Uint8Array | null = null;
 
   /**
-   * Adds the datagram at offset `at`, which `partLengthAt` must already have validated. `key`
-   * identifies the datagram's burst. If the datagram completes the burst, returns the encrypted
-   * packet with its tag, and otherwise null. The returned bytes stay valid until the next call.
+   * Adds the datagram at offset `at` to the burst identified by `key`. The caller must already have
+   * validated the datagram with `partLengthAt`. Returns null if the burst is still incomplete.
+   * Otherwise, returns the encrypted packet with its tag. The returned bytes stay valid until the
+   * next call.
    */
   add(key: number, bytes: Uint8Array, at: number): Uint8Array | null {
     const totalBytes = readU16(bytes, at + headerBytes);

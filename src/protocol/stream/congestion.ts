@@ -17,8 +17,8 @@ const tuning = {
   cruiseGains: [1.25, 0.75, 1, 1, 1, 1, 1, 1],
   cruiseWindowGain: 2,
   /**
-   * Startup ends after `rounds` round trips in which the rate grew by less than the factor
-   * `growth`.
+   * The startup phase ends once the rate has failed to grow by a factor of `growth` for `rounds`
+   * round trips in a row.
    */
   plateau: { rounds: 3, growth: 1.25 },
   /**

@@ -25,10 +25,16 @@ export const streamLimits = {
    * including headers.
    */
   messageBytesMax: 5 << 20,
-  /** How far a sender may get ahead of the first byte that has not arrived. */
+  /**
+   * Maximum number of bytes that may be sent, counting from the first byte that the receiver is
+   * still missing.
+   */
   windowBytes: 8 << 20,
   ackRangesMax: 16,
-  /** How long a receiver may delay an acknowledgement so that it can cover several packets. */
+  /**
+   * How long a receiver may delay an acknowledgement in order to acknowledge several packets at
+   * once.
+   */
   ackDelayMs: 10,
 } as const;
 

@@ -34,8 +34,8 @@ const tuning = {
    */
   intervalMs: { min: 1000, max: 600_000, factor: 4 },
   /**
-   * If this many consecutive packets are lost whose datagrams exceed the base size, we assume that
-   * the path has changed and fall back to the base size.
+   * After this many consecutive losses of datagrams larger than the base size, we assume that the
+   * path has changed and fall back to the base size.
    */
   lossesMax: 8,
 } as const;

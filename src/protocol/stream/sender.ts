@@ -49,7 +49,10 @@ const tuning = {
 } as const;
 
 export type PacketOutput = {
-  /** A scratch buffer at least as large as a burst. The sender writes each packet at its start. */
+  /**
+   * A scratch buffer that is large enough for a whole burst. The sender writes each packet at the
+   * start of the buffer.
+   */
   readonly buffer: Uint8Array;
   readonly send: (packetBytes: number, datagramBytes: number, isMtuProbe: boolean) => void;
 };
@@ -159,7 +162,7 @@ export class StreamSender {
   }
 
   /**
-   * Drops the messages that have not started sending, and pauses the rest. See
+   * Drops the messages that we have not started to send, and pauses the rest. See
    * `Route.cancelUnsent`.
    */
   cancelUnsent(): void {
@@ -379,7 +382,10 @@ export class StreamSender {
     return low;
   }
 
-  /** Returns when `flush` should be called again if no acknowledgement arrives first. */
+  /**
+   * Returns the time at which `flush` should be called again, unless an acknowledgement arrives
+   * first.
+   */
   nextDeadline(now: Millis): Millis {
     if (this.#isSuspended) return noDeadline;
     const { inFlightBytes, windowBytes, nextSendAt } = this.#congestion;

@@ -53,9 +53,8 @@ export type Route = {
   /** Returns true if the most recently received bytes could belong to a message of this kind. */
   mayBeReceiving(kind: DatagramKind): boolean;
   /**
-   * Drops the queued messages whose transmission has not started, and pauses the remaining
-   * messages. Sending resumes when we hear from the remote process again or queue another message
-   * for it.
+   * Drops the queued messages that we have not started to send, and pauses the rest. Sending
+   * resumes when we hear from the remote process again or queue another message for it.
    *
    * If the stream were not paused, it would keep probing a process that may be dead. The probes
    * would cause ICMP errors, and a client cannot tell which node an ICMP error came from.
@@ -64,8 +63,8 @@ export type Route = {
 };
 
 /**
- * Returns the route through a destination's stream. Returns "first-release" if the destination does
- * not support streams, or null if no channel to the destination is open.
+ * Returns the `Route` for the stream to a destination. Returns "first-release" if the destination
+ * does not support streams, or null if there is no open channel to it.
  */
 export type StreamTo = (to: Address, receiver: NodeId | 0) => Route | "first-release" | null;
 
@@ -89,7 +88,9 @@ export const idleRoute = (windowBytes: number): Route => ({
 
 export const smallBatchBytes = 16 << 10;
 
-/** Reorders batches so that those with small requests or responses come before the large ones. */
+/**
+ * Reorders batches of requests or responses so that the small batches come before the large ones.
+ */
 export const smallFirst = (batches: readonly Uint8Array[]): readonly Uint8Array[] =>
   batches.length === 1
     ? batches
