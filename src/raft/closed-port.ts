@@ -44,9 +44,9 @@ export const isLeaderPortClosed = ({ closedPort, term, now }: RaftState): boolea
   closedPort !== null && closedPort.term === term && now < closedPort.until;
 
 /**
- * Schedules a retry of a pre-vote that was triggered by the leader's closed port. The first attempt
- * may fail, because each of the other followers rejects pre-votes until it has noticed the closed
- * port itself. Called when a pre-vote starts.
+ * Schedules another pre-vote if this server has found the leader's port closed. The first pre-vote
+ * may fail, because the other followers reject pre-votes until they too have noticed the closed
+ * port. Called when a pre-vote starts.
  */
 export function repeatEarlyPreVote(state: RaftState): void {
   preVoteAfter(state, 1);
@@ -54,8 +54,8 @@ export function repeatEarlyPreVote(state: RaftState): void {
 
 export function afterPreVoteAnswer(state: RaftState, m: PreVoteRequest, answer: VoteAnswer): void {
   if (!isLeaderPortClosed(state)) return;
-  // The sender has also lost the leader, and its log is behind ours. The sender would therefore
-  // vote for this server, so start a pre-vote immediately.
+  // The sender has also lost contact with the leader, and its log is behind ours. It would vote for
+  // this server, so start a pre-vote immediately.
   if (answer === "log-behind") return preVoteAfter(state, 0);
   if (answer !== "granted") return;
   preVoteAfter(state, 1);

@@ -13,7 +13,9 @@ import { addMs, minTime } from "../base/ids.ts";
 import type { Leader, RaftState, RaftTiming } from "./state.ts";
 
 const pace = {
-  /** Number of idle heartbeat intervals after which the interval starts to grow. */
+  /**
+   * The heartbeat interval starts to grow after the cluster has been idle for this many intervals.
+   */
   idleAfterHeartbeats: 16,
   growth: 1.25,
   heartbeatsMax: 3,
@@ -26,8 +28,8 @@ const grown = ({ heartbeatMs, electionMsMin }: RaftTiming, intervalMs: number): 
   );
 
 /**
- * Restores the normal heartbeat interval if the leader is no longer idle. Called on each of the
- * leader's turns, before it sends heartbeats.
+ * Restores the normal heartbeat interval if the leader is no longer idle. The leader calls this
+ * function in each iteration of its event loop, before sending heartbeats.
  */
 export function noteWork(state: RaftState, role: Leader, mayIdle: boolean): void {
   const { heartbeatMs } = state.settings.timing;
@@ -54,10 +56,10 @@ export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
   }
   role.pace.intervalMs =
     isIdle && haveAllAnswered ? grown(timing, role.pace.intervalMs) : heartbeatMs;
-  // During a long heartbeat interval, a follower may have gone silent without the leader noticing.
-  // The leader therefore keeps its timeouts extended by `slackMs`, even if the interval has
-  // returned to normal. The extension is updated only once all followers have responded or an
-  // election timeout has passed.
+  // During a long heartbeat interval, a follower can go silent without the leader noticing. So the
+  // leader keeps adding `slackMs` to its timeouts even after the interval has returned to normal.
+  // It recomputes `slackMs` only once all followers have responded or an election timeout has
+  // passed.
   if (haveAllAnswered || state.now >= addMs(role.pace.slowedAt, timing.electionMsMax))
     role.pace.slackMs = role.pace.intervalMs - heartbeatMs;
   if (role.pace.intervalMs > heartbeatMs) role.pace.slowedAt = state.now;
@@ -65,17 +67,17 @@ export function nextHeartbeatInterval(state: RaftState, role: Leader): number {
 }
 
 /**
- * Returns how many milliseconds later than normal the leader's next heartbeat may arrive. A
- * follower calls this function on every heartbeat, before updating the time of its last contact
- * with the leader.
+ * Returns the extra time, in milliseconds, to allow for the leader's next heartbeat beyond the
+ * normal interval. A follower calls this on every heartbeat, before it updates
+ * `lastLeaderContactAt`.
  */
 export function leaderSlackAfter(state: RaftState): number {
   const { timing, idles } = state.settings;
   if (idles !== true || state.role.kind !== "follower") return 0;
   if (state.role.leader === null) return 0;
   const intervalMs = state.now - state.lastLeaderContactAt;
-  // The timeout extension shrinks only gradually, because one delayed heartbeat makes the next
-  // interval look shorter than it really is.
+  // Reduce the allowed heartbeat delay only gradually. After one late heartbeat, the next interval
+  // looks shorter than it really is.
   return Math.max(
     grown(timing, intervalMs) - timing.heartbeatMs,
     state.leaderSlackMs / pace.growth,

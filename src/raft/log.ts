@@ -74,8 +74,8 @@ export class Log {
   /** The entry before the first one in this log. */
   base: EntryId;
   /**
-   * Index of the last entry. Only this class may modify the index. Each replica turn reads it about
-   * 20 times, so it is a field rather than a getter.
+   * Index of the last entry. Only this class may modify it. It is a field rather than a getter
+   * because the replica reads it about 20 times per event loop iteration.
    */
   lastIndex: LogIndex;
   /** The value of `lastTime` while the log has no entries. */
@@ -162,8 +162,8 @@ export class Log {
   }
 
   /**
-   * Packs entries that have been applied and passed to the journal, in whole blocks. The newest
-   * `recentCount` entries stay unpacked.
+   * Packs the entries that have been both applied and passed to the journal. Only whole blocks are
+   * packed, and the newest `recentCount` entries always stay unpacked.
    */
   packApplied(applied: LogIndex): void {
     const packed = this.#packed;
@@ -196,7 +196,8 @@ export class Log {
   truncate(from: LogIndex, commitIndex: LogIndex): void {
     assert(from > commitIndex, "a committed entry is never truncated");
     assert(from <= this.lastIndex, "truncation removes at least one entry");
-    // Packed entries are committed, so all removed entries are in `#entries`.
+    // Only committed entries are packed, and those are never truncated. All the entries to remove
+    // are therefore in `#entries`.
     this.#entries.length = from - this.base.index - 1 - this.#packed.count;
     this.lastIndex = indexBefore(from);
     this.#firstUnrecorded = minIndex(this.#firstUnrecorded, from);

@@ -107,7 +107,7 @@ export class Membership {
     this.#history.push(base);
   }
 
-  /** Rolls back the configurations at or after `from`, whose entries have been truncated. */
+  /** Handles a log truncation by rolling back the configurations at index `from` and later. */
   onTruncated(from: LogIndex): void {
     while (this.#history.length > 1 && this.configurationIndex >= from) {
       this.#history.pop();

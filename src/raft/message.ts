@@ -86,8 +86,8 @@ export type AppendResponse = Envelope & {
 };
 
 /**
- * Leader to all other members. Unlike the paper's empty AppendEntries RPC, it does not compare logs
- * (see replication.ts).
+ * Sent by the leader to all other members. Unlike the empty AppendEntries RPC in the Raft paper, a
+ * heartbeat does not check that the logs match (see replication.ts).
  */
 export type Heartbeat = Envelope & {
   readonly kind: "heartbeat";

@@ -12,7 +12,8 @@ import { addMs, type LogIndex, type Millis, type Term } from "../base/ids.ts";
 import type { Entry } from "./types.ts";
 
 /**
- * Maximum size of a body that is copied into a block's byte array. Larger entries stay unpacked.
+ * An entry's body is copied into a block's byte array only if it is at most this many bytes. Larger
+ * entries stay unpacked.
  */
 const packableBodyBytesMax = 4096;
 /**

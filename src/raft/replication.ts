@@ -187,8 +187,8 @@ function finishCatchUpRound(state: RaftState, matchIndex: LogIndex, round: Catch
 }
 
 /**
- * Handles a rejected append by probing again after the last entry that the two logs could have in
- * common. Both servers skip whole terms to find that entry (end of §5.3).
+ * Handles a rejected append. The leader probes again, starting just after the last entry that the
+ * two logs could have in common. Both servers skip whole terms to find that entry (end of §5.3).
  */
 function onAppendRejected(
   state: RaftState,

@@ -37,7 +37,8 @@ export function becomeFollower(state: RaftState, leader: NodeId | null): void {
     failReads(state, role);
     state.lastLeader.id = state.settings.me;
     state.lastLeader.heardAt = state.now;
-    // A leader's last entry is always from its own term, so `lastTerm` is the term that it led.
+    // A leader's last entry is always from its own term, so `lastTerm` is the term in which this
+    // server was the leader.
     state.lastClusterTime = { term: state.log.lastTerm, time: role.clusterTime };
   }
   if (role.kind === "follower" && role.leader === leader) return;

@@ -29,8 +29,8 @@ export function onSnapshotRequest(state: RaftState, m: SnapshotRequest): void {
     state.effects.snapshotMessages.push(m);
     return;
   }
-  // This server has already committed everything in the snapshot, so it tells the leader where to
-  // resume replication instead.
+  // This server has already committed everything in the snapshot. Ignore the snapshot and tell the
+  // leader where to resume replication.
   const answer = { kind: "accepted", index: state.commitIndex } as const;
   send(state, { kind: "append-response", ...envelope, term: state.term, answer });
 }

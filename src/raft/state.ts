@@ -172,8 +172,8 @@ export type LeaderReads = {
   /** Requests waiting for the next heartbeat round. */
   pending: ReadRequest[];
   /**
-   * Requests waiting for a quorum to acknowledge `round`. `index` is the commit index from when
-   * that round began.
+   * The read requests that are waiting for a quorum to acknowledge `round`. `index` is the commit
+   * index at the start of that round.
    */
   confirming: {
     readonly round: number;
@@ -197,14 +197,15 @@ export type LeadershipTransfer = {
 export type HeartbeatPace = {
   intervalMs: number;
   /**
-   * Extra time for which followers may stay silent, because the heartbeat interval is longer than
-   * normal.
+   * Extra time that the leader adds to its timeouts for silent followers, to make up for a longer
+   * than normal heartbeat interval.
    */
   slackMs: number;
-  /** Start time of the most recent interval that was longer than normal. */
+  /** The last time that the leader started a longer-than-normal heartbeat interval. */
   slowedAt: Millis;
   /**
-   * The last time at which the leader was not idle. `lastIndex` is its last log index at that time.
+   * When the leader last had work to do. `lastIndex` is the index of its last log entry at that
+   * time.
    */
   workedAt: Millis;
   lastIndex: LogIndex;
@@ -233,7 +234,10 @@ export type Leader = {
   round: number;
   nextHeartbeatAt: Millis;
   readonly pace: HeartbeatPace;
-  /** The time at which entries held back from a spare follower are due to be sent. */
+  /**
+   * The time at which the next delayed append is due. The leader delays appends to spare followers,
+   * which are the followers that were not needed for the last commit.
+   */
   nextAppendAt: Millis;
   reads: LeaderReads;
   transfer: LeadershipTransfer | null;
@@ -278,8 +282,8 @@ export type InflightRequests = {
   readonly leader: NodeId;
   readonly term: Term;
   /**
-   * The time since which the follower has been waiting for the leader: either when the follower
-   * sent its first read index request, or when the leader last responded.
+   * When the follower started waiting for the leader. It is set when the follower sends its first
+   * read index request, and reset whenever the leader responds.
    */
   waitingSince: Millis;
   /**
@@ -293,7 +297,7 @@ export type InflightRequests = {
 
 /** Reads on a follower that are waiting for a read index (follower-reads.ts). */
 export type FollowerReads = {
-  /** Reads that are not yet covered by a request. */
+  /** Reads for which the follower has not yet requested a read index. */
   pending: ReadId[];
   inflight: InflightRequests | null;
   /** ID of the most recent read index request, or 0 if none has been sent. */
@@ -337,15 +341,15 @@ export type RaftState = {
   lastClusterTime: { readonly term: Term; readonly time: Millis };
   /** Highest log index that has been synced to this server's disk. */
   durableIndex: LogIndex;
-  /** This server's own read index requests while it is not the leader. */
+  /** Tracks the read index requests that this server makes when it is not the leader. */
   readonly followerReads: FollowerReads;
   /** The time at which the current election timeout expires. */
   electionDeadline: Millis;
   /** When the last append, heartbeat or snapshot chunk arrived from the current term's leader. */
   lastLeaderContactAt: Millis;
   /**
-   * Extra time for which the leader may stay silent, because it is idle and sending fewer
-   * heartbeats.
+   * Extra time to wait for a message from the leader, because an idle leader sends heartbeats less
+   * often.
    */
   leaderSlackMs: number;
   /**
@@ -370,8 +374,8 @@ export type RecoveredState = {
    */
   readonly base: EntryId;
   /**
-   * Cluster time at the end of the snapshot, if there is one. Used only while the log has no
-   * entries.
+   * Cluster time of the snapshot's last entry, if there is a snapshot. Used only while the log has
+   * no entries.
    */
   readonly baseTime?: Millis;
   readonly entries: readonly Entry[];
