@@ -45,8 +45,8 @@ type AccessGateOptions = {
   readonly transport: Pick<ReplicaTransport, "respond" | "sendAdminResponse">;
   readonly counters: Counters;
   /**
-   * Returns a time such that the state machine has applied everything committed before it, or null
-   * if no such time is known.
+   * Returns a time as of which the state machine is known to be up to date, or null if there is
+   * none. Every entry committed before that time has been applied.
    */
   readonly upToDateAt: () => Millis | null;
   /** Requests a read index from the leader, which will advance `upToDateAt`. */
@@ -64,8 +64,8 @@ type NamedCaller = Extract<Caller, { role: "named" }> & { readonly firstSeenAt: 
 export class AccessGate {
   readonly #options: AccessGateOptions;
   /**
-   * Callers that use a named key, one per connection. Each channel has a single `Sender` object,
-   * which serves as the map key.
+   * The caller for each connection that uses a named key. The map is keyed by the connection's
+   * `Sender` object, which stays the same for the life of the channel.
    */
   readonly #callers = new WeakMap<Sender, NamedCaller>();
   #now: Millis = distantPast;
@@ -141,9 +141,9 @@ export class AccessGate {
   }
 
   /**
-   * Returns `message` if the verdict permits it, and null otherwise. A denial is sent to the client
-   * as an ordinary response. An ordinary response works for every kind of query, because clients
-   * match all responses to their queries by attempt ID.
+   * Returns `message` if the verdict is "permitted", and null otherwise. If the verdict is a
+   * denial, also sends it to the client as an ordinary response. This works for every kind of
+   * query, because clients always match responses to queries by attempt ID.
    */
   #unlessRefused(from: Address, id: number, verdict: Verdict, message: ClientMessage) {
     if (verdict === "permitted") return message;
@@ -168,9 +168,9 @@ export class AccessGate {
   }
 
   /**
-   * Returns true if a request made on behalf of the given name simply keeps its sender's
-   * permissions, with no further restrictions. An example is a request from an etcd client while
-   * authentication is disabled.
+   * Returns true if a request made on behalf of `onBehalfOf` has the same permissions as the client
+   * that sends it. For example, this is true for an etcd client's request while authentication is
+   * disabled.
    */
   isAnyone(onBehalfOf: string): boolean {
     const { access } = this.#options.applier.machine;
@@ -214,7 +214,10 @@ export class AccessGate {
     return this.#isCurrent() ? "permitted" : "wait";
   }
 
-  /** Removes the key names that the caller may not read from an activity report. */
+  /**
+   * Redacts an activity report by removing the names of keys that the caller is not allowed to
+   * read.
+   */
   redact(caller: Caller, activity: NodeActivity): NodeActivity {
     if (!isRestricted(caller)) return activity;
     const { access } = this.#options.applier.machine;
@@ -259,9 +262,9 @@ export class AccessGate {
 }
 
 /**
- * Checks a caller against a state machine that has no access control, and therefore knows no names.
- * Returns an "unknown" denial if the caller uses a named key or sets `onBehalfOf`, and null
- * otherwise.
+ * The access check for a state machine without access control, which cannot recognize any caller by
+ * name. Returns an "unknown" denial if the caller uses a named key or sets `onBehalfOf`. Otherwise
+ * returns null.
  */
 function denyNamedCaller(caller: Caller) {
   const name = caller.role === "named" ? caller.keyInfo.name : caller.onBehalfOf;

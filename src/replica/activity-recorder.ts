@@ -35,8 +35,8 @@ export const progressLimits = {
    */
   sampledIndexes: 1024,
   /**
-   * Minimum time after a progress event before a client's activity request can trigger another
-   * progress event.
+   * A client's activity request triggers a new progress event only if the previous one is at least
+   * this old.
    */
   presentMsMin: 50,
 } as const;
@@ -112,7 +112,8 @@ export class ActivityRecorder {
   }
 
   /**
-   * Records state changes and the turn's reported `events`. Called at the end of each replica turn.
+   * Called at the end of each replica turn. Records any state changes and the `events` that were
+   * reported during the turn.
    */
   onTurn(at: Millis, state: RaftState, applied: LogIndex, events: readonly NodeEvent[]): void {
     for (const { code, text, entries = null, silentMs = null } of events)
@@ -156,8 +157,8 @@ export class ActivityRecorder {
   }
 
   /**
-   * Records any progress that the rate limit has skipped. Called before a client reads the events,
-   * so that the newest event reflects the current state.
+   * Records any progress that has gone unrecorded because progress events are rate-limited. Called
+   * before a client reads the events, so that the newest event reflects the current state.
    */
   recordCurrentProgress(at: Millis, state: RaftState, applied: LogIndex): void {
     const known = this.#recorded;

@@ -102,11 +102,11 @@ export class AdminHandler {
 
   /**
    * Returns true if the command changes a member's address and the member has not yet responded at
-   * the new address. Without this verification, two wrong addresses could be enough for the cluster
-   * to lose its quorum.
+   * the new address. Without this check, two wrong addresses could be enough for the cluster to
+   * lose its quorum.
    *
-   * `canCheck` selects the members to verify, because this server can verify a member only if the
-   * two exchange heartbeats.
+   * This server can check a member only if it exchanges heartbeats with that member. `canCheck`
+   * returns true for the members to check.
    */
   #hasUnconfirmedMove(command: AdminCommand, canCheck: (id: NodeId) => boolean): boolean {
     if (command.kind !== "change") return false;

@@ -18,7 +18,8 @@ import type { DivergenceCheck } from "./divergence-check.ts";
 const entriesPerBatch = 64;
 
 /**
- * Callbacks that connect the applier to the client writes waiting for their entries to be applied.
+ * Callbacks through which the applier interacts with pending client writes, which are waiting for
+ * their log entries to be applied.
  */
 export type ApplyListener = {
   /**

@@ -68,8 +68,8 @@ export class ClientService implements ApplyListener {
   readonly #readBatches = new Map<ReadId, ReadBatch>();
   #readCount = 0;
   /**
-   * Confirmed reads that are held back until expired state has been removed (see `MachineExpiry`).
-   * `#heldReadsTriedAt` is the index that had been applied when these reads were last retried.
+   * Confirmed reads that must wait until expired state has been removed (see `MachineExpiry`).
+   * `#heldReadsTriedAt` records the applied index at the time of their last retry.
    */
   #heldReads: PendingRead[] = [];
   #heldReadsTriedAt: LogIndex | null = null;
@@ -153,7 +153,7 @@ export class ClientService implements ApplyListener {
   }
 
   /**
-   * Defers the received requests to a later turn, and is called in place of `handleRequests`.
+   * Called instead of `handleRequests` to defer the received requests to a later replica turn.
    * Requests that exceed the buffer limit get a "busy" response.
    */
   holdRequests(): void {
@@ -245,8 +245,8 @@ export class ClientService implements ApplyListener {
 
   /**
    * Returns true if a read can be served without contacting the leader. A read must go through the
-   * leader if it would see state that appears to have expired. This server's clock may be wrong, so
-   * the server cannot decide on its own whether the state really has expired.
+   * leader if it involves data that has expired according to this server's clock. That clock may be
+   * wrong, so this server cannot decide on its own whether the data has really expired.
    */
   #mayReadLocally(caller: Caller, operation: unknown): boolean {
     if (!this.#gate.mayReadLocally(caller)) return false;
@@ -471,10 +471,10 @@ export class ClientService implements ApplyListener {
     const { machine, isSettled } = this.#applier;
     const { operation, heldAt = this.#clusterTime } = read;
     const isLate = this.#clusterTime > heldAt + heldReadMsMax;
-    // A new leader appends an entry that updates the store's clock. However, the leader may give a
-    // follower a read index before appending that entry, so the follower's store may have an
-    // outdated clock. Until the entry is applied, the follower therefore also uses its own wall
-    // clock to check for expired state.
+    // A new leader appends an entry that updates the store's clock, but it may give a follower a
+    // read index before doing so. The store's clock on that follower can then be out of date. Until
+    // the follower has applied the entry, it also checks for expired state against its own wall
+    // clock.
     const { role, term } = this.#state;
     const isTimeKnown = role.kind === "leader" || this.#timeSetInTerm === term || isLate;
     const unixMs = isTimeKnown ? undefined : this.#unixMs;

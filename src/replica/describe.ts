@@ -39,7 +39,10 @@ export function describeReplica(options: {
   isRemoved: boolean;
   /** Peers that have not yet confirmed this server's incarnation. */
   unconfirmed: readonly NodeId[];
-  /** Unconfirmed peers that have a different incarnation on record for this server. */
+  /**
+   * The peers in `unconfirmed` whose recorded incarnation for this server differs from its current
+   * one.
+   */
   rejecting: readonly NodeId[];
   /**
    * The current disk problem, if any. "stalled" means that a journal write has been running for

@@ -17,12 +17,15 @@ import type { TimerProposer } from "./timer-proposer.ts";
 
 /**
  * Intervals between announcements. Announcements need no timer of their own, because the replica
- * already runs on every heartbeat. Unless it is asleep, the replica runs at least about once a
- * second.
+ * already runs on every heartbeat. Unless the replica is asleep, it runs about once a second or
+ * more often.
  */
 const timing = { announceMs: 900, urgentAnnounceMs: 20, urgentForMs: 2000 } as const;
 
-/** The latest announcement that this process has received from each member, including its own. */
+/**
+ * The latest announcement from each member, as known to this process. This node's own announcement
+ * is included.
+ */
 export type Heard<Message> = ReadonlyMap<
   NodeId,
   { readonly message: Message; readonly at: Millis }
@@ -31,14 +34,14 @@ export type Heard<Message> = ReadonlyMap<
 export type Fact<Message extends Announcement = Announcement> = {
   readonly kind: Message["kind"];
   /**
-   * The feature levels that this fact (a kind of per-member information) requires. Members announce
-   * the fact once the cluster has reached level `announced`. The leader records the fact in the log
+   * The feature levels required for this kind of per-member information. Members announce the
+   * information once the cluster has reached level `announced`. The leader records it in the log
    * once the cluster has reached level `proposed`.
    */
   readonly levels: { readonly announced: FeatureLevel; readonly proposed: FeatureLevel };
   /**
-   * If true, members that have not been heard from are polled more often just after startup or a
-   * membership change.
+   * If true, this node polls more often right after startup or a membership change. The faster
+   * polling applies to members that it has not heard from yet.
    */
   readonly isUrgent: boolean;
   /**
@@ -52,7 +55,7 @@ export type Fact<Message extends Announcement = Announcement> = {
    */
   answer?(question: Message): Message;
   /**
-   * Present if this information must be recorded in the log before the leader may handle client
+   * Set if the leader must record this kind of information in the log before it can handle client
    * requests.
    */
   readonly precondition?: Precondition;
@@ -68,8 +71,8 @@ export type Fact<Message extends Announcement = Announcement> = {
 };
 
 /**
- * Hooks for a fact (per-member information) that must be in the log before the leader handles
- * client requests. The leader calls these hooks on every turn, so they must be fast.
+ * Hooks for a `Fact` (per-member information) that must be in the log before the leader handles
+ * client requests. The leader calls these hooks on every replica turn, so they must be fast.
  */
 export type Precondition = {
   /**
@@ -79,8 +82,8 @@ export type Precondition = {
    */
   beginTurn(now: Millis): void;
   /**
-   * Returns true if a round of announcements must start now, ahead of schedule. Similarly,
-   * `needsCheck` returns true if the fact's `command` method must be called now.
+   * `needsRound` returns true if a round of announcements must start now, ahead of schedule.
+   * `needsCheck` returns true if `Fact.command` must be called now.
    */
   needsRound(now: Millis): boolean;
   needsCheck(now: Millis): boolean;
@@ -102,8 +105,8 @@ export class FactKeeper {
   #configuration: Configuration | null = null;
   #urgentUntil: Millis = distantPast;
   /**
-   * True if the state machine should be compared with the announcements as soon as this server is
-   * able to propose.
+   * True if this server needs to compare the members' announcements with the state machine. It does
+   * so as soon as it can propose log entries.
    */
   #isCheckDue = false;
   /**
@@ -138,10 +141,10 @@ export class FactKeeper {
   }
 
   /**
-   * Some per-member information must be in the log before client requests are handled (see
-   * `Precondition`). If this keeper manages such information, this method proposes the command that
-   * records it. Returns false if the requests must wait. Called once per replica turn, before the
-   * requests are handled.
+   * Proposes any per-member information that must be in the log before client requests are handled
+   * (see `Precondition`). Does nothing if this keeper manages no such information. Returns false if
+   * the requests must wait. Called before the requests are handled, once per iteration of the
+   * replica's event loop.
    */
   prepareRequests(now: Millis): boolean {
     const { applier, proposer, state } = this.#options;

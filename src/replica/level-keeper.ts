@@ -37,7 +37,9 @@ import type { ReplicaTransport } from "./transport.ts";
 type PeerLevel = {
   /** The highest feature level that the peer supports, or null if it has not reported one. */
   level: FeatureLevel | null;
-  /** Send time of the most recent level request that the peer has answered. */
+  /**
+   * The time at which we sent the most recent feature level request that this peer has answered.
+   */
   confirmedAt: Millis;
   askedAt: Millis;
   /** Number of level requests sent to the peer since its last response. */
@@ -90,8 +92,8 @@ export class LevelKeeper {
       return transport.sendLevelMessage(from, { kind: "response", level: supportedLevel, askedAt });
     }
     // A response echoes the time at which we sent the request. Ignore the response if we already
-    // have the answer to a later request. Also ignore it if the time is later than our last
-    // request, because such a time must date from before this server restarted.
+    // have the answer to a later request. Also ignore it if the echoed time is later than our last
+    // request, which means that it answers a request sent before this server restarted.
     if (askedAt < peer.confirmedAt || askedAt > peer.askedAt) return;
     peer.level = level;
     peer.confirmedAt = askedAt as Millis;
@@ -99,7 +101,8 @@ export class LevelKeeper {
   }
 
   /**
-   * Chooses the starting feature level of a new cluster. Called once per replica turn.
+   * Chooses the starting feature level of a new cluster. Called once per iteration of the replica's
+   * event loop.
    *
    * The initial members exchange their levels during the identity handshake, so the first leader
    * usually knows every member's level by the time it is elected. If a member has still not
@@ -170,9 +173,9 @@ export class LevelKeeper {
         "It cannot be reached at its address, or it runs an older release";
       reportEvent(state, "peer-rejected", text);
     }
-    // It is actually the node's feature level that is unconfirmed, not its address. The reason
-    // "address-not-confirmed" is used anyway, so that releases from before feature levels can
-    // decode the response.
+    // The node's feature level is unconfirmed, rather than its address. We still report
+    // "address-not-confirmed", so that releases that predate feature levels can decode the
+    // response.
     return { kind: "pending", reason: "address-not-confirmed" };
   }
 
@@ -195,8 +198,9 @@ export class LevelKeeper {
   }
 
   /**
-   * Returns the feature level at the end of the leader's log, or null until the leader has applied
-   * the entries from earlier terms.
+   * Returns the feature level that will be in effect once the leader's whole log has been applied.
+   * Returns null if this server is not the leader, or if it has not yet applied the entries from
+   * earlier terms.
    */
   #levelAtEndOfLog(): FeatureLevel | null {
     const { state, applier } = this.#options;

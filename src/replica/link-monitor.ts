@@ -34,7 +34,10 @@ type Measurement = Omit<LinkReport, "from" | "silentMs">;
 
 export class LinkMonitor {
   readonly #links = new Map<NodeId, Link>();
-  /** Sequence number of the last probe sent. All members receive the same number. */
+  /**
+   * Sequence number of the last probe sent. Each round of probes uses the same number for all
+   * members.
+   */
   #lastSent = 0;
   #sentAt: Millis;
   #nextProbeAt: Millis;
@@ -48,8 +51,8 @@ export class LinkMonitor {
   onProbe(from: NodeId, sequence: number): void {
     const link = this.#linkFrom(from);
     const advance = sequence - link.newest;
-    // Start a new window on the first probe or after a large jump in sequence numbers, which can
-    // also mean that the member restarted.
+    // Start a new window on the first probe or after a large jump in sequence numbers. One possible
+    // cause of such a jump is that the member restarted.
     if (link.newest === 0 || Math.abs(advance) >= limits.windowSize) {
       link.arrived = 1;
       link.expected = 1;

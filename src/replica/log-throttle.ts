@@ -18,8 +18,8 @@ import { type RaftState, reportEvent } from "../raft/state.ts";
 export const throttleLimits = {
   ...slowedWrites,
   /**
-   * Estimated memory overhead of each change that a command can make (`Proposal.steps`), on top of
-   * the command's encoded size.
+   * Estimated memory overhead per change. A command's estimated memory use is its encoded size,
+   * plus this many bytes for each change that it can make (`Proposal.steps`).
    */
   stepBytes: 160,
   /**

@@ -29,8 +29,8 @@ export class LostCommitCheck {
   readonly #state: RaftState;
   readonly #transport: Pick<ReplicaTransport, "sendLevelMessage">;
   /**
-   * Set once this server finds that it has committed entries that a leader lacks. It is never
-   * cleared.
+   * Set once this server finds that a leader is missing some of this server's committed entries.
+   * The field is never cleared.
    */
   #own: LostCommits | null = null;
   /** Followers that were found to be ahead of this server while it was their leader. */

@@ -63,7 +63,7 @@ export type CommandSummary = { readonly operation: string; readonly key: string 
 export type FactHost<Machine> = {
   readonly me: NodeId;
   readonly startedAt: Millis;
-  /** Returns the time of the current replica turn. */
+  /** Returns the time of the current iteration of the replica's event loop. */
   readonly now: () => Millis;
   readonly members: () => readonly NodeId[];
   readonly voters: () => readonly NodeId[];
@@ -84,8 +84,8 @@ export type ServerCodec = {
     responses: readonly ResponseOf<unknown>[],
     bodyBytes: number,
     /**
-     * Returns the features that the client supports. Few responses depend on those features, so
-     * passing a function lets most responses skip the lookup.
+     * Returns the features that the client supports. This is a function so that the features are
+     * looked up only for the few responses that depend on them.
      */
     features: () => PeerFeatures,
     trailer: Uint8Array | null,

@@ -25,7 +25,8 @@ export type AddressSettings = {
    */
   readonly clientAddress?: Address | null;
   /**
-   * Addresses of existing members whose node IDs are not known, as given when joining a cluster.
+   * The addresses that this server was given for joining the cluster. They belong to existing
+   * members, but those members' node IDs are not known.
    */
   readonly joinAddresses?: readonly Address[];
   /**
@@ -94,9 +95,9 @@ export class PeerAddresses {
   }
 
   /**
-   * Returns the address to use for a stream to the peer. If the peer is currently responding,
-   * returns the first address at which it responds. If the peer is silent, returns the address from
-   * which it was last heard.
+   * Returns the address to use for a stream to the peer. This is the first of the peer's addresses
+   * that has sent a datagram recently. If none has, it is the address that the peer's last datagram
+   * came from.
    */
   streamTargetOf(peer: NodeId): Address | null {
     let latest: Source | null = null;

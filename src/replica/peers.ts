@@ -102,8 +102,8 @@ export class Peers {
   }
 
   /**
-   * Returns the incarnation that this server has seen for the peer, ignoring the configuration.
-   * Returns null if this server has not seen any incarnation of the peer.
+   * Returns the peer's incarnation as observed by this server, or null if it has not observed one.
+   * The incarnation recorded in the configuration is not consulted.
    */
   knownIncarnation(peer: NodeId): number | null {
     return this.#incarnations.get(peer) ?? null;
@@ -127,8 +127,8 @@ export class Peers {
 
   /**
    * Returns the address at which clients should contact a peer. The address may contain a hostname.
-   * In order of preference, the result is the client-facing address that the peer has announced,
-   * the address from which the peer is responding, or the peer's configured address.
+   * The client-facing address that the peer has announced is preferred. The first fallback is the
+   * address that the peer is responding from, and the second is its configured address.
    */
   addressText(peer: NodeId | null): string | null {
     if (peer === null) return null;
@@ -170,8 +170,8 @@ export class Peers {
   }
 
   /**
-   * Returns true if the peer's changed incarnation should be logged, which happens only once per
-   * peer.
+   * Returns whether to log that the peer's incarnation has changed. The result is true only on the
+   * first call for each peer.
    */
   shouldReport(peer: NodeId): boolean {
     if (this.#reported.has(peer)) return false;

@@ -18,8 +18,8 @@ export const requestLimits = {
   /** Maximum number of reads waiting for a read index. Additional reads get a "busy" response. */
   readsMax: 65_536,
   /**
-   * Maximum key and value bytes in the read replies of one replica turn. Additional reads get a
-   * "busy" response.
+   * Maximum total size of the keys and values that the replica returns to readers in one turn (one
+   * batch of inputs). Further reads get a "busy" response.
    */
   readBytesMax: 1 << 20,
 } as const;
@@ -57,8 +57,8 @@ export type PendingRead = {
   readonly operation: unknown;
   readonly withAge: boolean;
   /**
-   * Cluster time at which the read was confirmed. Only set if the read is being held back until
-   * expired state is removed.
+   * The cluster time at which the read was confirmed. Set only if the read is waiting for expired
+   * state to be removed.
    */
   readonly heldAt?: Millis;
 };
@@ -88,9 +88,8 @@ export class PendingWrites {
   }
 
   /**
-   * Returns true if another pending write fits within the limits. To keep other writes from
-   * crowding out preferred writes, such as lease renewals, the byte limit is doubled for a
-   * preferred write.
+   * Returns true if there is room for another pending write. Preferred writes, such as lease
+   * renewals, get twice the byte limit, so that other writes cannot crowd them out.
    */
   hasCapacityForWrite(isPreferred = false): boolean {
     const bytesMax = isPreferred ? 2 * this.#writeBytesMax : this.#writeBytesMax;
@@ -116,10 +115,11 @@ export class PendingWrites {
   }
 
   /**
-   * Adds a pending write. An older write whose entry was truncated may still be waiting at the same
-   * index. Another server may still commit the truncated entry, so the older write's outcome is
-   * unknown. The older write is therefore dropped without a response, and its client retries after
-   * a timeout.
+   * Adds a pending write.
+   *
+   * An older write may still be waiting at the same index if its entry was truncated from this
+   * server's log. Its outcome is unknown, since another server could still commit that entry. It is
+   * dropped without a response, and its client retries after a timeout.
    */
   addWrite(write: PendingWrite): void {
     const { index } = write;

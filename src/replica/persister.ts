@@ -85,9 +85,9 @@ export class Persister {
   }
 
   /**
-   * Returns the messages that can be sent now. The result starts with the previously held messages
-   * whose fsync has completed, followed by the elements of `messages` that do not depend on an
-   * fsync. The other elements of `messages` are queued in the durability gate.
+   * Returns the messages that can be sent now. Previously held messages whose fsync has completed
+   * come first, followed by the given `messages` that do not depend on an fsync. The rest are held
+   * in `durabilityGate`.
    */
   releaseMessages(messages: readonly Message[]): readonly Message[] {
     const released = this.durabilityGate.release(this.#journal.durable);
@@ -203,8 +203,8 @@ export class DurabilityGate {
   }
 
   /**
-   * Returns the messages that may be sent now, and queues the rest until the journal is synced up
-   * to its current end.
+   * Returns the messages that may be sent now. The rest are held back until everything written to
+   * the journal so far has been synced.
    */
   holdBack(
     messages: readonly Message[],

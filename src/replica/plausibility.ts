@@ -1,11 +1,11 @@
 /**
- * Rejects messages that contain values no healthy server could send, such as a term near 2^48
- * caused by a bit flip. Terms never decrease, so a corrupt term would be permanent if it were
- * accepted. Once the maximum term was reached, no further election would be possible.
+ * Rejects messages with values that no healthy server could send, such as a term near 2^48 caused
+ * by a bit flip. Terms never decrease, so accepting a corrupt term could not be undone. If the
+ * cluster reached the maximum term, it could never hold another election.
  *
- * The term, the log index and the cluster time may each exceed a fixed baseline only by a limited
- * amount. The baseline is the first value that this server saw. Because the baseline never moves, a
- * faulty server cannot get around the limits by increasing its values gradually.
+ * The term, the log index and the cluster time each have a baseline, which is the first value that
+ * this server saw. A value may exceed its baseline only by a limited amount. The baselines never
+ * change, so a faulty server cannot get around the limits by increasing its values gradually.
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Message } from "../raft/message.ts";
@@ -23,15 +23,18 @@ export const plausibleIncrease = {
 type Quantity = keyof typeof plausibleIncrease;
 
 export class PlausibilityCheck {
-  /** The baseline for each limit. It is 0 while the server is new and has no value yet. */
+  /**
+   * The baselines for the term, the log index and the cluster time. Each is 0 until this server has
+   * seen a value for it.
+   */
   readonly #firstKnown: Record<Quantity, number> = { term: 0, index: 0, clusterTime: 0 };
-  /** Peers that have sent a rejected message. */
+  /** Peers from which this server has rejected at least one message. */
   readonly #refused = new Set<NodeId>();
   readonly #onFirstRefusal: (text: string) => void;
 
   /**
-   * `onFirstRefusal` is called with a warning the first time that a message from each peer is
-   * rejected.
+   * `onFirstRefusal` is called with a warning when a peer's message is rejected, at most once per
+   * peer.
    */
   constructor(onFirstRefusal: (text: string) => void) {
     this.#onFirstRefusal = onFirstRefusal;

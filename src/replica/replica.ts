@@ -175,7 +175,7 @@ export type ReplicaEffects = {
 };
 
 /**
- * Returns the effects for a server that has failed, which contain only the error and the final
+ * Returns the effects for a failed server. They consist only of the error and the server's final
  * events.
  */
 export const stopEffects = (
@@ -195,8 +195,8 @@ export const stopEffects = (
  */
 const deferredTurnsMax = 2;
 /**
- * Minimum number of committed entries for which deferring the apply phase pays off. Applying fewer
- * entries takes less time than running an extra turn.
+ * The apply phase is deferred only if at least this many committed entries are waiting. With fewer
+ * entries, it is faster to apply them immediately than to run an extra replica turn.
  */
 const deferredEntriesMin = 3;
 
@@ -204,8 +204,8 @@ const deferredEntriesMin = 3;
 const reclaimMs = 1;
 
 /**
- * How long a once-a-second link probe may be delayed so that it can share a wakeup with a
- * heartbeat.
+ * The maximum delay for a link probe, which is due once a second. Delaying the probe lets the node
+ * send it together with a heartbeat instead of waking up twice.
  */
 const periodicSlackMs = 250;
 
@@ -561,8 +561,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * True if the server can keep running while its disk is full. A single-node cluster shuts down
-   * with an explanatory error instead.
+   * True if the server can keep running while its disk is full. False in a single-node cluster,
+   * where a full disk shuts the server down with an explanatory error.
    */
   get canWaitForDisk(): boolean {
     return this.#otherMembers().length > 0;
@@ -581,8 +581,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * True if this is an idle single-node cluster that has suspended its periodic turns until the
-   * next input.
+   * True if this server is the only node in the cluster and is idle. It then stops waking up
+   * periodically, and sleeps until the next input arrives.
    */
   get isAsleep(): boolean {
     return this.#idle.isAsleep;
@@ -898,8 +898,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (this.#isDiskFull) return this.counters.add("ignored-while-disk-full");
     if (!this.#identityHandshake.mayReceive(message))
       return this.counters.add("dropped-wrong-incarnation");
-    // Keep implausible terms and indexes, which no healthy server could have sent, from reaching
-    // Raft.
+    // Drop the message before it reaches Raft if it has a term or index that no healthy server
+    // could have sent.
     if (!this.#plausibilityCheck.accepts(this.state, message))
       return this.counters.add("dropped-implausible");
     if (!this.#lostCommitCheck.accepts(message)) return;
@@ -918,8 +918,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    * until the snapshot is ready.
    */
   #onRepairRequest(from: NodeId, request: RepairRequest): void {
-    // This server has entries that the rest of the cluster has lost, and they must not spread to
-    // the peer.
+    // Ignore the request if this server has entries that the rest of the cluster has lost. Those
+    // entries must not spread to the peer.
     if (this.#lostCommitCheck.isAhead) return;
     const { base } = this.state.log;
     const isDropped = request.kind === "entries" && request.previous.index < base.index;
@@ -983,15 +983,14 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#step(this.state, now, { kind: this.#isWithdrawn ? "disk-full" : kind });
     this.snapshots.activateCompleted(now);
     this.backupServer.protectDisk();
-    // The state machine's service, which serves watches, needs a bound on how stale the state
-    // machine is. That bound comes from a recent read index.
+    // To serve watches, the service needs an upper bound on how stale the local state is. A recent
+    // read index provides that bound.
     const ageMsMax = this.#service?.ageMsMax ?? null;
     if (ageMsMax !== null) this.clientService.requestReadIndexIfOlder(now, ageMsMax);
     this.#catchUp.advance(now);
-    // Per-member information (fact-keeper.ts) can be proposed only while no timer command, such as
-    // a lease expiration, is in flight. If timer commands went first, a steady stream of
-    // expirations could delay that information indefinitely. The information is therefore proposed
-    // first.
+    // Propose per-member information (fact-keeper.ts) before timer commands such as lease
+    // expirations. The information cannot be proposed while a timer command is in flight. In the
+    // opposite order, a steady stream of expirations could delay it indefinitely.
     for (const fact of this.#facts) fact.advance(now);
     this.#timerProposer.propose(now);
     this.clientService.startReads(now);

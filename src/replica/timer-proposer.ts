@@ -55,8 +55,8 @@ export class TimerProposer {
   }
 
   /**
-   * Proposes the result of `command`, unless it is null. Returns false without calling `command` if
-   * this server cannot propose right now.
+   * Calls `command` and proposes its result if the result is not null. If this server cannot
+   * propose right now, returns false without calling `command`.
    */
   proposeIfReady(now: Millis, command: () => Uint8Array | null): boolean {
     if (this.#leaderIfReady() === null) return false;

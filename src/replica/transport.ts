@@ -89,8 +89,8 @@ export type ReplicaTransportSettings = AddressSettings & {
    */
   readonly secretIds?: () => readonly string[];
   /**
-   * Returns any problems that prevent clients from using this server's gateways. They appear in its
-   * status.
+   * Returns any problems that prevent clients from using this server's gateways. The problems are
+   * included in the server's status.
    */
   readonly gatewayProblems?: (() => readonly string[]) | undefined;
   /** The software version to report in the status. */
@@ -497,9 +497,9 @@ export class ReplicaTransport {
       for (const body of smallFirst(bodies)) this.clients.send(to, "response-batch", body);
     }
     // Allocate a new Map, because calling `clear()` would keep old responses in memory. On each
-    // `clear()`, the runtime links the Map's old hash table to the new table, so the tables form a
-    // chain. Once one table reached the garbage collector's old generation, all later tables and
-    // their responses would survive until the next full collection.
+    // `clear()`, the runtime links the Map's old hash table to the new one, so the tables form a
+    // chain. If any table in the chain were promoted to the garbage collector's old generation, all
+    // later tables and their responses would survive until the next full collection.
     this.#responses = new Map();
   }
 

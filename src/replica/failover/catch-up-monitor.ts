@@ -19,10 +19,10 @@ type CatchUpMonitorOptions = {
 };
 
 /**
- * A follower counts as caught up once it can request a read index and apply the log up to that
- * index within this many election timeouts. If the follower takes longer, many more writes may have
- * been committed in the meantime. The limit allows for a slow link, on which the request alone can
- * take up to one election timeout.
+ * Time limit for a follower's catch-up check, in election timeouts. The follower counts as caught
+ * up if it obtains a read index and applies the log up to that index within this limit. If it takes
+ * longer, many more writes may have been committed in the meantime. The limit allows for a slow
+ * link, where the read index request alone can take up to one election timeout.
  */
 const electionTimeoutsMax = 2;
 

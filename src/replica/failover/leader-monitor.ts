@@ -32,8 +32,8 @@ import type { Counters } from "../counters.ts";
 
 export const failoverTiming = {
   /**
-   * A message from the leader is overdue after this multiple of the usual interval between its
-   * messages.
+   * The leader's next message is overdue once the leader has been silent for this many times its
+   * usual interval between messages.
    */
   overdueIntervals: 1.5,
   /** The leader counts as busy if it sends more than this many messages per heartbeat interval. */
@@ -44,8 +44,9 @@ export const failoverTiming = {
    */
   smoothing: 1 / 8,
   /**
-   * Minimum delay before probing a busy leader's port. It is measured from the leader's last
-   * message or from the previous probe, whichever is later.
+   * Minimum delay before probing the port of a leader that has been sending frequent messages. The
+   * delay is measured from the leader's last message or from the previous probe, whichever is
+   * later.
    */
   probeMsMin: 2,
   /**
@@ -63,7 +64,7 @@ type LeaderMonitorOptions = {
   readonly probePort: ((address: Address) => void) | undefined;
 };
 
-/** The state of probing the leader's port during one term. */
+/** Tracks the probes sent to the leader's port during one term. */
 type Port = {
   readonly term: Term;
   address: Address | null;
@@ -154,8 +155,8 @@ export class LeaderMonitor {
     if (probedAt >= overdueAt) return addMs(probedAt, heartbeatMs);
     const isLimited = address !== null && !isLoopback(address.host);
     if (!isLimited || intervalMs * busyMessages >= heartbeatMs) return overdueAt;
-    // A dead process's port stays open while the kernel frees its memory, so one probe is not
-    // enough.
+    // Probe repeatedly. After a process dies, its port stays open until the kernel has freed the
+    // process's memory, so the first probe may not be refused.
     const firstAt = heardAt + Math.max(overdueIntervals * intervalMs, probeMsMin);
     const againAt = probedAt + Math.max(intervalMs / 2, probeMsMin);
     return millis(Math.ceil(Math.max(firstAt, againAt)));

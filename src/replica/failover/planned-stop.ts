@@ -4,9 +4,9 @@
  * A leader first transfers its leadership and keeps running until it knows the new leader. Requests
  * that arrive in the meantime are held and then redirected.
  *
- * Finally, the stopping server (leader or not) tells its recent clients that it is stopping and
- * which node is the leader. If the outgoing leader's vote decides the election, the outgoing leader
- * notifies its clients right after voting.
+ * Before it exits, every server tells its recent clients that it is stopping and which node is the
+ * leader. If an outgoing leader casts the deciding vote in the election, it notifies its clients
+ * right after voting.
  */
 import type { Address } from "../../base/address.ts";
 import {
@@ -46,8 +46,8 @@ export class PlannedStop {
   #earlierClients = new Set<Address>();
   #periodEndsAt: Millis = distantPast;
   /**
-   * State of the leadership handover, or null if it has not started. `ledAt` is the time of the
-   * last turn in which this server was still the leader of `term`.
+   * State of the leadership handover, or null if the handover has not started. `ledAt` is the last
+   * time at which this server was known to be the leader of `term`.
    */
   #handOver: { readonly holdUntil: Millis; term: Term; ledAt: Millis } | null = null;
   #announcedTerm: Term | null = null;

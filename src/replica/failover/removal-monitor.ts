@@ -58,8 +58,8 @@ export class RemovalMonitor {
   }
 
   /**
-   * Updates `isRemoved`, and is called once per replica turn. Removal is not permanent, because a
-   * later configuration can add the server back.
+   * Updates `isRemoved`. Called once per replica turn. Removal is not permanent, because a later
+   * configuration can add the server back.
    */
   advance(): void {
     const { state, onRemoved } = this.#options;

@@ -50,8 +50,9 @@ export class IdlePolicy {
   }
 
   /**
-   * Adds the time spent idle to cluster time, provided that the wall clock and the monotonic clock
-   * agree on how long the node was idle. Must be called before any other step in a replica turn.
+   * Advances cluster time by the time that the node spent idle, provided that the wall clock and
+   * the monotonic clock agree on that duration. Must be called first in each iteration of the
+   * replica's event loop.
    */
   beginTurn(now: Millis, turn: { readonly unixMs: number; readonly hasInput: boolean }): void {
     const { state, step } = this.#options;

@@ -60,7 +60,8 @@ export const repairTiming = {
   /** Interval at which unanswered requests are retried. */
   retryMs: 200,
   /**
-   * Number of times that every peer must report the data as unavailable before the repair gives up.
+   * The repair gives up once every peer has reported this many times that it cannot supply the
+   * missing data.
    */
   unavailableAnswersMin: 3,
   /**

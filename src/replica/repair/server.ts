@@ -237,8 +237,8 @@ function unavailableReason(
 }
 
 /**
- * Returns a run of consecutive entries of up to `bytesMax` bytes, starting at the first available
- * entry in the range. That first entry is always included, even if it exceeds the limit.
+ * Returns consecutive entries, starting at the first available entry in the range. Their total size
+ * is at most `bytesMax`, except that the first entry is always included, however large it is.
  */
 function firstContiguousEntries(
   source: RepairSource,

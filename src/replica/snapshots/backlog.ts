@@ -28,8 +28,8 @@ import type { SnapshotSettings } from "./snapshot-file.ts";
 
 export const backlogLimits = {
   /**
-   * Fractions of the backlog's capacity at which the first and second throttling steps begin, and
-   * at which the backlog is full.
+   * Three thresholds, as fractions of the backlog's capacity: the start of the first throttling
+   * step, the start of the second, and the point at which the backlog is full.
    */
   stepShares: [1 / 2, 3 / 4, 1],
   /**
@@ -110,13 +110,16 @@ export class Backlog {
   #step = 0;
   #roomBytes = Number.POSITIVE_INFINITY;
   /**
-   * Bytes of old key versions that count toward the backlog. A snapshot in progress keeps old
-   * versions in memory. Those versions first use up any free memory that is set aside for the
-   * state, and this field counts only the excess.
+   * Bytes of old key versions that count toward the backlog. Old versions stay in memory while a
+   * snapshot is in progress. Only the bytes that do not fit in the state's unused memory budget are
+   * counted here.
    */
   #heldBytes = 0;
   #measured = { bytes: 0, base: 0, at: distantPast };
-  /** The lagging follower for which the oldest log entry is being retained, if any. */
+  /**
+   * The lagging follower that keeps the leader from discarding its oldest log entry, or null if
+   * there is none.
+   */
   #lagging: NodeId | null = null;
   #askAt: Millis = distantPast;
 
@@ -130,8 +133,9 @@ export class Backlog {
   }
 
   /**
-   * Size limit for log entries that are retained only as a precaution. The limit is half of the
-   * first throttling threshold, so such entries alone never cause writes to be throttled.
+   * Maximum total size of the already applied log entries that are kept in case they are needed
+   * again. It is half of the size at which write throttling begins, so these entries alone never
+   * trigger throttling.
    */
   get keptLogBytesMax(): number {
     return (backlogLimits.stepShares[0] * this.#roomBytes) / 2;
@@ -147,8 +151,8 @@ export class Backlog {
   }
 
   /**
-   * Updates the backlog's capacity and, if a measurement is due, the throttling step. Called on
-   * every replica turn. Returns true if it measured the log.
+   * Updates the backlog's capacity. If a measurement is due, also measures the log, updates the
+   * throttling step and returns true. Called on every replica turn.
    */
   measure(journalBytes: number, work: SnapshotWork | null): boolean {
     const { settings, state, applier } = this.#options;
@@ -202,9 +206,9 @@ export class Backlog {
   }
 
   /**
-   * Returns true if the leader should retain the entries that a follower still needs. The follower
-   * has the log up to `index`. Under memory pressure, two conditions must hold: the follower is
-   * making progress, and the entries from `index` to `last` fit in the backlog.
+   * Returns true if the leader should retain the entries that a follower still needs. `index` is
+   * the last entry that the follower has. Under memory pressure, the entries are retained only if
+   * the follower is making progress and the range from `index` to `last` fits in the backlog.
    */
   holdsLog(id: NodeId, { index, last }: { index: LogIndex; last: LogIndex }): boolean {
     if (!this.isLarge) return true;
@@ -221,8 +225,8 @@ export class Backlog {
   }
 
   /**
-   * Handles a follower's request to throttle writes at the given `step`. The request also shows
-   * that the follower's snapshot is making progress.
+   * Handles a follower's request to throttle writes. `step` says how strongly to throttle them. The
+   * request also shows that the follower's snapshot is making progress.
    */
   onRequest(from: NodeId, step: number): void {
     const { now } = this.#options.state;
@@ -241,8 +245,8 @@ export class Backlog {
   }
 
   /**
-   * The throttling step that this leader should apply to writes, and the cause. Null if no
-   * throttling is needed.
+   * How strongly this leader should throttle writes (`step`), and why. Null if no throttling is
+   * needed.
    */
   get slowdown(): (Slowdown & { readonly step: number }) | null {
     const { role, now, settings } = this.#options.state;
@@ -265,9 +269,9 @@ export class Backlog {
   /**
    * Returns the throttling request to send to the leader, or null if no request is due.
    *
-   * A follower that is loading a snapshot requests step 0 (no throttling). The entries that this
-   * follower has yet to receive take up only the leader's memory, so the follower needs no relief.
-   * Its request merely tells the leader that the load is still making progress.
+   * A follower that is loading a snapshot requests step 0 (no throttling), just to tell the leader
+   * that loading is still making progress. This follower does not need throttling, because new
+   * entries accumulate in the leader's memory rather than in its own.
    */
   drainRequest(): { readonly to: NodeId; readonly step: number } | null {
     const { state, applier } = this.#options;

@@ -10,7 +10,10 @@ import type { MachineCosts } from "../../machine/state-machine.ts";
 import type { SegmentLimit } from "../../storage/journal.ts";
 
 export type CostRule = {
-  /** The ratio of log replay cost to snapshot cost at which a running server takes a snapshot. */
+  /**
+   * A running server takes a snapshot once replaying the log would cost this many times as much as
+   * writing a snapshot.
+   */
   readonly replayFactor: number;
   /**
    * Minimum replay cost that can trigger a snapshot. This delays the first snapshot of a new store,
@@ -29,12 +32,12 @@ export type CostRule = {
    */
   readonly stopSnapshotUsMax: number;
   /**
-   * The number of log bytes that a single-node cluster keeps for `inspect` even though a snapshot
-   * covers them. `soleSegment` is the journal segment size for such a cluster.
+   * How many bytes of log a single-node cluster keeps after a snapshot has made them redundant.
+   * They are kept for `inspect`. `soleSegment` is the journal segment size for such a cluster.
    *
-   * At startup, a node reads every segment, including the segments that the snapshot covers. Old
-   * segments therefore slow down the start. A single node has no followers that might need old
-   * segments, so the node keeps very few.
+   * At startup, a node reads every segment, even those that the snapshot covers, so old segments
+   * slow down startup. A single node has no followers that might need old segments, and therefore
+   * keeps very few.
    */
   readonly soleKeptBytes: number;
   readonly soleSegment: SegmentLimit;

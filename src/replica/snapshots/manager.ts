@@ -85,9 +85,9 @@ type SnapshotManagerOptions = {
   readonly journal: Journal;
   readonly counters: Counters;
   /**
-   * The snapshot file found at startup, if any. This option deliberately omits the state machine
-   * that was loaded from the file. If the options referred to that state machine, it could not be
-   * freed after being replaced by a received snapshot.
+   * The snapshot file found at startup, if any. The state machine loaded from that file is
+   * deliberately not part of the options. A reference here would keep it in memory even after a
+   * received snapshot has replaced it.
    */
   readonly recovered: SnapshotFile | null;
   /** Size of the log entries that follow the recovered snapshot. */
@@ -116,8 +116,8 @@ type SnapshotManagerOptions = {
 /** A snapshot that is being received from the leader. */
 type IncomingSnapshot = {
   /**
-   * Parses the incoming chunks. For a snapshot too large to load during the transfer, it skips the
-   * contents and yields `true` in place of a state machine.
+   * Parses the incoming chunks. If the snapshot is too large to load during the transfer, the
+   * receiver skips its contents and produces `true` instead of a state machine.
    */
   readonly receiver: SnapshotReceiver<StateMachine | true>;
   readonly file: TemporaryFile;
@@ -240,7 +240,7 @@ export class SnapshotManager {
 
   /**
    * Prepares for shutdown by speeding up the snapshot in progress. Also requests a new snapshot if
-   * enough has been applied since the last one started.
+   * the entries applied since the last snapshot started would be too costly to replay.
    */
   prepareStop(): void {
     const { applier, counters } = this.#options;
@@ -263,8 +263,8 @@ export class SnapshotManager {
   }
 
   /**
-   * Schedules a cleanup. Call this when a file is released before the time that `pinnedUntil`
-   * reported.
+   * Schedules a cleanup. Call this when a snapshot file stops being needed earlier than
+   * `pinnedUntil` had indicated.
    */
   onUnpinned(): void {
     this.#isCleanupDue = true;
@@ -377,8 +377,9 @@ export class SnapshotManager {
   // Methods called once per replica turn.
 
   /**
-   * Starts activating a snapshot whose file is complete and durable, one snapshot at a time. Must
-   * be called before the turn's changes are recorded in the journal.
+   * Starts activating a snapshot once its file is complete and durable. Only one snapshot is
+   * activated at a time. In each event loop iteration, call this before recording changes in the
+   * journal.
    */
   activateCompleted(now: Millis): void {
     this.#cancelObsoleteReceiver();
@@ -561,8 +562,8 @@ export class SnapshotManager {
   /**
    * Drops the oldest applied entries from memory. They remain in the journal.
    *
-   * Entries that follow a snapshot in progress are never dropped. Entries that a responsive
-   * follower still needs are kept as long as they fit in the backlog.
+   * While a snapshot is being written, entries after its last index are never dropped. Entries that
+   * a responsive follower still needs are kept as long as they fit in the backlog.
    */
   #limitLog(now: Millis): void {
     const { state, applier, journal, counters } = this.#options;
@@ -638,12 +639,13 @@ export class SnapshotManager {
     return memberIds(state.membership.configurationAt(applier.applied)).length > 0;
   }
 
-  /** Number of bytes of the snapshot in progress that should have been written by now. */
+  /** How many bytes of the in-progress snapshot should have been written by now. */
   get #dueSnapshotBytes(): number {
     const { journal, settings, applier } = this.#options;
     const { bytesPerJournalByte, hurryFactor } = snapshotLimits;
-    // Ignore the first `everyBytes / 8` bytes added to the journal since the snapshot began, so
-    // that a small snapshot is not written in large slices.
+    // The snapshot is written at a pace that follows the journal's growth. Do not count the first
+    // `everyBytes / 8` bytes of that growth, so that a small snapshot is not written in large
+    // slices.
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
     const { costs } = applier.machine;
     const dueShare = (costs && this.#costPolicy?.dueShare(costs)) ?? 0;
@@ -756,9 +758,9 @@ export class SnapshotManager {
   get #keptBeforeSnapshot(): { readonly entries: number; readonly bytes: number } {
     const { keptEntriesMax, keptBytesMax, costRule } = this.#options.settings;
     if (costRule === null) return { entries: keptEntriesMax, bytes: keptBytesMax };
-    // A cost rule makes snapshots frequent, and the log is compacted after each snapshot. That
-    // compaction must not drop entries that a follower or a repair may need, so it keeps as much of
-    // the log as `#limitLog` does. However, a single-node cluster has no peers and keeps much less.
+    // With `costRule` enabled, snapshots are frequent, and each one is followed by a log
+    // compaction. Followers and repairs may still need older entries, so keep as much of the log as
+    // `#limitLog` does. A single-node cluster has no peers and can keep much less.
     const bytes = this.#isSoleMember ? costRule.soleKeptBytes : this.#keptLogBytes;
     return { entries: Number.POSITIVE_INFINITY, bytes };
   }

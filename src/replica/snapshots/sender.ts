@@ -197,7 +197,7 @@ export class SnapshotSender {
    */
   #chunksMax = 1;
   /**
-   * Start of the retransmission timeout for the first chunk in the window. Null if that chunk has
+   * When the retransmission timer started for the first chunk in the window. Null if that chunk has
    * not been sent.
    */
   #waitingSince: Millis | null = null;

@@ -9,8 +9,8 @@ export const shrinkLimits = {
   /** Minimum amount by which the state must shrink, as a fraction of its remaining size. */
   shareMin: 1 / 5,
   /**
-   * Delay before the snapshot starts. A large delete spans many entries, and the snapshot should
-   * include most of them.
+   * Delay before the snapshot starts. A large delete spans many log entries, and the delay allows
+   * most of them to be applied first.
    */
   delayMs: 5000,
 } as const;

@@ -31,16 +31,17 @@ export type SnapshotSettings = {
    */
   readonly everyBytes: number;
   /**
-   * Rule for taking snapshots earlier, based on the estimated cost of replaying the log. Null
-   * disables it.
+   * A rule that triggers a snapshot before `everyEntries` or `everyBytes` is reached, based on the
+   * estimated cost of replaying the log. Null disables the rule.
    */
   readonly costRule: CostRule | null;
   /**
-   * Maximum number of entries to keep in the log even though a snapshot covers them. They let
-   * followers that are slightly behind catch up without a snapshot.
+   * Maximum number of entries to keep in the log even though a snapshot covers them. These entries
+   * allow slightly lagging followers to catch up without a snapshot.
    *
    * `keptBytesMax` limits the total size of these entries. It also limits the size of the applied
-   * entries kept after the snapshot. The defaults cover a few seconds at full load.
+   * entries that are newer than the snapshot and still in memory. The defaults are enough for a few
+   * seconds of writes at full load.
    */
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;
@@ -50,8 +51,8 @@ export type SnapshotSettings = {
    */
   readonly backlogBytesMax?: number;
   /**
-   * Maximum size of the state. While the state is smaller than this, the backlog (backlog.ts) may
-   * borrow part of the difference. Defaults to 0.
+   * Maximum size of the state, in bytes. While the state is below this size, the backlog
+   * (backlog.ts) may borrow some of the unused memory. Defaults to 0.
    */
   readonly stateBytesMax?: number;
   /** Approximate size of a block, the unit in which the state is encoded. */
@@ -103,15 +104,16 @@ export const snapshotLimits = {
   /** Interval between slices while a snapshot is being written. */
   sliceMs: 2,
   /**
-   * Target ratio of snapshot bytes written to journal bytes written. Until a snapshot finishes, the
-   * server has to retain all new log entries and every key version that those entries replace. A
-   * snapshot must therefore finish quickly under heavy load. To maintain this ratio, the snapshot
-   * is written in larger slices of up to `sliceBytesMax`.
+   * Target number of snapshot bytes to write for each byte written to the journal. To keep up with
+   * this target, the server enlarges the snapshot slices, up to `sliceBytesMax`.
+   *
+   * A snapshot must finish quickly under heavy load. Until it finishes, the server has to retain
+   * all new log entries and every key version that those entries replace.
    */
   bytesPerJournalByte: 16,
   /**
-   * Factor by which the slices of a snapshot are enlarged when the snapshot is urgent. A snapshot
-   * is urgent while it causes write throttling or holds up a shutdown.
+   * An urgent snapshot is written in slices that are this many times larger than usual. A snapshot
+   * is urgent while it is causing writes to be throttled or is holding up a shutdown.
    */
   hurryFactor: 8,
   /**
@@ -133,8 +135,8 @@ export const snapshotLimits = {
   /** Maximum interval between retries of a chunk. */
   resendMsMax: 5000,
   /**
-   * Number of election timeouts without progress after which a transfer restarts with the newest
-   * snapshot.
+   * If a snapshot transfer makes no progress for this many election timeouts, it restarts with the
+   * newest snapshot.
    */
   stalledElectionTimeouts: 10,
 } as const;
@@ -256,8 +258,8 @@ export class ChunkReader {
   }
 
   /**
-   * Queues a read. `onRead` is called in a later replica turn, and receives fewer than `length`
-   * bytes at the end of the file.
+   * Queues a read. `onRead` is called in a later iteration of the replica's event loop. If the read
+   * reaches the end of the file, `onRead` may receive fewer than `length` bytes.
    */
   read(
     chunk: { readonly file: string; readonly offset: number; readonly length: number },

@@ -1,7 +1,7 @@
 /**
- * Writes a snapshot of the state that the state machine had when this writer was created. Each
- * replica turn writes only one slice, so that no turn blocks for long. The snapshot file has a
- * temporary name until it is complete and durable.
+ * Writes a snapshot of the state machine as it was when the writer was created. Each replica turn
+ * writes only one slice, so that no turn blocks for long. The snapshot file has a temporary name
+ * until it is complete and durable.
  */
 
 import type { FeatureLevel } from "../../base/ids.ts";
