@@ -43,7 +43,7 @@ export type SimClusterOptions = {
   /** The last entry in the initial members' logs. By default, the logs are empty. */
   readonly start?: LogStart;
   readonly settings?: Partial<SharedSettings>;
-  /** If true, every second client simulates an older release that does not support streams. */
+  /** If true, every other client simulates an older release that does not support streams. */
   readonly hasOldClients?: boolean;
 };
 

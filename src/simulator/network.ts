@@ -108,8 +108,8 @@ export class SimNetwork {
   readonly #clock: Clock;
   readonly #sockets = new Map<string, Socket>();
   /**
-   * Rate limiter state for "port closed" responses: for each pair of machines, the time at which a
-   * full burst is allowed again.
+   * Used to rate-limit "port closed" responses. Maps each pair of machines to the time at which a
+   * full burst of responses is allowed again.
    */
   readonly #refusalsFreeAt = new Map<string, number>();
   /**

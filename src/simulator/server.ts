@@ -239,7 +239,10 @@ export class SimServer {
     return this.#running?.kind === "repairer" ? this.#running.repairer : null;
   }
 
-  /** Changes the address flags, including the server's own address, for its next start. */
+  /**
+   * Sets the address flags that the server will use the next time it starts. The flags include the
+   * server's own address.
+   */
   changeAddresses(flags: AddressFlags): void {
     this.#settings = { ...this.#settings, ...flags };
   }
