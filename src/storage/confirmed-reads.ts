@@ -14,8 +14,9 @@ import { type Disk, DiskError } from "./disk.ts";
 import type { ByteSource } from "./record-reader.ts";
 
 /**
- * Four reads are enough to tolerate one bad read. In the worst case the second is bad, and the
- * third and fourth agree.
+ * A read is confirmed when two consecutive attempts return the same bytes. Four attempts are enough
+ * to tolerate one bad result: in the worst case, the second attempt is bad, and the third and
+ * fourth agree.
  */
 const readsMax = 4;
 

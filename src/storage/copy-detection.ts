@@ -77,7 +77,10 @@ export function checkNotCopied(disk: Disk, node: NodeId, format = currentFormat)
   });
 }
 
-/** Records that the journal is durable up to `end`, so that an older copy can be detected. */
+/**
+ * Records that the journal is durable up to `end`. This lets the node detect later if the journal
+ * has been replaced by an older copy.
+ */
 export function recordLocation(disk: Disk, node: NodeId, end: JournalEnd = startOfJournal): void {
   withOpenErrors(disk, () => writeLocation(disk, node, end, currentFormat));
 }
@@ -100,7 +103,7 @@ export function acceptCopy(disk: Disk, node: NodeId, format = currentFormat): bo
 
 /**
  * Returns true if the location file proves that durable records are missing from the end of the
- * journal. This also works on copied files.
+ * journal. The check works even if the node's files are copies of the originals.
  */
 export function hasLostEnd(disk: Disk, node: NodeId, format = currentFormat): boolean {
   const location = readNewestLocation(disk, node, format);
@@ -172,8 +175,8 @@ function findLostEnd(disk: Disk, node: NodeId, known: JournalEnd): OperatorError
   const active = { segment: header.record.segment, size: file.source.size };
   const describe = (): JournalLocation => describeJournal(disk, node);
   return compareEnd(describe, known, active, () => {
-    // A later batch header usually confirms that the segment is durable up to the recorded end.
-    // Finding such a header avoids an extra scan of the whole segment.
+    // Look for a batch header after the recorded end. There usually is one, and it proves that the
+    // segment is durable up to that point, which saves a scan of the whole segment.
     const headerChecksum = readChecksum(file.source.read(0, frameBytes), 0);
     const lastByte = { offset: Math.max(0, known.bytes - recordAlignment), headerChecksum };
     if (findDurabilityHeader(file.source, lastByte) !== null) return null;

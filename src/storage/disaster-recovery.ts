@@ -42,8 +42,8 @@ export type JournalCandidate =
       /** The last entry before the first gap, or the last entry of the log if there is no gap. */
       readonly last: EntryId;
       /**
-       * The range of unusable entries. It starts at the first damaged or missing entry and extends
-       * to the end of the log. Null if no entry is missing.
+       * The range of unusable entries, from the first damaged or missing entry to the end of the
+       * log. Null if the log has no such gap.
        */
       readonly damaged: IndexRange | null;
       /** True if an unknown number of durable entries are missing from the end. */

@@ -82,9 +82,9 @@ export class DiskQueue {
   }
 
   /**
-   * Removes any partial file left by a failed effect, so that the effect can be retried. Even a
-   * segment rotation can then be retried from the start, because creating the new file is the first
-   * change that a rotation makes.
+   * Removes any partial file left by a failed disk effect, so that the effect can be retried. This
+   * also works for a segment rotation. A rotation begins by creating its new file, so removing that
+   * file lets it start over.
    */
   #removeIncompleteFile(effect: DiskEffect): void {
     const { disk } = this.#options;

@@ -73,8 +73,8 @@ export interface Disk {
   /** Blocks until all earlier create, rename and remove operations are durable. */
   readonly syncFolder: () => void;
   /**
-   * Starts making all earlier create, rename and remove operations durable. The completion carries
-   * `operationId`.
+   * Starts a folder sync, which makes all earlier create, rename and remove operations durable. Its
+   * completion is reported with `operationId`.
    */
   readonly startFolderSync: (operationId: number) => void;
 }
@@ -139,8 +139,8 @@ export class DiskError extends Error {
 
 /**
  * A disk operation represented as data. Both the simulator and the real node pass disk effects to a
- * `DiskQueue` (disk-queue.ts). A `DiskError` normally stops the node. The exception is a full disk,
- * when the queue can wait for free space.
+ * `DiskQueue` (disk-queue.ts). A `DiskError` normally stops the node. However, if the disk is full,
+ * the queue can wait for free space instead.
  */
 export type DiskEffect =
   /**
@@ -266,7 +266,10 @@ function rotateSegment(disk: Disk, { active, closed, temporary, header }: Segmen
   disk.syncFolder();
 }
 
-/** Creates a file under a temporary name and syncs its first record. */
+/**
+ * Creates a file under a temporary name, writes `header` to it, and syncs both the file and its
+ * folder.
+ */
 export function createTemporaryFile(
   disk: Disk,
   file: { readonly temporary: string; readonly header: Uint8Array },

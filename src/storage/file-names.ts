@@ -82,8 +82,9 @@ export const truncatedTailName = (node: NodeId, offset: number, copy: number): s
 export const locationWord: string = "location";
 
 /**
- * Returns the name of a location file, which proves that the journal is not a copy. Only the file
- * with the highest number counts.
+ * Returns the name of a location file, which is used to detect a copied journal (see
+ * copy-detection.ts). If a node has several location files, only the one with the highest number is
+ * used.
  */
 export const locationFileName = (node: NodeId, number: number, word = locationWord): string =>
   `node${node}.${word}-${number}`;

@@ -5,8 +5,8 @@
  *   node1.log.repaired    the same file once it is complete and durable; this commits the repair
  *   node1.log.damaged-1   the damaged file; closed segments and snapshots are renamed the same way
  *
- * A crash before the rename to `.repaired` leaves the damaged journal unchanged. After a later
- * crash, the next start completes the remaining renames.
+ * If the node crashes before the rename to `.repaired`, the damaged journal is unchanged. If it
+ * crashes after that rename, it completes the remaining renames when it restarts.
  */
 import { assert } from "../base/assert.ts";
 import { type LogIndex, logIndex, minIndex, type NodeId } from "../base/ids.ts";

@@ -29,7 +29,9 @@ export type Inconsistency =
    */
   | "entry-of-unknown-term"
   | "term-decreases"
-  /** The vote changes within a term, but a node may vote only once per term. */
+  /**
+   * The journal records two different votes in the same term. A node may vote only once per term.
+   */
   | "vote-changed"
   | "commit-decreases"
   | "commit-of-unknown-entry"
@@ -39,7 +41,7 @@ export type Inconsistency =
    * it.
    */
   | "batch-header-mismatch"
-  /** A snapshot does not end after the previous snapshot. */
+  /** A snapshot's last index is not greater than that of the previous snapshot. */
   | "snapshot-decreases"
   /**
    * A snapshot record has `log: "kept"`, which requires the log to contain the snapshot's last

@@ -154,7 +154,10 @@ export class Journal {
   constructor(parts: {
     readonly identity: JournalIdentity;
     readonly segmentBytesMax: number;
-    /** How many zero bytes to add to the active segment at a time. By default, it is not padded. */
+    /**
+     * How many zero bytes of padding to add to the active segment at a time. If this option is
+     * omitted, the segment is not padded.
+     */
     readonly extensionBytes?: number | undefined;
     readonly state: JournalState;
     readonly activeSegment: ActiveSegmentState;
@@ -177,8 +180,8 @@ export class Journal {
     this.#durableJournalEnd = {
       segment: parts.activeSegment.segment,
       // Exclude the trailer (an empty batch) that was appended when the journal was opened. If the
-      // trailer gets damaged, a restart truncates it as a torn write. Had the trailer been
-      // included, that harmless truncation would look like data loss.
+      // trailer is damaged, the next restart treats it as a torn write and truncates it. That is
+      // harmless, but it would look like data loss if this position included the trailer.
       bytes: parts.activeSegment.end - batchHeaderRecordBytes,
     };
   }
@@ -313,7 +316,7 @@ export class Journal {
     return this.#sync?.operationId === operationId;
   }
 
-  /** Reports that the pending sync succeeded. Returns the new durable position. */
+  /** Call this when the pending sync has succeeded. Returns the new durable position. */
   onSynced(operationId: number): JournalPosition {
     const sync = this.#sync;
     assert(sync !== null, "a sync is in progress");

@@ -54,7 +54,9 @@ type LocationRecorderOptions = {
   readonly disk: Disk;
   readonly clock: Pick<Clock, "now" | "scheduleAt">;
   readonly node: NodeId;
-  /** The journal to track. Its current end must already be in the location file. */
+  /**
+   * The journal to track. The location file must already record the journal's current end position.
+   */
   readonly journal: Pick<Journal, "end">;
   readonly warn: (message: string) => void;
 };
@@ -82,7 +84,10 @@ export class LocationRecorder {
     return this.#state.kind === "syncing-file" || this.#state.kind === "syncing-folder";
   }
 
-  /** Schedules an update if the journal has grown. Call this after each replica turn. */
+  /**
+   * Schedules an update of the location file if the journal has grown. Call this each time the
+   * replica has handled a batch of inputs.
+   */
   onTurn(): void {
     const { journal, clock } = this.#options;
     if (this.#state.kind !== "current" || journal.end === this.#attempted || this.#isStopped)
@@ -126,7 +131,10 @@ export class LocationRecorder {
     this.#state = { kind: "current" };
   }
 
-  /** Stops the recorder and synchronously records the journal's final end. */
+  /**
+   * Stops the recorder and synchronously writes the journal's end position to the location file one
+   * last time.
+   */
   recordNow(): void {
     this.stop();
     const { disk, node, journal } = this.#options;

@@ -75,7 +75,9 @@ export type JournalOpenOptions<Content = unknown> = {
   /** Initial values for a new journal. Ignored if the journal already exists. */
   readonly create: { readonly incarnation: number; readonly configuration: Configuration };
   readonly segmentBytesMax?: number;
-  /** How many zero bytes to add to the active segment at a time. By default, it is not padded. */
+  /**
+   * The active segment is padded with zeros in increments of this many bytes. Default: no padding.
+   */
   readonly extensionBytes?: number | undefined;
   /** Loads the state from the active snapshot. */
   readonly restore: Restore<Content>;
@@ -205,10 +207,10 @@ function* openExisting<Content>(
   let replayed: ReplayedState<Content> | null = null;
   const { replay } = options;
   const snapshotIndex = snapshot?.metadata.last.index ?? noIndex;
-  // The first scan cannot apply entries, because the active snapshot is not known until that scan
-  // reaches the end of the journal. To save memory, the first scan may have dropped entries that
-  // the snapshot does not cover. In that case, a second scan applies each such entry before
-  // dropping it.
+  // The first scan cannot apply entries, because it does not know which snapshot is active until it
+  // reaches the end of the journal. It also drops entries to save memory. If it dropped any that
+  // the snapshot does not cover, scan the journal again, and this time apply those entries before
+  // dropping them.
   if (
     replay !== undefined &&
     must(scan.log, "a valid journal has a log").base.index > snapshotIndex
@@ -279,7 +281,7 @@ function beginReplay<Content>(
 
 /**
  * Scans the journal, keeping only as many entries in memory as `replay` allows. `onDrop` is called
- * before an older entry is dropped, and can return false to keep it.
+ * before an older entry is dropped from memory. If the callback returns false, the entry is kept.
  */
 function* scanKeeping(
   { replay }: JournalOpenOptions,
@@ -345,10 +347,10 @@ function* loadRequiredSnapshot<Content>(
 const missingSnapshot = { kind: "invalid", offset: 0, reason: "missing" } as const;
 
 /**
- * Throws if the only member of a cluster has a snapshot beyond the end of its log. Such a node
- * never receives snapshots from other nodes, and it commits only entries that are synced to its own
- * disk. The snapshot can therefore be ahead of the log only if the disk has lost writes. The
- * snapshot then holds the only remaining copy of those writes.
+ * Throws if this node is the cluster's only member and has a snapshot that is ahead of its log.
+ * Such a node never receives snapshots from other nodes, and commits only entries that are synced
+ * to its own disk. If its snapshot is ahead, the disk must have lost writes, and the snapshot holds
+ * the only remaining copy of them.
  */
 function checkNoSnapshotAfterEnd(disk: Disk, node: NodeId, state: JournalState): void {
   if (memberIds(state.configuration).join() !== `${node}`) return;
@@ -411,8 +413,8 @@ function validateFiles(options: JournalOpenOptions, scan: ScanResult): SegmentHe
 }
 
 /**
- * Completes an interrupted rotation, or undoes it by removing its new file. All file names are
- * durable afterward.
+ * Completes an interrupted segment rotation, or undoes the rotation by removing the new segment
+ * file. In both cases, the folder is then synced so that all file names are durable.
  */
 function finishInterruptedRotation(disk: Disk, node: NodeId, found: SegmentFiles): void {
   const { files, temporary } = found;
@@ -462,8 +464,8 @@ function backUpBytes(
 }
 
 /**
- * Creates a backup file. If that fails, for example on a full disk, removes the partial file, so
- * that repeated starts do not use up more and more space.
+ * Creates a backup file. If the write fails, for example because the disk is full, the partial file
+ * is removed. Without this cleanup, each restart of the node would use up more space.
  */
 function writeBackup(disk: Disk, name: string, bytes: Uint8Array): void {
   try {

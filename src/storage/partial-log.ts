@@ -115,9 +115,10 @@ export class PartialLog {
   }
 
   /**
-   * The index ranges and terms of the known entries after the first gap. Before sending the missing
-   * entries, a peer compares these ranges with its own log to check that the two logs match. If
-   * only a single entry were offered for comparison, the peer might be missing that very entry.
+   * The index ranges and terms of the known entries after the first gap. Before a peer sends the
+   * missing entries, it compares these ranges with its own log to check that the two logs match. A
+   * single entry would not be enough for the comparison, because the peer might not have that
+   * entry.
    */
   get knownEntries(): readonly TermRange[] {
     if (this.gap === null) return [];
@@ -217,8 +218,8 @@ export class PartialLog {
   }
 
   /**
-   * Fills in entries that could be read inside a damaged range. This is only valid if no entry was
-   * overwritten in that range.
+   * Adds the entries that were recovered from a damaged part of the journal. Call this method only
+   * if no entry was overwritten in that part.
    */
   addRecovered(entries: readonly Entry[]): void {
     this.#firstGapEnd = null;
@@ -238,7 +239,7 @@ export class PartialLog {
     this.#searchFrom = indexAfter(base.index);
   }
 
-  // Updates based on responses from other nodes.
+  // Methods that update the log from other nodes' responses.
 
   /**
    * Fills the gap with entries from a log that contains `nextKnown`. Returns false if their indexes

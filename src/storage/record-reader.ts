@@ -231,12 +231,12 @@ export function findStartOfZeros(source: ByteSource, from: number): number {
 // crash interrupted the write, and no record in that write was ever acknowledged.
 
 /**
- * Searches the rest of the file for a batch header which proves that the byte at `bad.offset` was
- * once durable. Returns the first such header, or null.
+ * Searches the rest of the file for a batch header that proves that the byte at `bad.offset` had
+ * been synced to disk. Returns the first such header, or null.
  *
- * If the file was once truncated at this offset, stale bytes from the removed part may still be
- * present. Those bytes cannot cause a false positive, because a file is truncated only after this
- * same search has found no such header.
+ * If the file was previously truncated at this offset, stale bytes from the removed part may still
+ * be present. They cannot cause a false positive, because the truncation happened only after this
+ * same search found nothing in them.
  */
 export function findDurabilityHeader(
   source: ByteSource,
@@ -248,8 +248,8 @@ export function findDurabilityHeader(
 }
 
 /**
- * Returns the first valid batch header after an invalid byte, or null if there is none. Reading can
- * resume there.
+ * Returns the first valid batch header after the damaged position `bad`, or null if there is none.
+ * The caller can resume reading at that header.
  */
 export function findNextBatchHeader(
   source: ByteSource,
@@ -260,8 +260,8 @@ export function findNextBatchHeader(
 }
 
 /**
- * Yields every valid batch header after an offset, whether or not the records between them are
- * valid.
+ * Yields every valid batch header after the position `bad`, even if there are damaged records in
+ * between.
  */
 function* batchHeadersAfter(
   source: ByteSource,

@@ -130,9 +130,7 @@ export type BatchHeader = {
   /** The term and vote before this batch. */
   readonly hardState: HardState;
   readonly last: EntryId;
-  /**
-   * The number of times that earlier entries had been overwritten in this file before this batch.
-   */
+  /** How many times log entries were overwritten in this file before this batch. */
   readonly overwrittenCount: number;
 };
 

@@ -1,7 +1,7 @@
 /**
- * Opens a journal. If the journal is damaged, this module instead works out which entries are
- * missing, so that the node can fetch them from its peers (docs/internals/file-format.md,
- * "Repair"). This module never modifies a damaged journal.
+ * Opens a journal that may be damaged. A damaged journal is never modified. Instead, this module
+ * works out which entries are missing, so that the node can fetch them from its peers
+ * (docs/internals/file-format.md, "Repair").
  */
 
 import { assert } from "../base/assert.ts";

@@ -75,19 +75,16 @@ export type ScanResult = {
   /**
    * The configuration at the base of the log, or null if it is unknown.
    *
-   * The configuration normally comes from the header of the oldest remaining segment. However, a
-   * later entry can overwrite entries from before that segment. The log's base then moves to an
-   * earlier index, where the header's configuration may not apply. In that case, a snapshot covers
-   * the log up to the new base.
+   * The configuration normally comes from the header of the oldest remaining segment. However, the
+   * journal may go on to overwrite an entry at or below the base index. This moves the base back to
+   * an index where the header's configuration may not apply, so the configuration becomes unknown.
+   * In that case, a snapshot covers the log up to the new base.
    */
   readonly baseConfiguration: Configuration | null;
   readonly segment: number;
   readonly openCount: number;
   readonly recordCount: number;
-  /**
-   * The offset up to which the last segment is known to have been durable, according to its
-   * headers.
-   */
+  /** The last segment's headers prove that the segment was durable up to this offset. */
   readonly durableOffset: number;
   /** The position just past the last valid record. */
   readonly end: { readonly file: string; readonly position: ReadPosition } | null;
@@ -130,7 +127,8 @@ type ScannedRecord<File> = { readonly file: File; readonly located: LocatedRecor
 type ScannerOptions = ScanOptions & { readonly yieldsRecords: boolean };
 
 /**
- * Like `scanJournal`, but with `yieldsRecords` set, yields each valid record as soon as it is read.
+ * The generator version of `scanJournal`. If `yieldsRecords` is set, it yields each valid record as
+ * soon as the record is read.
  */
 export function* scanRecords<File extends SegmentFile>(
   files: readonly File[],
@@ -139,8 +137,8 @@ export function* scanRecords<File extends SegmentFile>(
   const scanner = new JournalScanner(options);
   let problem: JournalProblem | null = null;
   for (const file of files) {
-    // Salvage uses confirmed reads, because its decisions about what to keep depend on bytes that
-    // cannot be verified by a checksum.
+    // When salvaging, the decision about what to keep depends on bytes that no checksum can verify.
+    // Use confirmed reads (confirmed-reads.ts) to guard against misreading those bytes.
     const source = options.policy === "salvage" ? (file.confirmed ?? file.source) : file.source;
     const found = yield* scanner.readFile(source === file.source ? file : { ...file, source });
     if (found === null) continue;
@@ -153,8 +151,8 @@ export function* scanRecords<File extends SegmentFile>(
 }
 
 /**
- * Returns a problem if the journal's first segments are missing and no snapshot covers them, and
- * null otherwise.
+ * Checks whether the journal's first segments are missing and are not covered by a snapshot.
+ * Returns a `JournalProblem` if so, and null otherwise.
  */
 function findMissingBeginning(
   files: readonly SegmentFile[],
@@ -174,7 +172,10 @@ type SegmentProblem = { readonly offset: number } & ProblemDetails;
 type KnownState = Pick<HeaderFields, "hardState" | "commitIndex"> &
   Partial<HeaderFields> & {
     readonly last: HeaderFields["previous"];
-    /** Present only in batch headers. The count restarts at 0 with each segment header. */
+    /**
+     * The number of times that entries have been overwritten since the start of the current
+     * segment. Present only in batch headers.
+     */
     readonly overwrittenCount?: number;
   };
 
@@ -206,7 +207,9 @@ class JournalScanner {
   #openCount = 0;
   #durableOffset = 0;
   #recordCount = 0;
-  /** Total size of the entries in `#log`, including any entries that they overwrote. */
+  /**
+   * Estimated size of `#log` in bytes. When an entry is overwritten, its size is not subtracted.
+   */
   #logBytes = 0;
 
   constructor(options: ScannerOptions) {
@@ -373,14 +376,14 @@ class JournalScanner {
   }
 
   /**
-   * Handles an unreadable segment header. The state is rebuilt from the previous segments and the
-   * next batch header instead.
+   * Handles an unreadable segment header. The state that the header would have provided is rebuilt
+   * from the previous segments and the next batch header.
    */
   #onHeaderLost(): void {
     this.#segment += 1;
-    // A batch header counts only the overwrites since the start of its own segment. This segment's
-    // header is unreadable, so the scanner cannot tell whether a preceding segment is missing. A
-    // missing segment could have overwritten entries, which makes the count unknown.
+    // Each batch header counts the overwritten entries since the start of its segment. Without this
+    // segment's header, the scanner cannot tell whether a preceding segment is missing. Entries may
+    // have been overwritten in such a segment, so the count is unknown.
     if (this.#state !== null) this.#state.overwrittenCount = unknownCount;
   }
 

@@ -18,8 +18,8 @@ export type SegmentFiles = {
   /** The segments in log order, with the active one last. Empty if there is no journal. */
   readonly files: readonly SegmentFile[];
   /**
-   * The name of a temporary segment left behind by a crash, or null. If it also appears in `files`,
-   * it must be renamed to become the active segment.
+   * The name of a temporary segment file left behind by a crash, or null if there is none. If
+   * `files` also lists this file, the file must be renamed to become the active segment.
    */
   readonly temporary: string | null;
 };
@@ -73,7 +73,10 @@ export function findRemainingSegments(disk: Disk, node: NodeId): SegmentFiles {
   return { files: closed, temporary };
 }
 
-/** Opens a segment for both plain and confirmed reads. The caller must hold the journal's lock. */
+/**
+ * Opens a segment for both ordinary reads and confirmed reads, which are repeated until two results
+ * in a row match. The caller must hold the journal's lock.
+ */
 export const openSegmentFile = (
   disk: Disk,
   name: string,

@@ -22,9 +22,9 @@ export type SegmentFile = {
   readonly role: "closed" | "active";
   readonly source: ByteSource;
   /**
-   * The same file, accessed through confirmed reads (confirmed-reads.ts). Confirmed reads require
-   * that the file does not change. `inspect` therefore omits this field, since a node may be
-   * writing to the file.
+   * A reader for the same file that repeats each read until it gets the same bytes twice in a row
+   * (confirmed-reads.ts). This only works if the file does not change. `inspect` omits this field,
+   * since a node may be writing to the file.
    */
   readonly confirmed?: ByteSource;
 };
@@ -92,8 +92,8 @@ export class SegmentReader {
     if (role === "active" && offset > 0 && findStartOfZeros(source, offset) === offset)
       return endOfLog;
     const proof = findDurabilityProof({ role, source }, position);
-    // Read the invalid record a second time, because the first read may have returned bad data. The
-    // second read must follow the search for a batch header that proves the record durable. A
+    // Read the invalid record again, in case the first read returned bad data. This must happen
+    // after the search above, which looks for a batch header proving that the record was durable. A
     // running node may finish writing the record and append such a header at any time. If both
     // reads came before the search, a write that was merely in progress could be reported as
     // damage.
@@ -121,10 +121,7 @@ function findDurabilityProof(
   return batchHeader === null ? null : { kind: "batch-header", batchHeader };
 }
 
-/**
- * The block size that file copying programs are assumed to use. Their reads are multiples of this
- * size.
- */
+/** We assume that programs that copy files read them in multiples of this block size. */
 const copyBlockBytes = 512;
 /**
  * The shortest run of zeros that counts as a hole left by copying the file. It is longer than any
@@ -132,9 +129,9 @@ const copyBlockBytes = 512;
  */
 const holeBytesMin = 64;
 /**
- * The number of bytes to search for a hole, starting at the first invalid record. A hole is zero
- * padding that ended up in a copy of a running node's journal. Only small batches trigger zero
- * padding, so a hole always starts close to the invalid record.
+ * How many bytes to scan when looking for a hole, starting at the first invalid record. A hole is a
+ * run of zero padding that was captured when a running node's journal was copied. Padding is only
+ * added after small batches, so a hole always starts close to the invalid record.
  */
 const holeSearchBytes = 1 << 20;
 

@@ -76,8 +76,8 @@ const endPayloadBytes = 6;
 /**
  * Encodes the blocks of one snapshot file, in order. The returned bytes are views into a single
  * buffer that is reused after `drain()`, so writing a snapshot creates little garbage. A server
- * writes a snapshot in short slices, and reusing the buffer keeps garbage collection pauses as
- * short as those slices.
+ * writes snapshots in short slices to stay responsive, and long garbage collection pauses would
+ * defeat that purpose.
  */
 export class SnapshotEncoder {
   readonly #last: SnapshotHeader["last"];
@@ -105,7 +105,10 @@ export class SnapshotEncoder {
     this.#writeBlock(blockKinds.header, payload);
   }
 
-  /** Encodes one section block and returns its bytes. An empty block is skipped. */
+  /**
+   * Encodes one section block and returns its bytes. Returns an empty array if the block has no
+   * content.
+   */
   section({ kind, bytes }: SectionBlock): Uint8Array {
     assert(kind >= sectionKindMin, "the kind of a section is not reserved");
     if (bytes.length === 0) return emptyBytes;
