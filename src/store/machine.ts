@@ -79,8 +79,9 @@ type StoreOptions = {
    */
   readonly watchBytesMax?: number;
   /**
-   * Number of keys that a large command changes in one slice (keys/slices.ts). A large revision is
-   * also sent to watchers in parts of this many changes. The simulator uses a small value.
+   * Number of keys that a large command changes in one slice (keys/slices.ts). This is also the
+   * number of changes per part when a large revision is sent to watchers in parts. The simulator
+   * uses a small value.
    */
   readonly sliceKeys?: number | undefined;
   /**
@@ -99,8 +100,8 @@ type StoreOptions = {
    */
   readonly chooseId?: () => StoreIdCommand;
   /**
-   * Returns this machine's wall-clock time. If this option is omitted, the node's clock is not used
-   * to determine the store's wall-clock time.
+   * Returns the wall-clock time on this node's host. If this option is omitted, the store's
+   * wall-clock time is determined without this node's clock.
    */
   readonly unixMs?: () => number;
   /**
@@ -210,9 +211,9 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
     if (decoded.kind === "client-urls" || decoded.kind === "store-id") return null;
     if (decoded.kind === "time") return null;
     const level = levelOfCommand(decoded, this.#levels);
-    // Session registration is exempt from write throttling (`isUpkeep`), like deletes. A client
-    // needs a session before it can delete keys, so throttling registration would also hold up its
-    // deletes.
+    // Like deletes, session registrations are exempt from write throttling (`isUpkeep`). A client
+    // needs a session before it can delete keys, so throttling its registration would also delay
+    // its deletes.
     if (decoded.kind === "register") {
       // Session IDs are derived from the store ID, so registration waits until the store has one.
       const waitsAtLevel = this.store.identity.id === noStore ? identityLevel : undefined;
@@ -401,9 +402,9 @@ type Summary = Readonly<Record<"revision" | "keys" | "sessions" | "hash" | "leas
 const leaseItemBytes = 32;
 
 /**
- * Number of bytes charged for each key that a paged count scans. Reads are limited by the number of
- * bytes that they return per replica turn. A count returns no keys, but its scan still takes time.
- * This charge subjects a count to the same limit as a list read.
+ * Number of bytes charged for each key that a paged count scans. The replica limits how many bytes
+ * reads may return in one iteration of its event loop. A count returns no keys, but scanning them
+ * still takes time, so this charge makes the limit apply to counts too.
  */
 const countedKeyBytes = 16;
 const measuredKeyBytes = 128;

@@ -25,12 +25,11 @@ type Recovery = {
 };
 
 /**
- * Returns the entries to append to a recovered log. The entries raise the feature level to the
- * latest, assign a new store ID, register a session, and perform the revision jump.
+ * Returns the entries to append to a recovered log. They upgrade the cluster to the latest feature
+ * level, assign a new store ID, register a session, and jump to a higher revision.
  *
- * If the cluster has ever had named access keys, a final entry revokes all of those keys. The
- * reason is that the log entries lost before the recovery may have revoked some keys, and there is
- * no way to tell which keys.
+ * If the cluster has ever had named keys, a final entry revokes them all. The lost log entries may
+ * have contained revocations, and there is no way to tell which keys were affected.
  */
 export function recoveryJumpEntries(
   entries: readonly Entry[],
@@ -73,7 +72,10 @@ export function recoveryJumpEntries(
   ];
 }
 
-/** Returns true if the entries from `recoveryJumpEntries` end by revoking all named keys. */
+/**
+ * Returns true if the last of `entries` revokes all named keys. `entries` must come from
+ * `recoveryJumpEntries`.
+ */
 export const revokesKeys = (entries: readonly Entry[]): boolean =>
   entries.slice(-1).some((entry) => operationIn(entry)?.kind === "access");
 

@@ -14,9 +14,9 @@
  * transaction. "take" changes only the `due` part of a stamp.
  *
  * At feature level 3 and above, a `due` of at least `realTimeMin` is on the real-time scale, which
- * includes downtime (time/clock.ts). A lower `due` is measured by the *clock key*, a key that
- * stores a clock that advances with cluster time. If there is no clock key, the lower `due` is
- * plain cluster time. One prefix can hold keys on both time scales.
+ * includes downtime (time/clock.ts). A lower `due` refers to the clock stored in the *clock key*.
+ * That clock advances with cluster time. If there is no clock key, a lower `due` is plain cluster
+ * time. One prefix can hold keys on both time scales.
  *
  * Only level 2 steps create a clock key. The clock key keeps due times valid after a restore into a
  * cluster with a different cluster time. After a restore, the clock key's revision no longer
@@ -92,8 +92,8 @@ export const retryMsOfBlocked = (step: Take): number | null =>
   hasThirdLevelField(step) ? null : blockedRetryMs;
 
 /**
- * Applies a "schedule" or "take" step. `takeKeys` overrides the default `take` when the keys are a
- * queue's jobs.
+ * Applies a "schedule" or "take" step. If the keys are jobs in a queue, the caller passes
+ * `takeKeys` to replace the default implementation of "take".
  */
 export function applyScheduleStep(
   view: WritableView,
@@ -118,7 +118,7 @@ export function applyScheduleStep(
   return { kind: "scheduled", revision: view.revision, ...outcome };
 }
 
-/** Returns the due time for the keys that a step creates. */
+/** Returns the time at which the keys created by `step` become due. */
 export function dueOf(step: Schedule | Take, now: Now): number {
   const onCluster = now.cluster + step.delayMs;
   if (step.time !== "real" && (onCluster < realTimeMin || !now.clock.isSet)) return onCluster;
@@ -131,14 +131,16 @@ export const waitMs = (due: number, now: Now): number =>
   due - (due >= realTimeMin && now.clock.isSet ? now.real : now.cluster);
 
 /**
- * Returns the current time on the scale used for stamps under `later/`, at feature level 5 and
- * above.
+ * Returns the current time for comparison with the due times of delayed jobs under `later/`. Used
+ * at feature level 5 and above. The result is in real time if the store's clock is set, and in
+ * cluster time otherwise.
  */
 export const laterTime = ({ clock, real, cluster }: Now): number => (clock.isSet ? real : cluster);
 
 /**
- * Returns the key ranges that contain the due stamps, with one range per time scale. If `isDue` is
- * false, returns the ranges of the stamps that are not yet due.
+ * Returns the key ranges that contain the stamps of all due keys. There is one range for cluster
+ * time and, if the store's clock is set, one for real time. If `isDue` is false, the ranges contain
+ * the stamps that are not yet due instead.
  */
 export function stampRanges(now: Now, isDue: boolean): readonly Record<"from" | "to", string>[] {
   const end = "\u0100";
@@ -167,8 +169,8 @@ export function take(view: WritableView, step: Take, now: Now): Outcome {
   const { prefix, into, ranked, limit } = step;
   if (view.level >= 3 && view.peek(prefix + pauseMark) !== undefined)
     return { items: [], nextMs: retryMsOfBlocked(step) };
-  // No key can be claimed until all due ranked keys have been moved to `ready/`, where they are
-  // sorted by rank.
+  // Ranked keys that are due must first be moved to `ready/`, where they are sorted by rank. No key
+  // can be claimed until all of them have been moved.
   const isSorted = ranked === undefined || limit === 0 || sortDue(view, ranked, now);
   const candidates =
     ranked === undefined ? dueBelow(view, prefix, now) : byRank(view, { prefix, ranked }, now);
@@ -187,8 +189,8 @@ export function moveInto(view: WritableView, step: Take, entry: Scheduled, now: 
 }
 
 /**
- * Returns the time until the next key is due under the step's prefixes or under `others`. Returns
- * null if there are no such keys.
+ * Returns the time until the next key becomes due, or null if there are no keys. It considers the
+ * keys under the step's prefixes and under the extra prefixes in `others`.
  */
 export function nextDueMs(
   view: KeyView,
@@ -217,9 +219,9 @@ function arrivalAfter(
   const arrival = stamp.slice(digits);
   if (arrivalPattern.test(arrival))
     return label ? `${arrival}~${formatDue(due)}~${label}` : arrival;
-  // When a job's lease has expired, a worker claims the job again in order to requeue the job. The
-  // key of a grouped job must keep the group's name during this second claim, so a longer suffix is
-  // allowed.
+  // A worker requeues a job whose lease has expired by first claiming it again. If the job belongs
+  // to a group, its key must keep the group's name during this second claim, so allow a longer
+  // suffix.
   const bytesMax =
     level >= queueLimitsLevel && prefix === into ? groupedArrivalBytesMax : arrivalBytesMax;
   const isKept = label !== undefined && labelledPattern.test(arrival) && arrival.length <= bytesMax;
@@ -263,8 +265,9 @@ function* entriesBelow(
 }
 
 /**
- * Yields the keys under a prefix in due order, merging both time scales so that neither can starve
- * the other.
+ * Yields the keys under a prefix in the order in which they are due. A key is scheduled either in
+ * cluster time or on the clock that includes downtime. The two kinds are interleaved, so that
+ * neither can starve the other.
  */
 function* inTimeOrder(view: KeyView, prefix: string, now: Now): Generator<Scheduled, undefined> {
   if (!now.clock.isSet) return yield* entriesBelow(view, prefix);
@@ -313,8 +316,8 @@ export function* byRank(
 }
 
 /**
- * Returns as many of the first candidates as fit in one page. The first candidate is included
- * regardless of its size. The function copies the values, because committing the transaction may
+ * Takes candidates in order until the page is full, and returns them. The first candidate is always
+ * included, regardless of its size. The values are copied, because committing the transaction may
  * overwrite the stored bytes.
  */
 export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
@@ -333,7 +336,10 @@ export function firstPage<Entry extends Pick<Scheduled, "key" | "value">>(
   return entries;
 }
 
-/** Writes a scheduled key and returns its stamp. */
+/**
+ * Writes a key that becomes due at `due`. Returns the key's stamp, the part of the key that encodes
+ * its due time and arrival order.
+ */
 function putDue(
   view: WritableView,
   keyOf: (stamp: string) => string,
@@ -345,8 +351,8 @@ function putDue(
 ): string {
   const start = formatDue(due);
   let stamp = arrival === undefined ? null : start + arrival;
-  // The loop skips stamps that are in use, because an import from another cluster may have created
-  // the same key.
+  // Skip any stamp whose key already exists. Such a key may have been imported from another
+  // cluster.
   for (
     let position = view.writes.size;
     stamp === null || view.peek(keyOf(stamp)) !== undefined;

@@ -367,11 +367,17 @@ function serializeKeys(
 ): Iterator<Uint8Array | SectionBlock, unknown> {
   const scan = keys.beginScan();
   let buffer: Uint8Array = new Uint8Array(2 * blockBytes);
-  /** Encoded length of the current block. `contentBytes` counts only its keys and values. */
+  /**
+   * `length` is the encoded size of the current block. `contentBytes` counts only the keys and
+   * values in the block.
+   */
   let length = 0;
   let contentBytes = 0;
   let expiries: number[] = [];
-  /** A finished keys block, held back until its expiries block has been returned. */
+  /**
+   * A finished block of keys. It is held back until the block with those keys' expiry times has
+   * been returned.
+   */
   let waiting: Uint8Array | null = null;
   const add = (version: VersionView): void => {
     const itemBytes = version.keyLength + (version.valueLength ?? 0);
@@ -501,7 +507,7 @@ function toKeyVersion(view: VersionView): KeyVersion {
   return withLeaseTag({ key, value, revision, created, version, lease }, view.leaseTag ?? 0);
 }
 
-// Owners blocks
+// Blocks for the owners of leases and sessions
 
 const ownersSchema = array(
   struct({ of: oneOf({ leases: 0, sessions: 1 }), id: positive, owner: text }),
@@ -680,9 +686,11 @@ export type SectionVisitor = {
 
 /**
  * Returns a function that feeds one snapshot block at a time to `visitor`, without building a
- * store. The function returns false if a block is malformed, and skips sections for which the
- * visitor has no callback. For a key version whose TTL still exists, `expiresAt` is the TTL's
- * current expiry time, not the expiry time as of the write.
+ * store. The function returns false if a block is malformed. It skips sections for which the
+ * visitor has no callback.
+ *
+ * If a key version's TTL still exists, the visitor receives the TTL's current expiry time in
+ * `expiresAt`. That may differ from the expiry time when the version was written.
  */
 export function visitSections(visitor: SectionVisitor): (block: SectionBlock) => boolean {
   const expiries = new PendingExpiries();

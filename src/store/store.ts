@@ -272,7 +272,8 @@ function applyRequest(
   const { operation, sequence } = command;
   const denial = actor && authorize({ actor, isOnBehalf, leases: store.leases }, operation);
   const denied: Reply | null = denial && { kind: "denied", denial };
-  // The reply to a read is not cached, because it can be large and a retry can safely read again.
+  // Do not cache the reply to a read. It can be large, and if the client retries, it is safe to run
+  // the read again.
   if (isReadOperation(operation)) return denied ?? readStore(store, operation, store.time, actor);
   const reply = denied ?? applyWrite(store, context, operation);
   if (canChangeStore(operation))

@@ -166,7 +166,7 @@ class TransactionView implements QueueView {
   isRangeTooLarge = false;
   /** Approximate size of the replies so far. */
   replyBytes = 0;
-  /** The part of the reply size that comes from lists. */
+  /** The portion of `replyBytes` that comes from list operations. */
   listBytes = 0;
 
   constructor({ keys, leases, queues }: Keyspace, isUnbounded: boolean) {
@@ -409,7 +409,8 @@ function runAdmit(
   else if (value !== null) {
     const lease = leases.newId(key, { kind: "ttl", ttlMs });
     view.put(key, value, lease, leases.expiryOf(lease));
-    // A queue's rate window does not count toward the share of the quota for rate limits.
+    // Rate limits may use only a share of the quota, but a queue's rate window does not count
+    // toward that share.
     if (!isOfQueue) view.admissions.set(key, { value, lease: noLease });
   }
   return reply;
@@ -559,7 +560,10 @@ function compareLeases(
   return Number(joinLeaseId(stored) - joinLeaseId({ lease: operand, leaseTag }));
 }
 
-/** Yields the stored value of a single key if it exists, or the values of all keys in a range. */
+/**
+ * Yields the stored values for `keys`, which is either a single key or a range. Yields nothing for
+ * a key that does not exist.
+ */
 function* valuesIn(view: KeyView, keys: string | KeyRange): Generator<StoredValue> {
   if (typeof keys === "string") {
     const stored = view.peek(keys);

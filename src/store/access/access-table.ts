@@ -1,9 +1,9 @@
 /**
- * The replicated table of principals (see access-commands.ts). Reading the table does not reveal
- * enough to authenticate with a named key.
+ * The replicated table of principals (see access-commands.ts). Someone who reads the table does not
+ * learn enough to authenticate with a named key.
  *
- * In a snapshot, an ACCESS BLOCK is an array of `itemSchema`. All authors come first, ordered by
- * author number, followed by the principals.
+ * In a snapshot, an ACCESS BLOCK is an array of `itemSchema` items. The authors (the names of all
+ * past and present principals) come first, ordered by author number. The principals follow.
  */
 import { unreachable } from "../../base/assert.ts";
 import type { LogIndex } from "../../base/ids.ts";

@@ -1,6 +1,6 @@
 /**
- * Looks up the principal or child key behind a request. A request identifies its sender either by
- * the caller's credentials or by the author header of its command.
+ * Looks up the principal or child key that sent a request. The sender is identified either by the
+ * caller's credentials or by the command's author header.
  */
 import { toBinaryString, toHex } from "../../base/bytes.ts";
 import type { Caller } from "../../machine/access.ts";
@@ -17,9 +17,9 @@ import type { UserRights } from "./user-table.ts";
 export const isDenial = (found: Actor | Denial): found is Denial => "kind" in found;
 
 /**
- * Returns true if the caller has the full rights of its role key, as opposed to the limited rights
- * of a principal. While authentication is disabled, etcd clients share their gateway's rights and
- * therefore count as unrestricted too.
+ * Returns true if the caller has all the rights of its role, rather than the limited rights of a
+ * principal. While authentication is disabled, etcd clients have the same rights as their gateway,
+ * so they also count as unrestricted.
  */
 export const isUnrestricted = ({ users }: AccessTable, caller: Caller): boolean =>
   caller.role !== "named" &&

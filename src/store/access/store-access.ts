@@ -48,16 +48,16 @@ export class StoreAccess implements MachineAccess<StoreCommand, ReadOperation, R
     decoded: StoreCommand | null,
   ): Uint8Array | Denial | "wait" {
     const isMarked = this.#store.identity.restoreMark !== null;
-    // `decoded` is null for a plain put. A put always accesses a key, so it needs no `needsKeys`
-    // check.
+    // `decoded` is null for a plain put. A put always accesses a key, so we can skip `needsKeys` in
+    // that case.
     if (
       isMarked !== isRestorer(caller) &&
       (decoded === null || (decoded.kind === "request" && needsKeys(decoded.operation)))
     )
-      // While a restore is in progress, only a restoring client may proceed, and all other callers
-      // must wait. Two clients may be running the same restore, so one client may still be writing
-      // after the other client has ended the restore. Such a late write could bring back a key that
-      // an application has since deleted, so the write is rejected.
+      // While a restore is in progress, only restoring clients may proceed. All other callers must
+      // wait. Once the restore has ended, writes from restoring clients are rejected. Such late
+      // writes occur if two clients run the same restore and one of them finishes first. They could
+      // bring back a key that an application has since deleted.
       return isMarked ? "wait" : { kind: "restore-ended", name: "" };
     const { access, leases } = this.#store;
     const actor = actorOfCaller(access, caller, unixMs);
@@ -132,8 +132,8 @@ const kindsWithoutKeys: ReadonlySet<Operation["kind"]> = new Set([
 ] as const);
 
 function needsKeys(operation: Operation): boolean {
-  // A read of an empty range or an empty history accesses no keys. It only returns the current
-  // revision.
+  // A "list" or "history" request for an empty range does not access any keys. It only returns the
+  // current revision.
   if (operation.kind === "list") return operation.to === "" || operation.from < operation.to;
   if (operation.kind === "history") return operation.before !== 1;
   // Clients of every release read the key "\0" to confirm that a node is the leader. Until that

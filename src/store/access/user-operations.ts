@@ -157,8 +157,8 @@ function grantPermission(users: UserTable, role: string, permission: Permission)
 }
 
 /**
- * Answers a query about users and roles. The caller must already have checked the rights of
- * `actor`, which is null for a role key.
+ * Answers a query about users and roles. The caller must already have checked that `actor` may run
+ * the query. `actor` is null if the client authenticated with a role key.
  */
 export function answerUserQuery(
   users: UserTable,

@@ -27,9 +27,9 @@ export const diskSilenceMsMax = 10_000;
 const diskTolerance = 1 / 16;
 
 /**
- * Creates the `Fact` (information that members exchange) that announces this node's capacity. On
- * the leader, the `Fact` also proposes the store's quota. `ownCapacity` returns null if this node
- * has no limit.
+ * Creates the `Fact` through which this node announces its capacity to the other members. On the
+ * leader, the `Fact` also proposes the store's quota. `ownCapacity` returns null if this node has
+ * no limit.
  */
 export function capacityFact(
   host: FactHost<{ readonly store: Store }>,

@@ -41,7 +41,7 @@ const nameOfPrefix = (prefix: string): string =>
     : `prefix ${formatSexp(stringOrBytes(fromBinaryString(prefix.slice(0, shownPrefixBytesMax))))}`;
 
 /**
- * Threshold for blaming a queue when a named key's quota is full. The queue must account for at
+ * When a named key's quota is full, a queue is reported as the cause only if it accounts for at
  * least this fraction of the used bytes.
  */
 const fillingShareMin = 0.1;
@@ -143,8 +143,8 @@ export class StoreUses {
     const uses: MeasuredUse[] = [
       { limit: "bytes", used, max, findTop: () => this.#allKeys.advance(store) },
     ];
-    // The quota only has to fit on the disks of a majority of the nodes, so the quota may exceed
-    // this node's disk capacity. In that case, the node reports its disk as a separate limit.
+    // Only a majority of the nodes need enough disk space for the quota, so this node's disk may be
+    // smaller than the quota. In that case, report the disk as a separate limit.
     if (capacity !== null && scarceResource(capacity) === "disk" && capacity.diskBytes < 0.9 * max)
       uses.push({ limit: "disk", used, max: capacity.diskBytes, findTop: () => null });
     const rateLimitBytes = keys.sizes.bytesIn(rateLimitIntervals);

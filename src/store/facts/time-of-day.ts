@@ -35,8 +35,8 @@ export const clockLimits = {
    */
   lostMsMax: 2,
   /**
-   * Maximum age of a clock poll whose responses are still used. This limit does not apply while
-   * client requests are blocked waiting for the poll's result.
+   * When the leader polls the other nodes' clocks, it ignores responses to any poll older than
+   * this. The limit does not apply while client requests are waiting for the poll's result.
    */
   answerAgeMsMax: 2000,
   /** Interval at which the leader repeats its clock poll while client requests are waiting. */
@@ -83,13 +83,13 @@ export function timeOfDayFact(
   const readClock = (): number =>
     Math.min(Math.max(0, Math.floor(ownClock())), clockLimits.unixMsMax);
   /**
-   * The state that this node keeps while it is the leader. `term` is the term in which the node is
-   * polling its peers' clocks. `offset` is the node's wall-clock time minus its monotonic time.
+   * State that this node keeps while it is the leader. `term` is the Raft term in which it polls
+   * its peers' clocks. `offset` is its own wall-clock time minus its monotonic time.
    */
   let own: { readonly term: Term; readonly offset: number } | null = null;
   /**
-   * The earliest send time of a poll whose responses are still valid. Earlier polls predate an
-   * election or a jump of the local clock, so responses to those polls are ignored.
+   * Responses are ignored if their poll was sent before this time. Such a poll predates an election
+   * or a jump of the local clock.
    */
   let validFrom: Millis = distantPast;
   let askedAt: Millis = distantPast;
@@ -117,8 +117,8 @@ export function timeOfDayFact(
   }
 
   /**
-   * Returns the range that contains the true time, relative to the local clock. Returns null while
-   * the leader is waiting for more responses.
+   * Returns lower and upper bounds on how far the true time is ahead of the local clock. Returns
+   * null while the leader is waiting for more responses.
    */
   function rangeOf(heard: Heard<Message>, now: Millis): Skew | null {
     const voters = host.voters();
@@ -156,9 +156,9 @@ export function timeOfDayFact(
         if (term === undefined) return;
         const offset = readClock() - now;
         if (own?.term === term && Math.abs(offset - own.offset) <= clockLimits.driftMsMax) return;
-        // If the leader is already waiting for responses in this term, the timeout keeps running.
-        // If every clock jump restarted the timeout, a local clock that keeps jumping would block
-        // requests forever.
+        // The term is new or the local clock has jumped. Restart the response timeout, unless the
+        // leader is already waiting for responses in this term. Without that exception, a clock
+        // that keeps jumping would block requests forever.
         if (own?.term !== term || !isWaiting) {
           validFrom = now;
           askedAt = distantPast;
@@ -242,13 +242,13 @@ export function timeOfDayFact(
 }
 
 /**
- * Returns the range that contains the true time, or an unbounded range if fewer than a majority of
- * the clocks are known.
+ * Returns the range that contains the true time. The range is unbounded unless there are clock
+ * readings from a majority of the nodes.
  *
  * Every majority is assumed to include a correct clock, so the true time lies between the slowest
- * and the fastest clock of each majority. Unlike a peer's reading, the leader's reading of its own
- * clock has no measurement error. The leader's reading therefore replaces any peer reading that
- * agrees with it.
+ * and the fastest clock of each majority. A reading of a peer's clock has a measurement error, but
+ * the leader reads its own clock exactly. If a peer's reading agrees with the leader's clock, the
+ * exact reading is used in its place.
  */
 function majorityRange(skews: readonly Skew[], majority: number): Skew {
   if (skews.length < majority) return unbounded;

@@ -10,9 +10,9 @@ import { crc32OfRange, crc32OfText } from "../../base/checksum.ts";
 import type { Revision } from "../../base/ids.ts";
 
 /**
- * Returns the hash of a key, which seeds the hash of the whole item. The key's CRC is mixed with
- * `finalizeHash`. Without the mixing, the item's hash would be just the checksum of the
- * concatenated key and value.
+ * Returns the hash of a key, which `hashItem` uses as its seed. The key's CRC is passed through
+ * `finalizeHash` first. With the plain CRC as the seed, `hashItem` would just compute the checksum
+ * of the concatenated key and value.
  */
 export const hashKey = (key: string): number => finalizeHash(crc32OfText(key));
 

@@ -9,8 +9,8 @@ import type { KeyTable } from "./key-table.ts";
 import { firstKey, type KeyView } from "./keyspace.ts";
 
 /**
- * Cost of a key lookup relative to scanning the history. Skipping this many overwrite entries in
- * the history takes about as long as looking up one key.
+ * The relative cost of a key lookup. One lookup takes about as long as scanning this many changes
+ * in the history, if those changes only overwrite existing keys.
  */
 const changesPerKey = 32;
 

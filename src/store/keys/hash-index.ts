@@ -16,8 +16,8 @@ import { noRecord, type SlabPointer } from "./slab-allocator.ts";
 const shardBits = 8;
 const shardOf = (hash: number): number => hash >>> (32 - shardBits);
 /**
- * The initial array that all empty shards share, with a single free bucket. The array is never
- * modified, because a shard is reallocated before its first key is inserted.
+ * An array with a single free bucket, which all empty shards share initially. It is never modified,
+ * because a shard gets its own array before its first key is inserted.
  */
 const emptyShard = new Int32Array(2);
 /**

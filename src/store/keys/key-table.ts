@@ -106,7 +106,10 @@ export type HistoryLimits = {
 
 /** The state of a scan over all versions, which is used to write a snapshot. */
 export type VersionScan = {
-  /** The lowest readable revision when the scan began. `revision` is the highest. */
+  /**
+   * The scan covers the revisions that were readable when it began, from `compactRevision` to
+   * `revision`.
+   */
   readonly compactRevision: Revision;
   readonly revision: Revision;
   /**
@@ -121,7 +124,8 @@ export type VersionScan = {
   /** Position in `#held` of the first version that is kept for this scan. */
   readonly heldBegin: number;
   /**
-   * Keys after `key` that were deleted while the scan was running. The scan must still visit them.
+   * Keys that were deleted during the scan and that sort after `key`. The scan must still visit
+   * them.
    */
   readonly deletedKeys: OrderedKeys;
 };
@@ -170,9 +174,8 @@ const movedSlabsPerReclaim = 4;
  */
 const indexedPerReclaim = 500;
 /**
- * Defragmentation skips a version if the key has more than this many newer versions. Any newer
- * version may link to the old version, so moving the old version would require checking every newer
- * version.
+ * Defragmentation does not move a version that has more than this many newer versions of the same
+ * key. Any of them may point to it, so a move has to check them all.
  */
 const newerVersionsMax = 16;
 /**
@@ -234,7 +237,7 @@ export class KeyTable {
   /** Index from each key to its newest version. */
   readonly #newest: HashIndex;
   readonly #liveKeys = new OrderedKeys();
-  /** Keys that are currently deleted but still exist at an earlier readable revision. */
+  /** Deleted keys that are still visible to reads at an earlier revision. */
   readonly #deletedKeys = new OrderedKeys();
   /**
    * End of the range in `#changes` whose deletions are still missing from `#deletedKeys`. These
@@ -250,8 +253,8 @@ export class KeyTable {
   /** One row for each write and deletion, in the order in which they happened. */
   readonly #changes = new RowQueue(Object.keys(columns).length);
   /**
-   * Position in `#changes` up to which old versions have been freed. The next version to be freed
-   * is the one replaced by the change at this position.
+   * The position of the next change to clean up in `#changes`. Cleaning up a change frees the old
+   * version that the change replaced.
    */
   #nextRelease = 0;
   /** Position in `#changes` of the first change after `#compactRevision`. */
@@ -731,7 +734,7 @@ export class KeyTable {
     return this.#nextRelease < this.#firstChange || this.#held.begin < this.#releasableHeldEnd;
   }
 
-  /** End position (exclusive) in `#held` of the versions that no scan needs anymore. */
+  /** The versions before this position in `#held` are no longer needed by any scan. */
   get #releasableHeldEnd(): number {
     return this.#scan?.heldBegin ?? this.#held.end;
   }
@@ -855,7 +858,10 @@ export class KeyTable {
     }
   }
 
-  /** Prefetches the versions of the scan's next changes into the CPU cache, like `prefetchKeys`. */
+  /**
+   * Like `prefetchKeys`, but for changes. Loads the key versions that the scan will read next into
+   * the CPU cache.
+   */
   #prefetchChanges({ change, changesEnd }: VersionScan): void {
     const count = Math.min(prefetchCount, changesEnd - change);
     for (let at = 0; at < count; at++)
@@ -1036,8 +1042,8 @@ export class KeyTable {
   }
 
   /**
-   * Returns the external storage for a value of this length, or null if such a value is stored in
-   * its record.
+   * Returns the external storage to use for a value of this length, or null if the value should be
+   * stored inline in its record.
    */
   #externalFor(valueLength: number): ExternalValues | null {
     const external = this.#externalValues;

@@ -43,8 +43,8 @@ export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace
 };
 
 /**
- * Writes a key and attaches it to `lease`, which must be the ID of an existing lease or TTL, or 0
- * for neither.
+ * Writes a key and attaches it to `lease`. Pass the ID of an existing lease or TTL, or 0 to write a
+ * key that does not expire.
  */
 export function putValue(
   store: Keyspace,

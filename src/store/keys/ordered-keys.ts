@@ -106,8 +106,9 @@ export class OrderedKeys {
   }
 
   /**
-   * Returns the index of the last block whose first key is <= `key`, or 0 if there is none. Also
-   * stores `key` in `sought`, which the `KeyBlock` methods operate on.
+   * Returns the index of the last block whose first key is <= `key`, or 0 if there is none. As a
+   * side effect, it copies `key` to `sought`, where the `KeyBlock` methods expect to find the
+   * search key.
    */
   #findBlock(key: string): number {
     seek(key);
@@ -177,8 +178,8 @@ class KeyBlock {
   }
 
   /**
-   * Returns the index of the first key that is >= the `sought` key. Like `#findBlock`, it probes
-   * the last key first.
+   * Returns the index of the first key that is >= `sought`. As in `#findBlock`, the binary search
+   * starts by checking the last key.
    */
   lowerBound(): number {
     let low = 0;

@@ -34,8 +34,8 @@ import {
 } from "./reserve.ts";
 
 /**
- * A named key's storage quota. `intervals` are the key ranges that the named key may write, and
- * their contents may total at most `bytes`.
+ * The storage quota of a named key (a credential). `intervals` are the key ranges that the
+ * credential may write to. The data in those ranges may take up at most `bytes` bytes.
  */
 export type KeyQuota = { readonly bytes: number; readonly intervals: Intervals };
 
@@ -51,9 +51,8 @@ export type SizedKeys = {
   quota: Capacity | null;
   /**
    * The store size at which the reserve (reserve.ts) begins, or null if the reserve has never been
-   * used. This size is recorded whenever a write uses the reserve. The recorded size normally
-   * equals the quota. However, if the quota was lowered below the store's size, the reserve begins
-   * above the quota.
+   * used. It is recorded whenever a write uses the reserve, and normally equals the quota. It is
+   * higher than the quota if the quota was lowered below the store's size.
    */
   reserveBase: number | null;
   /**
@@ -64,9 +63,9 @@ export type SizedKeys = {
 };
 
 /**
- * Returns the size of the store in bytes, as the quota counts it. The quota counts each key's name
- * twice, plus `keyOverheadBytes`. `KeyTable.liveBytes` already includes the name once and 64 bytes
- * of the overhead, so only the remainder is added here.
+ * Returns the number of bytes that count toward the store's quota. Each key is charged for its
+ * value, twice its own length, and `keyOverheadBytes`. `KeyTable.liveBytes` already covers the
+ * value, one copy of the key and 64 bytes of overhead, so this function adds the rest.
  */
 export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
   keys.liveBytes +
@@ -87,9 +86,9 @@ export function changeQuota(store: SizedKeys, quota: Capacity): void {
 }
 
 /**
- * Returns a "store-full" reply if growing by `growthBytes` would exceed a quota, without
- * considering the reserve. A write that does not grow the store is accepted even if the store is
- * over quota.
+ * Returns a "store-full" reply if adding `growthBytes` to the store would exceed a quota. The
+ * reserve does not count as available space. A write that does not grow the store is accepted even
+ * if the store is over quota.
  */
 export const refuseGrowth = (store: SizedKeys, growthBytes: number): StoreFull | null =>
   refuseByKeyQuota(store, growthBytes) ?? refuseByQuota(store, growthBytes);
@@ -157,8 +156,8 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
 }
 
 /**
- * Returns true if the writes fit in the quotas even when any space freed by the writes is ignored.
- * This quick check does not need to look up any keys.
+ * Returns true if the writes fit within the quotas without counting any space that they free. This
+ * check is quick because it does not look up any keys.
  */
 function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   let bytes = 0;
@@ -193,8 +192,8 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
     add(write, 1);
   }
   let growthBytes = keyGrowthBytes + addedTtls * ttlBytes;
-  // Each new lease adds to `growthBytes`, and each lease that ends by losing its last key is
-  // subtracted. A put that renews a key's TTL replaces one lease with another, so the two amounts
+  // Add `leaseBytes` for each new lease, and subtract it for each lease that ends because it loses
+  // its last key. A put that renews a key's TTL replaces one lease with another, so the two amounts
   // cancel out.
   for (const [id, count] of addedKeys) {
     const lease = store.leases.byId.get(id);
@@ -215,8 +214,8 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
 }
 
 /**
- * Checks the writes of an "admit" step against the share of the quota that rate limits may use. A
- * write that creates a new rate limit must fit within a smaller share, so that existing rate limits
+ * Checks that an "admit" step's writes fit in the share of the quota that rate limits may use. A
+ * lower threshold applies when the step creates a new rate limit, so that existing rate limits
  * still have space to record requests.
  */
 export function refuseAdmissions(store: SizedKeys, writes: KeyWrites): StoreFull | null {

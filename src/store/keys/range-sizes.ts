@@ -17,8 +17,8 @@ type Segment = {
    */
   bytes: number;
   /**
-   * Number of tracked intervals that contain this segment. `bounds` is the number of tracked
-   * intervals that start or end at `from`.
+   * `covers` is the number of tracked intervals that contain this segment. `bounds` is the number
+   * that start or end at `from`.
    */
   covers: number;
   bounds: number;
@@ -70,7 +70,10 @@ export class RangeSizes {
     return bytes;
   }
 
-  /** Starts tracking the intervals. `count` must be called before the next `bytesIn`. */
+  /**
+   * Starts tracking the sizes of the given intervals. After this call, call `count` before calling
+   * `bytesIn` again.
+   */
   track(intervals: Intervals): void {
     for (const { from, to } of intervals) {
       const first = this.#addBound(from);

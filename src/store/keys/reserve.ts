@@ -1,9 +1,8 @@
 /**
  * Decides which writes a full store still accepts, at feature level 3 and above. These writes use a
- * reserve of extra space above the quota. Each kind of write has a share, and the store rejects
- * that kind of write once that fraction of the reserve is full. For example, job results are
- * rejected once a quarter of the reserve is full. Job results therefore cannot use up the space
- * that locks need.
+ * reserve of extra space above the quota. Each kind of write has a threshold, called its share, and
+ * is rejected once the reserve has filled to that threshold. For example, job results are rejected
+ * once the reserve is a quarter full, so they cannot use up the space that locks need.
  */
 
 import { type LeaseId, noLease } from "../operations/command.ts";
@@ -23,13 +22,13 @@ export const reserveShares = {
   /** Share of the reserve for completing a job, including the writes made by the job's handler. */
   "job-result": 1 / 4,
   /**
-   * Share of the reserve for claiming, renewing, retrying, completing or failing a job. It also
-   * covers pausing a queue and counting a job start toward the queue's `limit`.
+   * Share of the reserve for claiming, renewing, retrying, completing or failing a job. This share
+   * is also used to pause a queue and to record a job's start against the queue's `limit`.
    */
   job: 2 / 4,
   /**
-   * Share of the reserve for granting a lease and for writing small keys attached to a granted
-   * lease. etcd clients use these writes for sessions, locks and elections.
+   * Fraction of the reserve that may be used to grant leases and to write small keys attached to
+   * those leases. This is how etcd clients implement sessions, locks and elections.
    */
   session: 3 / 4,
   lock: 1,
@@ -45,8 +44,8 @@ const sessionItemBytesMax = 1 << 10;
  */
 const controlItemBytesMax = 8 << 10;
 /**
- * Maximum growth per job for a write that uses the "job" share. It is large enough for an error
- * message with its stack trace.
+ * The maximum number of bytes by which a write may grow each job and still use the reserve's "job"
+ * share. This is enough for an error message and its stack trace.
  */
 const jobGrowthBytesMax = 32 << 10;
 
@@ -63,8 +62,8 @@ export type KeyWrite = {
 export type KeyWrites = Iterable<readonly [key: string, write: KeyWrite]>;
 
 /**
- * Returns the share of the reserve that a log entry's writes may use, or null if the writes may not
- * use the reserve at all.
+ * Classifies a log entry's writes to determine how much of the store's reserved space they may use.
+ * Returns a key of `reserveShares`, or null if they may not use the reserve at all.
  */
 export function reserveUseOf(
   writes: KeyWrites,
@@ -126,9 +125,9 @@ const storedIndexKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
  */
 const singleKeyKinds: readonly QueueKeyKind[] = ["clock", "signal", "wake", "totals"];
 /**
- * Maximum number of rate limit keys per queue that count as bookkeeping (see `bookkeepingAt`). Each
- * key records the job starts in a time window, either for the queue's `rate` or for a worker's
- * `limit` option.
+ * Maximum number of a queue's rate limit keys that are treated as bookkeeping keys (see
+ * `bookkeepingAt`). Each of these keys records recent job starts, to enforce either the queue's
+ * `rate` or a worker's `limit` option.
  */
 const windowKeysMax = 8;
 
@@ -138,7 +137,8 @@ type StoredKeys = {
 };
 
 /**
- * Returns a predicate that checks whether a written key is bookkeeping for a job's state change.
+ * Returns a predicate that identifies bookkeeping keys: the keys that a queue writes alongside a
+ * job when the job changes state.
  */
 function bookkeepingAt(level: number, keys: StoredKeys): (key: string) => boolean {
   if (level < queueIndexLevel) return (key) => storedIndexKinds.has(parseQueueKey(key)?.kind);

@@ -14,7 +14,7 @@ export class RowQueue {
   end = 0;
   readonly #columns: number;
   readonly #pages: Int32Array[] = [];
-  /** Position of the first row of the first page. */
+  /** Queue position at which `#pages[0]` starts. */
   #pagesBegin = 0;
   /**
    * The most recently dropped page, kept for reuse so that a queue of constant length never

@@ -72,8 +72,8 @@ export class SlabAllocator {
   /** The slab that records are currently appended to, or -1 if there is none. */
   #appendSlab = -1;
   /**
-   * Append slabs that have become empty. They are reused, so that appending and freeing create no
-   * garbage.
+   * Empty slabs that previously held appended records. They are kept for reuse, so that appending
+   * and freeing records creates no garbage.
    */
   readonly #spareSlabs: number[] = [];
   /** Total size of the allocated slots, excluding appended records. */
@@ -151,8 +151,8 @@ export class SlabAllocator {
     this.words[slab]![byteOffset(pointer) >> 2] = info.firstFreeSlot;
     info.firstFreeSlot = byteOffset(pointer);
     this.#usedBytes -= info.slotBytes;
-    // One slab per slot size is kept even when it is empty. Otherwise, adding and removing a single
-    // key could allocate a slab every time.
+    // For each slot size, keep one slab even if it is empty. Without that slab, repeatedly adding
+    // and removing a single key could allocate a new slab every time.
     if (info.usedSlots === 0 && (partial.length > 1 || info.slotBytes > sharedSlabRecordBytesMax)) {
       partial.splice(partial.indexOf(slab), 1);
       this.#releaseSlab(slab);

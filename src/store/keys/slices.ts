@@ -11,7 +11,7 @@ export const sliceKeysDefault = 2000;
 export class Slices {
   readonly #keysMax: number;
   readonly #queue: { readonly count: number; readonly change: (at: number) => void }[] = [];
-  /** Index of the next change to run in the first queued item. */
+  /** The index of the next change to run, counted within the first item of `#queue`. */
   #next = 0;
 
   constructor(keysMax: number = sliceKeysDefault) {

@@ -68,8 +68,8 @@ export const createView = (): ReusedView => ({
  */
 export type ExternalValues = {
   /**
-   * Minimum length of an external value. Shorter values stay in the table. Must be at least
-   * `handleBytes`.
+   * Values of at least this many bytes are stored externally, and shorter ones stay in the key
+   * table. This threshold must be at least `handleBytes`.
    */
   readonly bytesMin: number;
   /** Registers a value and returns a handle for it, which must be less than 2^48. */
@@ -131,9 +131,9 @@ export const milestoneDistance = 1024;
 export const versionOverheadBytes = 64;
 
 /**
- * Writes the metadata of the record that starts at word `at`. Part of the metadata shares a word
- * with the milestone revision, which is set when the record is linked to its previous version. Link
- * the record before calling this function, or linking would overwrite that metadata.
+ * Writes the metadata of the record that starts at word `at`. Link the record to its previous
+ * version before calling this function. Linking sets the record's milestone revision, which shares
+ * a word with some of the metadata, so linking afterward would overwrite that metadata.
  */
 export function writeMetadata(words: Int32Array, at: number, metadata: KeyMetadata): void {
   const { revision, created, version, lease, leaseTag = 0, expiresAt } = metadata;

@@ -50,10 +50,12 @@ import {
  */
 export const pendingVersionsMax = 16_384;
 
-/** Up to this many bytes, copying in a loop is faster than calling into the runtime. */
+/**
+ * The largest number of bytes for which copying in a loop is faster than calling into the runtime.
+ */
 const loopBytesMax = 512;
 
-/** The internals of the key table that the loader fills. */
+/** The key table's internal data structures, which the loader fills. */
 type Target = {
   readonly slabs: SlabAllocator;
   readonly newest: HashIndex;
@@ -170,8 +172,8 @@ export class VersionLoader {
   }
 
   /**
-   * Copies `length` bytes into the record, starting with the current key and continuing into its
-   * value.
+   * Copies the current key and the value that follows it into the record. `length` is the total
+   * number of bytes to copy.
    */
   #copyTo(record: SlabPointer, length: number): void {
     const { slabs } = this.#target;
@@ -189,9 +191,9 @@ export class VersionLoader {
   }
 
   /**
-   * Stores a version's value outside the table. Activating a version (adding it to the live keys)
-   * requires the value, but the version's record will not contain the value. This method therefore
-   * activates the version immediately, while the value is still available.
+   * Stores a version's value outside the table and immediately activates the version (adds it to
+   * the live keys). Activation cannot wait, because it needs the value and the version's record
+   * holds only a handle to it.
    */
   #addExternalValue(record: SlabPointer, version: VersionView, values: ExternalValues): void {
     const { bytes, to } = this.#key;
@@ -218,10 +220,10 @@ export class VersionLoader {
    * Removes a replaced version from the pending queue, or deactivates the version if it was already
    * activated.
    *
-   * The same word of a record holds the queue position while the version is pending, and the key
-   * hash after activation. `position` may therefore be a hash that only looks like a valid
-   * position. To tell the two apart, this method checks whether the queue really holds `record` at
-   * that position.
+   * A record uses one field for two purposes. The field holds the queue position while the version
+   * is pending, and the key hash after activation. `position` may therefore be a hash that only
+   * looks like a valid position. To tell the two apart, this method checks whether the queue really
+   * holds `record` at that position.
    */
   #retire(record: SlabPointer, position: number): void {
     const pending = this.#pending;

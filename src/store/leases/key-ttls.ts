@@ -83,9 +83,9 @@ export function listLeasesAndTtls(
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const { after, limit } = page;
   const { leases, clock } = store;
-  // A client looks up the lease with ID N by listing with `after: N - 1` and `limit: 1`. An
-  // ordinary listing might have to scan past many TTLs that the client is not allowed to see.
-  // Handling the lookup separately avoids that scan.
+  // To look up lease N, a client lists leases with `after: N - 1` and `limit: 1`. Handle this as a
+  // special case, because an ordinary listing might have to scan past many TTLs that the client is
+  // not allowed to see.
   const isLookup = limit === 1 && reader !== null && hasLease(leases, after + 1);
   const readable = reader?.readable;
   const ordinary = listLeases(leases, page, reader?.isVisible);
@@ -101,9 +101,8 @@ export function listLeasesAndTtls(
 }
 
 /**
- * Maximum number of consecutive TTLs that a listing skips because they are hidden from the caller.
- * Beyond this limit, scanning the keys that the caller may read is faster, so the listing switches
- * to that method.
+ * A listing skips TTLs that the caller may not see. After skipping this many in a row, it scans the
+ * caller's readable keys instead, which is faster at that point.
  */
 const hiddenTtlsMax = 10_000;
 

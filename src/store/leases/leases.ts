@@ -160,8 +160,8 @@ export function attachKey(lease: Lease, key: string): void {
 }
 
 /**
- * Detaches a key from its lease or TTL. A lease that was created by a put is removed along with its
- * last key.
+ * Detaches a key from its lease or TTL. If the lease was created by a put and this was its last
+ * key, the lease is removed too.
  */
 export function detachKey(leases: Leases, id: LeaseId, key: string): void {
   const lease = leases.byId.get(id);
@@ -183,8 +183,8 @@ export function removeLease(leases: Leases, lease: Lease): void {
 }
 
 function noteEnded(leases: Leases, id: LeaseId, ttlMs: number): void {
-  // Each change in the history may refer to a different ended lease, so the store remembers as many
-  // ended leases as the history can hold changes.
+  // Each change in the history may refer to a different ended lease. The number of ended leases to
+  // remember therefore equals the maximum number of changes in the history.
   const { historyChangesMax, historyBytesMax, changeHeaderBytes } = leases.limits;
   const countMax = Math.min(historyChangesMax, historyBytesMax / changeHeaderBytes);
   leases.ended.add(id, ttlMs, countMax);
@@ -221,9 +221,9 @@ export function listLeases(
   isVisible?: (lease: Lease) => boolean,
 ): { readonly items: readonly ListedLease[]; readonly hasMore: boolean } {
   const later: LeaseId[] = [];
-  // A client looks up the lease with ID N by listing with `after: N - 1` and `limit: 1`. Such a
-  // lookup does not need to sort all leases. One ID above N is enough to set `hasMore`, so the loop
-  // stops at the first such ID.
+  // Fast path for looking up a single lease. A client requests lease N by listing with
+  // `after: N - 1` and `limit: 1`. In that case, we only need one more lease with a higher ID to
+  // set `hasMore`, so the loop stops early and we avoid sorting all leases.
   const next = limit === 1 ? leases.byId.get(after + 1) : undefined;
   const isLookup = next !== undefined && isVisible?.(next) !== false;
   if (isLookup) later.push(after + 1);

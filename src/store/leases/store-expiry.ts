@@ -1,6 +1,6 @@
 /**
- * Selects the leases and TTLs for the leader to expire, and delays requests that would see their
- * keys (overdue.ts).
+ * Selects the leases and TTLs that the leader should expire. Also delays any request that would see
+ * a key whose expiry is overdue (overdue.ts).
  */
 import type { LogIndex, Millis } from "../../base/ids.ts";
 import type { MachineExpiry } from "../../machine/state-machine.ts";

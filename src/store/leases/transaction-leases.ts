@@ -80,14 +80,14 @@ export class TransactionLeases {
   }
 
   /**
-   * Prepares the leases before the transaction commits, and creates each new lease that has at
+   * Prepares the leases for the transaction's commit. Each new lease is created only if it has at
    * least one key.
    *
-   * A lease created by a put is normally removed as soon as its last key is detached. The
-   * transaction could therefore remove a lease before attaching new keys to that lease. To prevent
-   * such a removal, this method protects every lease in `attached` until the new keys are written.
+   * A lease created by a put is normally removed as soon as its last key is detached. During the
+   * commit, that could happen before the lease's new keys are attached. This method therefore keeps
+   * every lease in `attached` alive until the new keys are written.
    *
-   * If the new leases would exceed the lease limit, the method changes nothing and returns false.
+   * Returns false without changing anything if the new leases would exceed the lease limit.
    */
   prepare(attached: ReadonlyMap<LeaseId, readonly string[]>): boolean {
     const leases = this.#leases;

@@ -90,7 +90,10 @@ export class PendingExpiries {
     return true;
   }
 
-  /** Removes and returns `expiresAt` for the next version that has a lease. */
+  /**
+   * Removes and returns the next expiry time. Call this once for each key version that has a lease.
+   * Returns undefined if that version has no `expiresAt`.
+   */
   take(): number | undefined {
     return this.#expiries.pop() || undefined;
   }

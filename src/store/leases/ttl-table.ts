@@ -4,9 +4,10 @@
  * in sorted blocks of numbers. A row takes about 32 bytes and adds no work for the garbage
  * collector.
  *
- * A ROW consists of the lease ID, the key's `KeyTable.bucketHash`, the deadline on the real-time
- * scale (time/clock.ts), and the result of `packLength`. Rows are sorted by the first two columns.
- * The hashes and the block boundaries differ between nodes, but neither affects any result.
+ * A ROW has four columns: the lease ID, the key's `KeyTable.bucketHash`, the deadline on the
+ * store's "real" clock (time/clock.ts), and the TTL's duration as encoded by `packLength`. Rows are
+ * sorted by the first two columns. The hashes and the block boundaries differ between nodes, but
+ * neither affects any result.
  */
 import { assert, must } from "../../base/assert.ts";
 import { idLimits } from "../../base/ids.ts";
@@ -84,8 +85,8 @@ export class TtlTable {
   #heldRows = 0;
   #firstDeadline = Number.POSITIVE_INFINITY;
   /**
-   * The cursor that `#seek` sets: the index of a block and, in `#rowAt`, the index of a row within
-   * that block.
+   * The cursor, which is set by `#seek`. `#blockAt` is the index of a block, and `#rowAt` is the
+   * index of a row within that block.
    */
   #blockAt = 0;
   #rowAt = 0;
@@ -127,8 +128,8 @@ export class TtlTable {
   }
 
   /**
-   * Adds a placeholder row, which lets a TTL exist without keys until the next `attach`. Creates
-   * the TTL if it does not exist.
+   * Adds a placeholder row for a TTL, creating the TTL if necessary. The placeholder lets the TTL
+   * exist without any keys until the next `attach` call.
    */
   hold(lease: LeaseId, ttl: Ttl): void {
     if (this.has(lease) && this.#cell(atHash) === noKey) return;
@@ -226,8 +227,8 @@ export class TtlTable {
   }
 
   /**
-   * Returns the number of keys attached to a TTL. The cost is linear in the number of blocks that
-   * its rows span.
+   * Returns the number of keys attached to a TTL. The running time is proportional to the number of
+   * blocks that contain the TTL's rows.
    */
   countOf(lease: LeaseId): number {
     this.#seek(lease, noKey + 1);
@@ -351,7 +352,8 @@ export class TtlTable {
     const block = this.#block;
     const at = this.#rowAt * columns;
     const end = block.count * columns;
-    // The last block may grow aggressively, because unused space in a single block does not matter.
+    // The last block grows in large steps. There is only one last block, so the unused space is
+    // negligible.
     if (end === block.rows.length)
       resize(block, isLast ? 4 * block.count + 4 : capacityFor(block.count));
     const rows = ownRows(block);

@@ -17,8 +17,8 @@ import { readU16, readU48, writeU16, writeU48 } from "../../base/little-endian.t
 export type Author = {
   readonly serial: number;
   /**
-   * The principal's name, for anyone reading the log. The store identifies the principal by its
-   * serial.
+   * The principal's name. It is included only for people who read the log, since the store
+   * identifies the principal by `serial`.
    */
   readonly name: string;
   readonly child: Uint8Array | null;
@@ -37,8 +37,8 @@ export const commandOffset = (command: Uint8Array): number =>
     : 0;
 
 /**
- * Returns the principal's serial if the command was sent directly with the principal's named key.
- * Returns 0 if the command was sent with a child key or on the principal's behalf.
+ * Returns the serial number of the principal that sent the command with its own named key. Returns
+ * 0 if the command was sent with a child key, or by another caller on the principal's behalf.
  */
 export const directSerial = (command: Uint8Array): number =>
   command[1] === 0 && readU16(command, 10) === 0 ? readU48(command, 2) : 0;

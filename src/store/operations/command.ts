@@ -44,9 +44,10 @@ export const noLease: LeaseId = 0;
 export type LeaseTag = { readonly leaseTag?: number | undefined };
 
 /**
- * Option that lifts the limits on how many keys a request may scan and change. All of the request's
- * changes still share one revision, which may be too large for watch clients from the first
- * releases to receive. In nested transactions, only the outermost transaction's flag applies.
+ * An option that lifts the limits on how many keys a request may scan and change. The request's
+ * changes still all belong to one revision, so watch clients from the earliest releases may be
+ * unable to receive that many changes at once. In nested transactions, only the outermost
+ * transaction's flag applies.
  */
 type Unbounded = { readonly isUnbounded?: true | undefined };
 
@@ -94,8 +95,8 @@ export function isConditionMet(condition: PutCondition, revision: Revision): boo
 }
 
 /**
- * The keys that start with `prefix` and are >= `from` and < `to`. An empty string leaves that side
- * unbounded.
+ * The keys that start with `prefix` and satisfy `from <= key < to`. If `from` or `to` is an empty
+ * string, the range is unbounded on that side.
  */
 export type KeyRange = { readonly prefix: string; readonly from: string; readonly to: string };
 
@@ -179,14 +180,13 @@ export type Operation =
     }
   /**
    * A transaction. Runs the `success` operations if `compare` is true, and the `failure` operations
-   * otherwise. If any operation fails, no operation takes effect. All conditions, including the
-   * conditions of nested transactions, are evaluated before the first operation runs. A batch is a
-   * transaction whose condition is an empty "and".
+   * otherwise. If any operation fails, no operation takes effect. All conditions, including those
+   * of nested transactions, are evaluated before the first operation runs. A batch is a transaction
+   * whose condition is an empty "and".
    *
    * In an `isUnbounded` transaction, a "list" operation may find more data than fits in the reply.
-   * The operation then returns no items and sets `continueAfter` to "". The store also caches each
-   * reply for retries. If a "list" result is too large for that cache, the store empties the cached
-   * copy in the same way.
+   * Its result then has no items, and `continueAfter` is "". A retry can also get this empty
+   * result, if the original result was too large for the store's reply cache.
    */
   | ({
       readonly kind: "txn";
@@ -207,7 +207,7 @@ export type Operation =
   | IdentityOperation
   | SizesOperation
   | TimeOperation
-  /** Changes the table of principals. "access-read" reads it. */
+  /** "access" modifies the table of principals, and "access-read" queries that table. */
   | { readonly kind: "access"; readonly change: AccessChange }
   | { readonly kind: "access-read"; readonly query: AccessQuery }
   | { readonly kind: "noop" }
@@ -228,7 +228,7 @@ export type Operation =
   | { readonly kind: "lease-revoke"; readonly lease: LeaseId }
   /** Renews the lease by restarting its TTL. */
   | { readonly kind: "lease-keep-alive"; readonly lease: LeaseId }
-  /** Renews each of the listed leases that exists. The IDs may be in any order. */
+  /** Renews the listed leases, skipping any that do not exist. The IDs may be in any order. */
   | { readonly kind: "leases-keep-alive"; readonly leases: readonly LeaseId[] }
   /** Lists a lease's keys, starting after the key `after`. */
   | { readonly kind: "lease-keys"; readonly lease: LeaseId; readonly after: string }
@@ -293,9 +293,9 @@ export const canChangeStore = (operation: Operation): boolean =>
     : !isReadOperation(operation) && operation.kind !== "abort";
 
 /**
- * Returns true for *upkeep* operations, which are lease renewals, revocations, deletes and access
- * changes. A transaction counts as upkeep if all of its writes do. Small upkeep operations are
- * exempt from write throttling.
+ * Returns true for *upkeep* operations: lease renewals, lease revocations, deletes and access
+ * changes. A transaction counts as upkeep if all of its writes are upkeep operations. Small upkeep
+ * operations are exempt from write throttling.
  */
 export function isUpkeep(operation: Operation): boolean {
   if (operation.kind === "sweep") return operation.action !== "retry";
@@ -325,8 +325,8 @@ export const isReversedList = (
   operation.kind === "list" && operation.isReversed === true;
 
 /**
- * Lists the first page of all keys at the current revision. Serves as the template for other list
- * operations.
+ * An operation that lists all keys at the current revision and returns the first page. Other list
+ * operations use it as a template.
  */
 export const listAllKeys: ListOperation = {
   kind: "list",
@@ -384,7 +384,10 @@ export type Compare =
       readonly value: Uint8Array;
     }
   | { readonly kind: "not"; readonly operand: Compare }
-  /** True if all operands are true. An empty "and" is true, and an empty "or" is false. */
+  /**
+   * "and" is true if all operands are true, and "or" is true if at least one is. An empty "and" is
+   * true, and an empty "or" is false.
+   */
   | { readonly kind: "and"; readonly operands: readonly Compare[] }
   | { readonly kind: "or"; readonly operands: readonly Compare[] };
 
@@ -574,8 +577,8 @@ export type Reply =
       readonly continueAfter: string | null;
     }
   /**
-   * The number of keys in one page of a count. The next page is requested in the same way as for a
-   * list.
+   * One page of a key count: `keys` is the number of keys in this page. Pagination works the same
+   * way as for a list.
    */
   | {
       readonly kind: "counted";

@@ -9,9 +9,9 @@ import { isRunningKey } from "./queue-keys.ts";
 const lockKey = /^(?:lock|elect|semaphore)\//;
 
 /**
- * Returns true if the operation works on locks, leases or running jobs. A lock cannot always be
- * recognized by its key, because etcd clients can give their locks arbitrary names. Every put that
- * attaches a key to an existing lease therefore counts as such an operation.
+ * Returns true if the operation involves locks, leases or running jobs. A lock cannot always be
+ * recognized by its key, because etcd clients can give their locks arbitrary names. Any put that
+ * attaches a key to an existing lease is therefore treated as a lock operation.
  */
 export function isCoordination(operation: Operation): boolean {
   switch (operation.kind) {

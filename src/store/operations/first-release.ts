@@ -1,7 +1,8 @@
 /**
- * Adapts responses for clients of the first releases. Those clients would drop a response that they
- * cannot decode, and then time out with no explanation. The adapted responses omit authors and
- * lease tags, so a lease with a 64-bit ID appears under its internal 48-bit ID.
+ * Adapts responses for clients running the earliest releases. If such a client cannot decode a
+ * response, it drops the response and times out with no explanation. The adapted responses omit
+ * authors and lease tags. Without its tag, a lease that has a 64-bit ID appears under its internal
+ * 48-bit ID.
  */
 
 import { transferLimits } from "../../protocol/reliable-transfer.ts";
@@ -18,7 +19,7 @@ import { replySchema } from "./encoding.ts";
 
 const { keyBytesMax, valueBytesMax } = firstLevelLimits;
 
-/** Bytes reserved for the fields of a response other than the reply. */
+/** Bytes reserved in a response for all fields except the reply itself. */
 const responseHeaderBytes = 64;
 
 export const isLargeVersion = ({ key, value }: KeyVersion): boolean =>
@@ -28,8 +29,8 @@ export const withoutTag = <Item extends LeaseTag>({ leaseTag: _, ...item }: Item
   item as Item;
 
 /**
- * Returns the reply without lease tags and authors, or null if it contains a key or value that is
- * too large for the first releases.
+ * Converts a reply for clients from the earliest releases by removing lease tags and authors.
+ * Returns null if the reply contains a key or value that is too large for those clients.
  */
 function toFirstRelease<One extends Reply>(reply: One): One | null {
   switch (reply.kind) {
@@ -71,12 +72,12 @@ export function mayNeedLaterRelease(outcome: OutcomeOf<Reply, Denial>): boolean 
 }
 
 /**
- * Converts an outcome to a form that clients of the first releases can decode.
+ * Converts an outcome to a form that clients of the earliest releases can decode.
  *
- * A reply may be too large for such a client. For a read, this function then returns a rejection,
- * which the client reports as "client and node versions probably differ". However, a transaction
- * that has written something must not appear to be rejected. In that case, the outcome tells the
- * client that the reply was lost.
+ * If the reply to a read is too large for such a client, this function returns a rejection. The
+ * client reports it as "client and node versions probably differ". A transaction that has written
+ * something must not appear to be rejected, so if its reply is too large, the client is told that
+ * the reply was lost.
  */
 export function outcomeForFirstRelease(
   outcome: OutcomeOf<Reply, Denial>,

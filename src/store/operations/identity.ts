@@ -70,12 +70,11 @@ export type IdentityOperation =
       readonly replaces?: string | undefined;
     }
   /**
-   * Finishes a restore by removing the restore mark, which shows that a restore is in progress.
-   * Fails if the store has a mark other than `mark`.
+   * Finishes a restore by removing the restore mark (the marker for a restore in progress). Fails
+   * if the store has a mark other than `mark`.
    *
-   * `parent` (feature level 4) is the ID of the store from which the backup was taken. If the
-   * store's mark equals `mark`, the restored store records `parent` as its parent. The restored
-   * store keeps its own ID.
+   * `parent` (feature level 4) is the ID of the store that was backed up. If the store's mark
+   * equals `mark`, the restored store records that ID as its parent but keeps its own ID.
    */
   | { readonly kind: "restore-end"; readonly mark: string; readonly parent?: StoreId | undefined };
 
@@ -103,17 +102,17 @@ export type StoreIdCommand = {
 };
 
 /**
- * The range of valid store IDs. A session ID is the sum of the store ID and a log index, so `max`
- * keeps session IDs within 48 bits. A store without an ID issues low session IDs. `min` ensures
- * that the session IDs of all other stores are too high to collide with those low IDs.
+ * The range of valid store IDs. A session ID is the store ID plus a log index, so `max` keeps
+ * session IDs within 48 bits. `min` prevents collisions with the low session IDs issued by stores
+ * that have no ID.
  */
 export const storeIdRange = { min: 2 ** 44, max: 2 ** 47 - 1 } as const;
 
 /**
- * The `Request.onBehalfOf` value that a client sends to access keys while a restore is in progress
- * (that is, while the restore mark is set). The client has the usual rights of its role key. The
- * value cannot collide with the name of a named key or an etcd caller, because those names never
- * start with "!".
+ * A special value for `Request.onBehalfOf` that lets a client access keys while a restore is in
+ * progress (that is, while the restore mark is set). The client is still limited to the rights of
+ * its role key. This value cannot be confused with the name of a named key or an etcd caller,
+ * because those names never start with "!".
  */
 export const restoringCaller = "!restore";
 

@@ -182,7 +182,7 @@ export class RecordFields {
  */
 export const isCompletedRecord = (value: Uint8Array): boolean => value[0] === openBrace;
 
-/** The fields of a job's record that determine the key under which the waiting job is stored. */
+/** The job record fields that determine which key a job is stored under while it waits. */
 export type JobPlacement = {
   readonly priority?: number | undefined;
   readonly attempts?: number | undefined;

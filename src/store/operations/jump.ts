@@ -2,11 +2,11 @@
  * Chooses the revision that a store jumps to after a restore or recovery. The store's new revisions
  * and lease IDs must be higher than any that the old cluster could have issued.
  *
- * The backup does not show how high the old cluster's numbers got, because that cluster kept
- * running after the backup was taken. The same backup may also have been restored into another
- * cluster already. The new revision is therefore derived from wall-clock time, which all clusters
- * share. The derived value grows faster than any cluster can write, so no cluster's revision can
- * overtake that value.
+ * The backup does not show the highest revision or lease ID that the old cluster reached, because
+ * that cluster kept running after the backup was taken. The same backup may also have been restored
+ * into another cluster already. The new revision is therefore derived from wall-clock time, which
+ * all clusters share. The derived value grows faster than any cluster can write, so no cluster's
+ * revision can overtake it.
  */
 
 import { type StoreId, revision as toRevision } from "../../base/ids.ts";
@@ -22,15 +22,15 @@ export type JumpOperation = Extract<Operation, { readonly kind: "jump" }>;
  */
 const originMs = 1_735_689_600_000;
 /**
- * Number of revisions per millisecond in the formula that derives a revision jump from the clock. A
- * cluster's average write rate, measured from its start or its last jump, must stay below this
+ * The revision that a store jumps to is derived from the clock, and grows by this much per
+ * millisecond. A cluster's average write rate since its start or its last jump must stay below this
  * rate.
  */
 const revisionsPerMs = 200;
 /**
- * Number of revisions to skip beyond the backup's highest revision if the clock cannot be used. A
- * restore normally derives the new revision from the clock. That revision can be too low if the
- * clock is wrong or the data comes from etcd.
+ * A restore normally derives the store's new revision from the clock. If the clock is wrong or the
+ * data comes from etcd, the result may not exceed the backup's highest revision. The restore then
+ * uses the backup's highest revision plus this distance.
  */
 const fallbackDistance = 2 ** 32;
 /**
@@ -47,9 +47,10 @@ export const jumpedRevisionMin = fallbackDistance;
 const plausibleAheadMs = 30 * 24 * 60 * 60 * 1000;
 
 /**
- * Returns true if `knownRevision` is low enough to be genuine. A revision jump derives its revision
- * from the clock, so the limit is the revision for the time `unixMs + plausibleAheadMs`. A jump
- * cannot be undone, so every revision from a source without a checksum must pass this check.
+ * Returns true if `knownRevision` is low enough to be genuine. A revision jump derives the new
+ * revision from the clock. The highest plausible revision is therefore the one that a jump would
+ * produce at the time `unixMs + plausibleAheadMs`. Jumps cannot be undone, so any revision that is
+ * not protected by a checksum must pass this check.
  */
 export const isPlausibleRevision = (source: {
   readonly unixMs: number;
@@ -82,9 +83,9 @@ export const randomStoreId = (random: Random): StoreId => between(random, storeI
 /** Returns the command that assigns a random ID to a store that has none. */
 export function chooseStoreId(random: Random, unixMs: number): StoreIdCommand {
   const id = randomStoreId(random);
-  // Lease IDs normally start at a value derived from the clock. If the clock is too far behind,
-  // `chooseJump` derives the value from `knownRevision` instead. Pass a random `knownRevision`, so
-  // that different stores issue different lease IDs even with such a clock.
+  // The first lease ID is normally derived from the clock. If the clock is too far behind,
+  // `chooseJump` derives it from `knownRevision` instead. Pass a random `knownRevision` so that
+  // different stores issue different lease IDs in that case too.
   const leasesAbove = chooseJump({ unixMs, knownRevision: id % 2 ** 40 }).revision;
   return { kind: "store-id", id, leasesAbove, isRecovery: false };
 }

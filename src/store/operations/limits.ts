@@ -5,12 +5,16 @@
  */
 
 export const secondLevelLimits = {
-  /** Maximum size of a key, and likewise of a value. It matches etcd's request limit of 1.5 MiB. */
+  /**
+   * Maximum key size. Keys and values are each limited to 1.5 MiB, which matches etcd's request
+   * limit.
+   */
   keyBytesMax: 3 << 19,
   valueBytesMax: 3 << 19,
   /**
-   * Maximum combined size of a transaction's keys and values, of the two values in a `cas`, or of a
-   * range's prefix and bounds.
+   * Maximum size of a request. For a transaction, the size is the total of its keys and values. For
+   * a `cas`, it is the total of the two values. For a range, it is the total of the prefix and the
+   * bounds.
    */
   requestBytesMax: 3 << 20,
   /** Maximum number of keys in one page of a list. */
@@ -32,8 +36,8 @@ export const secondLevelLimits = {
    */
   countKeysMax: 25_000,
   /**
-   * Maximum number of keys that one `delete-range` deletes, unless it is `isUnbounded`.
-   * `deletedKeyBytesMax` limits their total length.
+   * Maximum number of keys that one `delete-range` may delete, unless the operation sets
+   * `isUnbounded`. `deletedKeyBytesMax` limits the total length of the deleted keys.
    */
   rangeKeysMax: 10_000,
   deletedKeyBytesMax: 512 << 10,
@@ -51,11 +55,14 @@ export const secondLevelLimits = {
    */
   compareNodesMax: 10_000,
   compareDepthMax: 8,
-  /** Maximum total number of keys in a transaction's ranges, unless it is `isUnbounded`. */
+  /**
+   * Maximum total number of keys in a transaction's ranges. Does not apply to transactions that set
+   * `isUnbounded`.
+   */
   txnRangeKeysMax: 20_000,
   /**
-   * Maximum total number of keys that the comparisons of an unbounded transaction may scan.
-   * Scanning this many keys takes about 300 ms.
+   * Maximum total number of keys that an `isUnbounded` transaction may scan to evaluate its
+   * comparisons. Scanning this many keys takes about 300 ms.
    */
   comparedKeysMax: 200_000,
   /** Maximum nesting depth of transactions. */
@@ -166,8 +173,8 @@ export const storeLimits = secondLevelLimits;
 export const keyOverheadBytes = 160;
 export const leaseBytes = 512;
 /**
- * Approximate memory used by a key's TTL. At feature level 3 and above, it is charged instead of
- * `leaseBytes` (leases/ttl-table.ts).
+ * Approximate memory used by a key's TTL. At feature level 3 and above, a TTL is counted as this
+ * many bytes instead of `leaseBytes` (leases/ttl-table.ts).
  */
 export const ttlBytes = 40;
 /**
@@ -191,8 +198,8 @@ export const itemBytes = (keyLength: number, valueLength: number): number =>
 
 /**
  * The feature level that introduces the reserve, which is extra space above the quota for locks,
- * leases and running jobs. This level also limits rate limit keys to a fraction of the quota
- * (keys/quota.ts).
+ * leases and running jobs. From this level on, the keys that store rate limits may use only a
+ * fraction of the quota (keys/quota.ts).
  */
 export const reserveLevel = 3;
 
@@ -200,15 +207,14 @@ export const reserveBytesOf = (quotaBytes: number): number =>
   Math.min(16 << 20, Math.max(256 << 10, Math.floor(quotaBytes / 16)));
 
 /**
- * The number of extra leases that are allowed for locks once the store has reached `leasesMax`
- * leases, as a fraction of `leasesMax`.
+ * Once the store has `leasesMax` leases, it still grants some extra leases for locks. This is the
+ * size of that allowance, as a fraction of `leasesMax`.
  */
 export const lockLeasesShare = 1 / 10;
 
 /**
- * Fractions of the store's quota that the keys of all rate limits may use together. `all` is the
- * hard limit. Once these keys use more than the fraction `newNames`, no new rate limits can be
- * created.
+ * Caps on the total size of all rate limit keys, as fractions of the store's quota. `all` is the
+ * hard cap. Once the total exceeds `newNames`, no new rate limits can be created.
  */
 export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
 

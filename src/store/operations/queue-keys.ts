@@ -77,12 +77,12 @@ import {
 export const queuesPrefix = "queue/";
 export const nameEnd = "/:";
 
-/** The feature level that introduces queue limits and groups. */
+/** The feature level that introduces queue limits and job groups. */
 export const queueLimitsLevel = 4;
 
 /**
- * The feature level at which the index of groups moves into memory and jobs can be selected by
- * group.
+ * The first feature level at which a queue's group index is kept in memory and jobs can be selected
+ * by group.
  */
 export const queueIndexLevel = 5;
 
@@ -155,9 +155,12 @@ export function queueKeysOf(name: string): QueueKeys {
  */
 export const keyAfterQueue = (name: string): string => `${queuesPrefix}${name}/;`;
 
-// Mapping keys to queues
+// Finding the queue that a key belongs to
 
-/** The paths sorted longest first, so that `waiting/!paused` is not mistaken for a waiting job. */
+/**
+ * The entries of `paths`, sorted so that the longest path is matched first. This keeps
+ * `waiting/!paused` from being mistaken for a waiting job.
+ */
 const pathsByLength = (Object.entries(paths) as [QueueKeyKind, string][]).toSorted(
   ([, a], [, b]) => b.length - a.length,
 );
@@ -307,9 +310,9 @@ export function parsePlacePrefix(prefix: string): { queue: string; group: string
 }
 
 /**
- * A group's position in the round-robin order in which a queue's groups start their jobs. An "open"
- * group may start a job, and `order` is then the rank (encoded priority) of the group's first job.
- * A "full" group has reached its concurrency limit, and `order` is then that limit.
+ * A group's position in its queue's round-robin order. An "open" group may start a job, and a
+ * "full" group has reached its concurrency limit. For an open group, `order` is the rank (encoded
+ * priority) of its first job. For a full group, `order` is the concurrency limit.
  */
 export type GroupTurn = {
   readonly state: "open" | "full";
@@ -322,8 +325,8 @@ export const turnPrefix = (keys: QueueKeys, state: GroupTurn["state"]): string =
   `${keys.turns}${state}/`;
 
 /**
- * Returns the part of a group's round-robin index key that follows the prefix `keys.turns`. The
- * result has the same length for "open" and "full" groups.
+ * Formats a group's key in the round-robin index, without the `keys.turns` prefix. The result has
+ * the same length whether the group is "open" or "full".
  */
 export const formatTurn = ({ state, order, turn, group }: GroupTurn): string =>
   `${state}/${formatRank(order)}-${formatDue(turn)}-${group}`;
@@ -428,7 +431,7 @@ export const prefixOfRank = (keys: QueueKeys, key: string): string =>
 export type RunningKey = {
   readonly arrival: string;
   /**
-   * The time at which the job was due while it was waiting. Undefined if the job's key has no
+   * The due time that the job had before it was claimed. Undefined if the job's key has no
    * `~DUE~LABEL` suffix.
    */
   readonly due: string | undefined;
@@ -475,7 +478,8 @@ export function parseRunning(keys: QueueKeys, key: string): RunningKey {
 }
 
 /**
- * Returns the key of a running job that belongs to a group and whose lease expires at `leaseEnd`.
+ * Returns the key for a running job that belongs to a group. `leaseEnd` is the time at which the
+ * job's lease expires.
  */
 export const groupedRunningKey = (
   keys: QueueKeys,
@@ -535,9 +539,9 @@ export const windowOfKey = (keys: QueueKeys, key: string): number =>
   Number(key.slice(keys.limit.length));
 
 /**
- * Returns the key that tracks the queue's `rate` limit, `limit/0`. The other `limit/WINDOW` keys
- * track the `limit` option of workers, and WINDOW is the duration of that limit's window. A
- * duration is never 0, so the keys cannot collide.
+ * Returns the key `limit/0`, which tracks the queue's `rate` limit. A worker's `limit` option is
+ * tracked in the key `limit/WINDOW`, where WINDOW is the duration of the window. That duration is
+ * never 0, so the two kinds of key cannot collide.
  */
 export const rateKey = (keys: QueueKeys): string => limitKey(keys, 0);
 

@@ -28,9 +28,9 @@ export type SweepStep = {
    */
   readonly olderThanMs?: number | undefined;
   /**
-   * Restricts the sweep to jobs that were added at or before this revision. Failed and completed
-   * jobs must instead have finished by this revision. Without the restriction, a sweep might never
-   * end while a producer keeps adding jobs.
+   * Restricts the sweep to jobs that were added at or before this revision. For failed and
+   * completed jobs, the revision at which the job finished is used instead. Without this
+   * restriction, a sweep might never end if a producer keeps adding jobs.
    */
   readonly untilRevision?: number | undefined;
 };
@@ -83,9 +83,8 @@ export type GroupsReply = {
   readonly kind: "groups-listed";
   readonly items: readonly GroupCounts[];
   /**
-   * Number of groups that have a due job and are allowed to start it. `full` counts the groups
-   * whose due jobs are blocked by the concurrency limit, and `paused` counts the paused groups that
-   * have a due job.
+   * `open`, `full` and `paused` count the groups that have a due job. An `open` group may start the
+   * job, a `full` group is blocked by the concurrency limit, and a `paused` group has been paused.
    */
   readonly open: number;
   readonly full: number;

@@ -2,8 +2,8 @@
 import type { ByteRange } from "../../base/bytes.ts";
 
 /**
- * Prefix of `Caller.onBehalfOf` that identifies an etcd client (store/access/user-table.ts). A
- * named key's name never starts with it.
+ * `Caller.onBehalfOf` starts with this prefix if the caller is an etcd client
+ * (store/access/user-table.ts). The name of a named key never starts with this prefix.
  */
 export const etcdCallerPrefix = "/";
 

@@ -70,9 +70,9 @@ type Field<Value = unknown> = {
   /** Parses the field's value. `where` identifies the enclosing option in error messages. */
   parse(value: Sexp | undefined, where: string): Value;
   /**
-   * Formats the field's value. Returns null to omit the field's option from the s-expression. For
-   * example, a union-typed field has a separate option for each variant. Only the option that
-   * matches the value's variant is printed, and the other options return null.
+   * Formats the field's value, or returns null to leave this option out of the s-expression. For
+   * example, a field with a union type has one option per variant, and `format` returns null for
+   * every option except the one that matches the value.
    */
   format(value: Value): readonly SexpInput[] | null;
 };
@@ -121,8 +121,9 @@ const repeatedField = (field: Field): Field => ({
 });
 
 /**
- * Creates an option for one variant of a union-typed field. The option's name selects the variant,
- * and the option's argument is the variant's only property.
+ * Creates an s-expression option for one variant of a union-typed field. For example, `(ttl 5000)`
+ * stands for `{ kind: "ttl", ttlMs: 5000 }`. The option's name selects the variant, and its
+ * argument is the value of the variant's only other property.
  */
 const variantField = (kind: string, name: string, field: Field): Field => ({
   ...field,
@@ -144,8 +145,8 @@ type Syntax = {
   /** The positional arguments, in order. An argument that has a default can be omitted. */
   readonly values: Readonly<Record<string, Field>>;
   /**
-   * The optional arguments, mapping each option's name to the name and type of the field that it
-   * sets.
+   * The optional arguments, keyed by option name. Each value holds the name and type of the field
+   * that the option sets.
    */
   readonly options: Readonly<Record<string, readonly [name: string, field: Field]>>;
   readonly defaults: Readonly<Record<string, unknown>>;

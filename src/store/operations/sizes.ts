@@ -4,8 +4,8 @@
  */
 
 /**
- * Requests one page of sizes. Pagination works as for a "list" operation, except that every page is
- * read at the latest revision instead of at one fixed revision.
+ * Requests one page of a report on how much space the keys in a range use. Pagination works as for
+ * a "list" operation, except that each page is read at the latest revision.
  */
 export type SizesOperation = {
   readonly kind: "sizes";
@@ -65,10 +65,10 @@ export class LargestPrefixes {
 
   add(item: PrefixSize): void {
     const { prefix } = item;
-    // Keys arrive in sorted order. When a new group starts, the earlier groups are therefore
-    // complete, and the small groups can be dropped. The exception is the group of keys with no
-    // further "/" after the prefix. Those keys are scattered between the other groups, so their
-    // group can still grow and is always kept.
+    // Keys arrive in sorted order, so when a new group starts, the earlier groups are complete and
+    // the small ones can be dropped. The exception is the group of keys with no further "/" after
+    // the prefix. Those keys are interleaved with the other groups, so their group can still grow
+    // and is always kept.
     const isNew = prefix !== this.total.prefix && !this.#sizes.has(prefix);
     if (isNew && this.#sizes.size > 2 * this.#count + 100) {
       const own = this.#sizes.get(this.total.prefix);

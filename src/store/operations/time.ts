@@ -5,15 +5,15 @@
 import { formatRoughly } from "../../base/duration.ts";
 
 /**
- * The lowest timestamp on the real-time scale, which is the store's clock that includes downtime
- * (store/time/clock.ts). The value corresponds to November 2004. Cluster time never gets this high,
- * so a timestamp's magnitude shows which of the two scales the timestamp belongs to.
+ * The lowest possible "real time" timestamp, which corresponds to November 2004. Unlike cluster
+ * time, real time includes downtime (store/time/clock.ts). Cluster time never gets this high, so a
+ * timestamp's magnitude shows which of the two clocks it came from.
  */
 export const realTimeMin = 2 ** 40;
 
 /**
- * Records the wall-clock time at this log entry. The true time may be up to `doubtMs` later. Only
- * the leader proposes this command.
+ * Records the wall-clock time of this log entry. The true time may be up to `doubtMs` later than
+ * `unixMs`. Only the leader proposes this command.
  */
 export type TimeCommand = {
   readonly kind: "time";
@@ -25,8 +25,8 @@ export type TimeCommand = {
 export type TimeOperation = { readonly kind: "time"; readonly withShifts?: boolean | undefined };
 
 /**
- * The store's current time. `unixMs` is wall-clock time, and `realTime` is the same instant on the
- * scale used for deadlines.
+ * The store's current time. `unixMs` is wall-clock time. `realTime` is the same instant according
+ * to the clock that the store uses for deadlines.
  */
 export type TimeReply = {
   readonly kind: "time";

@@ -27,9 +27,9 @@ export type TimedStep =
    * Creates a key under `prefix` that becomes due after `delayMs` (schedule.ts).
    *
    * `unique` names a second key that prevents duplicates, or is "" for none. If the `unique` key
-   * already exists, the step does nothing. Otherwise, the step creates both keys. At level 3 and
-   * above, the `unique` key's value points to the scheduled key. The value holds the scheduled
-   * key's stamp (its due time, revision and position).
+   * already exists, the step does nothing. Otherwise, the step creates both keys. At feature level
+   * 3 and above, the `unique` key points to the scheduled key by storing that key's stamp (its due
+   * time, revision and position).
    */
   | {
       readonly kind: "schedule";
@@ -57,8 +57,9 @@ export type TimedStep =
       readonly group?: string | undefined;
     }
   /**
-   * Claims due keys by moving them. The step deletes the first `limit` due keys under `prefix` and
-   * schedules their values under `into`. `limit` may be 0.
+   * Claims keys that are due by moving them to another prefix. The step deletes up to `limit` due
+   * keys under `prefix`, starting with the first, and schedules their values under `into`. `limit`
+   * may be 0.
    *
    * At level 3 and above, no keys are moved while the key `prefix + pauseMark` exists. At level 4
    * and above, the step also enforces the queue's limits (queues/take-jobs.ts).
@@ -77,9 +78,9 @@ export type TimedStep =
        */
       readonly ranked?: string | undefined;
       /**
-       * Label to append to each claimed key, or "" to append nothing. A key that already has a
-       * label keeps that label. If this field is omitted, existing labels are dropped. Requires
-       * level 3.
+       * The label to append to each claimed key that does not have one yet. Pass "" to keep the
+       * existing labels without adding new ones. Omit the field to remove the existing labels.
+       * Requires level 3.
        */
       readonly label?: string | undefined;
       readonly time?: TimeScale | undefined;
@@ -96,8 +97,8 @@ export type TimedStep =
       readonly rateJobs?: number | undefined;
       readonly rateWindowMs?: number | undefined;
       /**
-       * Number of lease expiries after which a job is suspected of crashing its workers. The step
-       * claims at most `suspectsMax` such jobs. Requires level 5 and `withGroups`.
+       * A job is suspected of crashing its workers once its lease has expired this many times. The
+       * step claims at most `suspectsMax` such jobs. Requires feature level 5 and `withGroups`.
        */
       readonly suspectCrashes?: number | undefined;
       readonly suspectsMax?: number | undefined;
@@ -113,8 +114,9 @@ export type TimedStep =
       readonly windowMs: number;
       readonly cost: number;
       /**
-       * Whether to count, check or refund the cost. If this is set, the reply includes `resetMs`.
-       * Requires feature level 3.
+       * Selects whether the step records the cost, only checks it against the limit, or refunds it
+       * (see `admitModes`). If this field is set, the reply includes `resetMs`. Requires feature
+       * level 3.
        */
       readonly mode?: AdmitMode | undefined;
     };
@@ -146,8 +148,8 @@ export type TimedReply =
       readonly nextMs: number | null;
       readonly blockedBy?: Blocker | undefined;
       /**
-       * Number of additional jobs that the rate limit would allow to start right now. Present only
-       * if a rate limit applies.
+       * How many more jobs could start right now without exceeding the rate limit. Present only if
+       * a rate limit applies.
        */
       readonly rateRoom?: number | undefined;
     }
@@ -166,8 +168,9 @@ export const isTimedStep = (step: { readonly kind: string }): step is TimedStep 
   step.kind === "schedule" || step.kind === "take" || step.kind === "admit";
 
 /**
- * Maximum length of the stamp (due time, revision and position) that is appended to a prefix to
- * form a scheduled key. A prefix must be at least this much shorter than the maximum key length.
+ * Maximum length of a stamp. A scheduled key consists of a prefix followed by a stamp (due time,
+ * revision and position). The prefix must therefore leave this many bytes free within the maximum
+ * key length.
  */
 export const stampBytesMax = 32;
 
@@ -179,9 +182,9 @@ export const hasThirdLevelField = (step: { readonly kind: string }): boolean =>
     : step.kind === "take" && (step.ranked ?? step.label ?? step.time) !== undefined);
 
 /**
- * Returns true if the step uses a field that requires feature level 4. An `arrival` longer than
- * `arrivalBytesMax` also requires level 4. A worker sends such a long `arrival` when it renews the
- * lease of a job in a group, because the `arrival` must then include the group's name.
+ * Returns true if the step uses a field that requires feature level 4. This includes an `arrival`
+ * that is longer than `arrivalBytesMax`. Such long values occur when a worker renews the lease of a
+ * job in a group, since `arrival` must then include the group's name.
  */
 export const hasFourthLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
@@ -208,9 +211,9 @@ export const rankMax = 2 ** 32 - 1;
 export const plainRank = 2 ** 31;
 export const formatRank = (rank: number): string => formatHex(rank, 8);
 /**
- * The subprefixes for ranked keys that are not yet due ("later/") and that are due ("ready/"). Both
- * subprefixes have the same length, so moving a key from one to the other uses no extra space. The
- * move therefore works even in a full store.
+ * The subprefixes for ranked keys. A key is under "later/" until it is due, and then moves to
+ * "ready/". Both subprefixes have the same length, so the move uses no extra space and works even
+ * in a full store.
  */
 export const rankedLater = "later/";
 export const rankedReady = "ready/";
@@ -245,12 +248,12 @@ export function keysOfTimedStep(step: TimedStep): Record<"keys" | "prefixes", re
 }
 
 /**
- * Maximum age of the clock key, which saves a queue's current time (schedule.ts). While scheduled
- * keys are waiting, a "take" step rewrites the clock key once it reaches this age.
+ * Maximum age of the clock key, which stores a queue's current time (schedule.ts). While scheduled
+ * keys are waiting, a "take" step rewrites the clock key once it is this old.
  *
- * After a restore, the queue's clock resumes from the last saved time. The clock thus falls behind
- * by the age that the clock key had at the time of the backup, and the waiting keys become due that
- * much later. This limit bounds the delay.
+ * After a restore, the queue's clock resumes from the time in the clock key. If that time was 10
+ * seconds old when the backup was taken, the waiting keys become due 10 seconds late. Limiting the
+ * key's age limits this delay.
  */
 export const clockAgeMsMax = 30_000;
 
@@ -278,9 +281,9 @@ function formatHex(number: number, length: number): string {
 type ClockReading = { readonly now: number; readonly ageMs: number };
 
 /**
- * Reads a clock key, which saves a queue's time across restores (schedule.ts). Returns the clock's
- * current time and the time since the key was written. If the key is missing or malformed, the
- * current time is `clusterTime`.
+ * Reads a queue's clock from its clock key, which lets the clock survive a restore (schedule.ts).
+ * Returns the clock's current time and how long ago the key was written. If the key is missing or
+ * malformed, `clusterTime` is used as the current time.
  */
 export function readClock(
   stored: { readonly value: Uint8Array; readonly revision: Revision } | undefined,

@@ -29,7 +29,10 @@ export const userLimits = {
   roleBytesMax: 256 << 10,
   permissionBytesMax: 16 << 20,
   permissionHeaderBytes: 32,
-  /** Maximum number of users or roles in one answer, and of ranges in one query. */
+  /**
+   * Maximum number of users or roles in one answer. It also limits the number of ranges in one
+   * query.
+   */
   pageLength: 100,
 } as const;
 
@@ -97,8 +100,8 @@ export const userQuerySchema = union({
   users: [4, { after: name }],
   roles: [5, { after: name }],
   /**
-   * Like "password", but also works while authentication is disabled. Used for backups. Requires
-   * feature level 3.
+   * Like the "password" query, but also works while authentication is disabled. Used for backups.
+   * Requires feature level 3.
    */
   hash: [6, { name }],
 });

@@ -41,8 +41,8 @@ export const watchRequestSchema = struct({
 export type WatchRequest = ValueOf<typeof watchRequestSchema>;
 
 /**
- * A watch request with filters. Of the keys under the watch's prefix, the filters select the keys
- * that the client needs. Later requests with the same watch ID can only remove filters.
+ * A watch request with filters, which narrow the watch's prefix down to the keys that the client
+ * needs. Later requests with the same watch ID can remove filters but not add any.
  */
 export const watchFiltersSchema = struct({
   request: watchRequestSchema,
@@ -96,13 +96,13 @@ export const watchEndSchema = struct({
   id: uint,
   reason: oneOf({ compacted: 0, busy: 1, denied: 2 }),
   /**
-   * If the reason is "compacted", the oldest revision whose changes the node still has.
-   * Otherwise 0.
+   * The oldest revision whose changes the node still has. This field is 0 unless `reason` is
+   * "compacted".
    */
   firstAvailable: revision,
   /**
-   * If the reason is "denied", the first filter or prefix that the caller may not read, or the
-   * reason why its credential is invalid.
+   * Set if the reason is "denied". Either names the first filter or prefix that the caller may not
+   * read, or explains why the caller's credential is invalid.
    */
   denial: optional(denialSchema),
 });
@@ -135,8 +135,8 @@ export const watcherLimits = {
   watchersMax: 8192,
   filtersMax: 200_000,
   /**
-   * A node accepts filters up to at least this total key length, summed over all watchers. The
-   * actual limit is `max(filterBytesMin, keptBytesMax)`.
+   * A node limits the total length of the keys in all watchers' filters. This value is the floor
+   * for that limit, which is `max(filterBytesMin, keptBytesMax)`.
    */
   filterBytesMin: 12 << 20,
   /** Maximum number of unacknowledged revisions queued per watcher. */
@@ -144,7 +144,7 @@ export const watcherLimits = {
   /** Maximum total size and number of unacknowledged batches per watcher. */
   windowBytesMax: 256 << 10,
   windowBatchesMax: 64,
-  /** Maximum size of a batch. A batch with a single revision may be larger. */
+  /** Maximum size of a batch. A batch that contains only one revision may exceed this limit. */
   batchBytesMax: 8 << 10,
   /**
    * A revision with more than this many changes, or more than `partBytesMax` bytes, is sent in
@@ -158,9 +158,9 @@ export const watcherLimits = {
    */
   keptBytesMax: 64 << 20,
   /**
-   * Limits how long a scan for changes that match watchers can run in one replica turn. Each scan
-   * counts one step for reading a change, and one step for each watcher that the change is offered
-   * to.
+   * Maximum number of steps per replica turn when scanning for the changes that watchers need.
+   * Reading a change counts as one step. Each watcher that the change is offered to counts as
+   * another.
    */
   scanStepsPerTurn: 4096,
   nearlyCurrentRevisions: 256,
@@ -173,8 +173,8 @@ export const watcherLimits = {
   batchesPerTurn: 32,
   /**
    * When a replica turn hits one of the per-turn limits above, the node stops serving watchers for
-   * this multiple of the turn's duration. While watchers catch up, the pauses leave three quarters
-   * of the node's time for requests and heartbeats, even on a slow machine.
+   * `pauseTurns` times the duration of that turn. These pauses leave three quarters of the node's
+   * time for requests and heartbeats while watchers catch up, even on a slow machine.
    */
   pauseTurns: 3,
   pauseMsMax: 50,

@@ -21,7 +21,10 @@ export class GroupCaps {
     this.#view = view;
   }
 
-  /** Counts the job that a step adds. Returns false if the job's group has reached its limit. */
+  /**
+   * Counts the job that a "schedule" step adds toward its group's limit on waiting jobs. Returns
+   * false if the group is already at that limit.
+   */
   admit({ prefix, group, unique, value }: Extract<TimedStep, { kind: "schedule" }>): boolean {
     const view = this.#view;
     const queue = queueNameOf(prefix);

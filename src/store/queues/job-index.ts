@@ -35,9 +35,12 @@ export type Lane = { readonly group: string; readonly rank: string };
 export type IndexedJob = { readonly key: string; readonly rank: string; readonly stamp: string };
 
 /**
- * A group's ability to start a job. An "idle" group has no due job. In the other three states, the
- * group has a due job. An "open" group can start that job, a "full" group is at its concurrency
- * limit, and a "paused" group has been paused.
+ * Whether a group can start a job:
+ *
+ * - "idle": the group has no due job.
+ * - "open": it has a due job and can start it.
+ * - "full": it has a due job but is at its concurrency limit.
+ * - "paused": it has a due job but is paused.
  */
 type GroupState = "idle" | "open" | "full" | "paused";
 
@@ -69,7 +72,10 @@ export type Group = {
   next: IndexedJob | null | undefined;
   /** The time at which the group's next job became due. */
   dueAt: number;
-  /** The group's entry in the sorted set of open groups, or "" if it is not open. */
+  /**
+   * This group's entry in `#open`, the sorted set of groups that can start a job. Empty if the
+   * group cannot start one.
+   */
   entry: string;
 };
 
@@ -136,7 +142,10 @@ export class JobIndex {
   readonly groups = new Map<string, Group>();
   /** Number of groups in each state, excluding `noGroup`. Valid only after `refresh`. */
   readonly states: Record<GroupState, number> = { idle: 0, open: 0, full: 0, paused: 0 };
-  /** Stamp of the most recent start of an ungrouped job (see `Group.lastStart`). */
+  /**
+   * The time at which a job without a group was last started, in the same format as
+   * `Group.lastStart`.
+   */
   lastPlainStart = "";
   #dueUntil = "";
   readonly #table: KeyTable;
@@ -281,8 +290,9 @@ export class JobIndex {
   }
 
   /**
-   * Marks lanes as due, earliest first. A lane becomes due once `time` reaches the due time of its
-   * first delayed job. After `lanesMax` lanes, the method stops early and returns false.
+   * Marks lanes as due, earliest first. A lane is the set of jobs with the same group and rank. It
+   * becomes due once `time` reaches the due time of its first delayed job. The method stops early
+   * and returns false after `lanesMax` lanes.
    */
   advance(time: string, lanesMax: number): boolean {
     return this.#advanceTo(time + afterStamps, lanesMax);
@@ -293,8 +303,8 @@ export class JobIndex {
     let until = stamp;
     for (const timer of this.#timers.keysFrom("")) {
       if (timer.slice(0, stampLength) > until) break;
-      // After reaching the limit, the loop still processes the remaining lanes with the same stamp,
-      // so that those lanes all become due together.
+      // Once the limit is reached, continue only with the lanes whose stamp equals this lane's.
+      // Lanes with the same stamp must become due together.
       if (passed.push(timer) === lanesMax) until = timer.slice(0, stampLength);
     }
     if (until > this.#dueUntil) this.#dueUntil = until;
@@ -308,7 +318,10 @@ export class JobIndex {
     return until === stamp;
   }
 
-  /** Yields the due time and the group of each lane that is not due yet, earliest first. */
+  /**
+   * Yields the due time and group of each lane's next delayed job, earliest first. A lane is the
+   * set of jobs that have the same group and rank.
+   */
   *timers(): Generator<{ readonly at: number; readonly group: Group }, undefined> {
     for (const timer of this.#timers.keysFrom("")) {
       const group = this.groups.get(timer.slice(stampLength, -rankLength - 1))!;
@@ -374,8 +387,8 @@ export class JobIndex {
   }
 
   /**
-   * Yields the groups that can start a job, ordered by the rank of their next job and then by
-   * round-robin turn. Call `refresh` first.
+   * Yields the groups that can start a job, ordered by the rank of each group's next job. Groups
+   * with equal ranks are yielded in round-robin order. Call `refresh` first.
    */
   *openGroups(): Generator<Group, undefined> {
     for (const entry of this.#open.keysFrom(""))
@@ -437,8 +450,8 @@ export class JobIndex {
     return `${grouped}${rankedLater}${stamp}-${rank}~${group}`;
   }
 
-  // Lists and counts. These methods take the current time as an argument, because reads must not
-  // change `#dueUntil`.
+  // Methods for listing and counting. They take the current time as an argument, because a read
+  // must not change `#dueUntil`.
 
   /**
    * Yields the lanes starting at `first`, in `formatListedLane` order. If `group` is given, yields
@@ -453,8 +466,8 @@ export class JobIndex {
   }
 
   /**
-   * Yields a lane's due jobs, or its delayed jobs if `isDue` is false, in stamp order starting at
-   * `from`.
+   * Yields a lane's due jobs if `isDue` is true, and its delayed jobs otherwise. The jobs are
+   * ordered by their stamps (`due-revision-position`), starting at `from`.
    */
   *jobsIn(
     lane: Lane,

@@ -1,8 +1,10 @@
 /**
- * Drops the data of completed jobs when space runs low, keeping the jobs' IDs and results (feature
- * level 5). If the store's quota is nearly used up, the leader proposes "expire" entries. Each of
- * these entries drops some data, until the store has enough space. If the quota of a named access
- * key is nearly used up, each transaction sent with that key drops some data.
+ * Frees space by dropping the data of completed jobs (feature level 5). The jobs' IDs and results
+ * are kept.
+ *
+ * If the store's quota is nearly used up, the leader proposes "expire" entries until there is
+ * enough space again. Each of these entries drops the data of some jobs. If a named access key's
+ * quota is nearly used up, each transaction sent with that key does the same.
  */
 import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
@@ -14,8 +16,8 @@ import { type Intervals, prefixInterval } from "../operations/rights.ts";
 import type { QueueView } from "./queue-view.ts";
 
 /**
- * Job data is dropped once usage exceeds this fraction of a quota. The remainder is headroom for
- * writes that arrive in the meantime.
+ * The store starts dropping the data of completed jobs once usage exceeds this fraction of a quota.
+ * The rest of the quota is headroom for writes that arrive while the data is being dropped.
  */
 const shortShare = 3 / 4;
 const pageJobsMax = 1000;
@@ -30,10 +32,10 @@ export const mustDropPayloads = (store: Keyspace): boolean =>
   hasPayloads(store) && excessBytes(store) > 0;
 
 /**
- * Drops the data of completed jobs if the store is low on space. The function always processes a
- * full page of jobs, even if that frees more space than necessary. If it freed only the minimum,
- * the store would stay at the threshold, and every later write could trigger another cleanup entry
- * in the log.
+ * Drops the data of completed jobs if the store is low on space. Always processes a full page of
+ * jobs, even if that frees more space than necessary. Freeing only the minimum would leave the
+ * store at the cleanup threshold, where every later write could add another cleanup entry to the
+ * log.
  */
 export function dropPayloads(store: Keyspace, revision: Revision): void {
   if (!mustDropPayloads(store)) return;
@@ -42,9 +44,9 @@ export function dropPayloads(store: Keyspace, revision: Revision): void {
 }
 
 /**
- * Drops the data of completed jobs if the sender's named access key is close to its quota. The
- * function adds the necessary writes to `view`, a transaction that has already passed the quota
- * checks.
+ * Drops the data of completed jobs if the request was sent with a named key that is close to its
+ * quota. The necessary writes are added to the transaction `view`, which has already passed the
+ * quota checks.
  */
 export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
   const { keyQuota, keys } = store;
@@ -58,9 +60,8 @@ export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
 function choose({ keys, queues }: Keyspace, intervals: Intervals, wantedBytes: number) {
   const chosen: { key: string; value: Uint8Array; lease: number }[] = [];
   let freedBytes = 0;
-  // Dropping a job's data rewrites the job's whole record. The record includes the job's result,
-  // which can be far larger than the dropped data. The loop therefore also limits the number of
-  // bytes that it reads.
+  // Also limit the number of bytes read. Dropping a job's data means rewriting its whole record,
+  // including its result, and the result can be far larger than the data.
   let readBytes = 0;
   for (const { from, to } of intervals)
     for (const key of queues.payloads.keysFrom(from)) {

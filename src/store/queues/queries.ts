@@ -139,8 +139,8 @@ export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   const state = (["open", "full"] as const).find((one) => turnPrefix(index.keys, one) === prefix);
   if (state === undefined) return null;
   index.refresh();
-  // Release 0.4.0 has no paused groups. They are reported as full, because they cannot start a job
-  // either.
+  // Clients from release 0.4.0 do not know about paused groups. Report a paused group as full,
+  // since neither kind can start a job.
   const groups = [...index.groups.values()].filter(
     (group) => group.state !== "idle" && (group.state === "open") === (state === "open"),
   );

@@ -30,24 +30,30 @@ export type Queue = Usage & {
   /** The prefix shared by all of the queue's keys. */
   readonly prefix: string;
   keyCount: number;
-  /** Number of leftover keys from the group index that feature level 4 stored as ordinary keys. */
+  /**
+   * Number of keys left over from the old group index. At feature level 4, that index was stored as
+   * ordinary keys.
+   */
   oldIndexKeys: number;
   /** The queue's job index, or null while it has no groups and no ranked jobs. */
   index: JobIndex | null;
 };
 
-/** Minimum size of job data that is worth dropping. Smaller data would not justify the write. */
+/**
+ * A completed job's data is only worth dropping if it is at least this large. Dropping less would
+ * not save enough space to justify the write.
+ */
 const payloadBytesMin = 256;
 /**
  * Minimum total size of the fields that every completed job has (`id`, `failures`, `expiries` and
- * `end`). If a job's record is shorter than this size plus `payloadBytesMin`, the job's data is too
- * small to be worth dropping. The store then does not have to parse the record.
+ * `end`). A job record shorter than this size plus `payloadBytesMin` cannot hold enough data to be
+ * worth dropping. The store can therefore skip such a record without parsing it.
  */
 const otherFieldsBytesMin = 64;
 
 /**
- * Maximum number of changed groups that may wait for `JobIndex.refresh`. When more groups are
- * waiting, the index is refreshed immediately. Otherwise, a single "take" step could have too many
+ * Maximum number of changed groups that may be waiting for `JobIndex.refresh`. If there are more,
+ * the index is refreshed immediately. Without this limit, a single "take" step could have too many
  * groups to refresh.
  */
 const staleGroupsMax = 1000;

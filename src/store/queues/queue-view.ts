@@ -5,8 +5,8 @@ import type { QueueTable } from "./queue-table.ts";
 
 export type QueueView = WritableView & {
   /**
-   * The key table as it was before the transaction. `queues` holds the queue metadata from the same
-   * point in time.
+   * `committed` is the key table and `queues` is the queue metadata, both as they were before the
+   * transaction.
    */
   readonly committed: KeyTable;
   readonly queues: QueueTable;
@@ -23,8 +23,9 @@ export type QueueView = WritableView & {
   /** Like `countBelow`, but counts the keys as they were before the transaction. */
   countCommitted(prefix: string): number;
   /**
-   * Exempts the transaction from the normal request limits. "sweep" steps and "take" steps with
-   * groups call this method, because their own page sizes already limit their work.
+   * Exempts the transaction from the normal request limits. Called by "sweep" steps, and by "take"
+   * steps that involve groups. These steps have their own page sizes, which already limit how much
+   * work they do.
    */
   allowIndexWork(): void;
   /**

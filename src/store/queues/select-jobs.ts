@@ -104,10 +104,10 @@ function* rankedJobs({ index, group, after, now }: Selection, isDue: boolean): G
 const plainLane = formatListedLane({ rank: formatRank(plainRank), group: noGroup });
 
 /**
- * Yields the jobs under `waiting/`. `isDue` selects either the due jobs or the jobs that are not
- * yet due. A due time can be on either of two time scales (schedule.ts), and due jobs sort before
- * other jobs only within the same scale. The function therefore scans each scale as a separate
- * range.
+ * Yields the jobs under `waiting/` that are due, or those that are not yet due if `isDue` is false.
+ * A due time is in either cluster time or real time (schedule.ts), and the keys are in due order
+ * only within each of these time scales. The function therefore scans a separate key range for each
+ * scale.
  */
 function* plainJobs(
   { table, keys, after, now }: Selection,

@@ -35,17 +35,23 @@ import { runningChanges } from "./transaction-end.ts";
  */
 const advancedLanesMax = 4000;
 /**
- * Maximum number of suspect jobs (jobs that may be crashing their workers) that one "take" step
- * skips. After skipping this many, the step does not look past the next suspect job. The jobs
- * behind that job must then wait until some of the suspect jobs have run.
+ * Maximum number of suspect jobs that one "take" step skips. A job is suspect if it may be crashing
+ * its workers. Once the limit is reached, the next suspect job blocks the jobs behind it until some
+ * of the suspect jobs have run.
  */
 const passedSuspectsMax = 10_000;
 const plainRankText = formatRank(plainRank);
 
-/** A group that may start `room` more jobs, beginning with `next`. */
+/**
+ * A group that is allowed to start up to `room` more jobs. `next` is the job that it would start
+ * first.
+ */
 type Contender = {
   readonly group: string;
-  /** Sort key, made of the rank of `next` followed by the group's round-robin turn. */
+  /**
+   * The sort key: the rank of the `next` job, followed by the group's position in the round-robin
+   * order.
+   */
   readonly order: string;
   readonly room: number;
   /**
@@ -75,7 +81,8 @@ export function startJobs(
   view.allowIndexWork();
   const index = view.queues.indexOf(queue);
   const time = laterTime(now);
-  // No job can be chosen until all due lanes have been processed.
+  // Before a job can be chosen, the index must mark every lane whose first delayed job is due. If
+  // too many lanes are due for one step, return no jobs and have the caller retry immediately.
   if (index?.advance(formatDue(time), advancedLanesMax) === false) return { items: [], nextMs: 0 };
   index?.refresh(limits);
   const hasUnseenChanges = view.jobKeys.length > 0;
@@ -106,10 +113,10 @@ export function startJobs(
 }
 
 /**
- * Returns true if some group will have a due job but no free slot once the jobs in `starts` are
- * running. The result is only a hint that saves the worker a round trip, so the check does not have
- * to be exact. In particular, if `starts` fills a group's last slot, the check counts only the
- * group's remaining jobs under `ready/` and misses due jobs under `later/`.
+ * Returns true if, after the jobs in `starts` have started, some group will have a due job but no
+ * free slot. The result is only a hint that saves the worker a round trip, so it does not have to
+ * be exact. For a group whose last slot is filled by `starts`, the check considers only the jobs
+ * under `ready/` and ignores due jobs under `later/`.
  */
 function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
   if (index.states.full > 0) return true;
@@ -126,8 +133,8 @@ function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
 }
 
 /**
- * Returns the first candidates that fit in one page. The first job is included regardless of its
- * size.
+ * Returns as many candidates as fit in one page, in order. The first job is included regardless of
+ * its size.
  */
 function choosePage(
   { limits }: QueueView,
@@ -177,7 +184,7 @@ function* inRoundRobinOrder(
   const stored = openGroups(view, index);
   let first = stored.next().value;
   // `visited` holds the groups that this step has already visited, plus one entry for the ungrouped
-  // jobs. The array is sorted so that the next entry to serve is last.
+  // jobs. The array is sorted in reverse order, so its last entry is served next.
   const visited: Contender[] = [];
   const line = (contender: Omit<Contender, "next" | "order">, lastStart: string): void => {
     const next = contender.others.next().value;

@@ -55,7 +55,7 @@ export function sweep(
   return { kind: "swept", revision: view.revision, jobs, keys: deletedKeys, continueAfter };
 }
 
-/** The current time on each scale that a sweep needs. `time` is cluster time. */
+/** The current time according to each clock that a sweep uses. `time` is cluster time. */
 type Times = { readonly now: Now; readonly time: number; readonly unixMs: number };
 
 class SweptPage {
@@ -179,9 +179,9 @@ class SweptPage {
     if (state === "running" && id !== undefined) {
       const json = record.json("id")!;
       this.#cancelled.push(json);
-      // The IDs of all cancelled jobs must fit in the value of the `signal` key. Each ID has
-      // already counted once toward the page's size limit, as part of its job. Counting the ID a
-      // second time keeps the total size of the IDs below half of that limit.
+      // The IDs of all cancelled jobs must fit in the value of the `signal` key. This ID has
+      // already been counted toward the page's size limit as part of its job. Count it a second
+      // time, so that the IDs together take up less than half of that limit.
       this.#bytes += json.length;
     }
     const finishedAt = state === "failed" ? finishedAtOf(record) : undefined;
@@ -219,13 +219,13 @@ class SweptPage {
       value,
       ...position,
       prefix: waitingPrefix(this.#keys, position),
-      // If a schedule's runs must not overlap, a retried run has to block the schedule's next run.
-      // Only a delayed run has that effect, so delay the retry by 1 ms. Without the delay, the next
-      // run could start first.
+      // If the job's schedule forbids overlapping runs, the retried job must block the schedule's
+      // next run. A delayed job does so, but a job that is due immediately could be overtaken by
+      // that run. We therefore delay the retry by 1 ms.
       delayMs: placement.overlap === undefined ? 0 : 1,
-      // A job without an `id/ID` key can be looked up only by scanning. The scan covers only the
-      // due times that are measured by the queue's clock key, so such a job must use that time
-      // scale.
+      // A job without an `id/ID` key can only be found by a scan, and the scan only covers due
+      // times in cluster time (as read from the queue's clock key). Such a job must therefore be
+      // scheduled in cluster time.
       time: unique === "" ? undefined : ("real" as const),
     };
     applyScheduleStep(this.#view, step, { time: this.#times.time, clock: this.#times.now.clock });
@@ -243,8 +243,8 @@ class SweptPage {
   }
 
   /**
-   * Sweeps the completed jobs listed in a key under `done/` or `recent/`. The IDs of jobs that are
-   * not selected stay in the key.
+   * Sweeps the completed jobs whose IDs are stored in `key`, which is under `done/` or `recent/`.
+   * If a job does not match the sweep's selection, its ID stays in the key's value.
    */
   #sweepNote(key: string): void {
     const { action, untilRevision = Number.POSITIVE_INFINITY } = this.#step;

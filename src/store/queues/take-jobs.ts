@@ -34,7 +34,10 @@ export type QueueTake = {
   readonly admit: (step: Admit) => Admitted;
 };
 
-/** Maximum number of leftover level 4 index keys that one step deletes at higher feature levels. */
+/**
+ * Maximum number of obsolete index keys that one step deletes. These keys are left over from
+ * feature level 4, and higher levels do not use them.
+ */
 const deletedIndexKeysMax = 1000;
 
 export function takeJobs(context: QueueTake, step: Take, now: Now): Outcome {

@@ -1,8 +1,8 @@
 /**
  * Adds bookkeeping writes to the end of any transaction that changed jobs, at feature level 5 and
- * above. These writes count the finished jobs and wake the workers if a slot was freed. Because the
- * store does the bookkeeping, a worker from any release can finish a job with plain writes. No
- * client can forget the bookkeeping either.
+ * above. These writes count the finished jobs and wake the workers if a slot was freed. Doing this
+ * in the store means that no client can forget it, and that workers from any release can finish a
+ * job with plain writes.
  */
 import { emptyBytes } from "../../base/bytes.ts";
 import { noLease } from "../operations/command.ts";
@@ -107,8 +107,8 @@ function freesSlot(
     const isFreed = group.state === "full" && group.running + change < index.limitOf(group);
     if (isFreed && keepsQueuedJob(view, group, index)) return true;
   }
-  // Deleting a scheduled run that is waiting to be retried also frees a slot, because that run was
-  // blocking the schedule's next run.
+  // A scheduled job that is waiting for a retry blocks its schedule's next run. Deleting such a job
+  // therefore also frees a slot.
   return view.jobKeys.some((key) => {
     if (view.writes.get(key) !== null || !isLaterKey(keys, key)) return false;
     const name = parseWaiting(keys, key)?.group ?? "";
@@ -118,9 +118,9 @@ function freesSlot(
 }
 
 /**
- * Returns true if the group still has a queued job after the transaction. Only then does the store
- * need to wake the workers, which it does by writing a key. If the store wrote that key
- * unconditionally, deleting the whole queue would leave the key behind.
+ * Returns true if the group still has a queued job after the transaction. The store wakes the
+ * workers by writing a key, and does so only if such a job remains. Without this check, a
+ * transaction that deletes the whole queue would leave that key behind.
  */
 function keepsQueuedJob(view: QueueView, { name }: Group, index: JobIndex): boolean {
   for (const lane of index.lanesFrom({ group: name, rank: "" }, name))

@@ -27,7 +27,7 @@ export type StoreClock = {
    */
   readonly isSet: boolean;
   /**
-   * Offset from cluster time to wall-clock time. `realOffset` is the offset from cluster time to
+   * `unixOffset` converts cluster time to wall-clock time. `realOffset` converts cluster time to
    * the real-time scale used for deadlines.
    */
   readonly unixOffset: number;
@@ -35,8 +35,8 @@ export type StoreClock = {
   /** Total amount by which wall-clock time has been set back and not yet corrected. */
   readonly setBackMs: number;
   /**
-   * Uncertainty caused by the nodes' clocks disagreeing. The true wall-clock time may be later by
-   * up to this much.
+   * The uncertainty that results when the nodes' clocks disagree. The true wall-clock time may be
+   * up to this many milliseconds later.
    */
   readonly doubtMs: number;
   /**
@@ -45,8 +45,8 @@ export type StoreClock = {
    */
   readonly isDoubtUsed: boolean;
   /**
-   * Running total of all changes in the difference between wall-clock time and real time, summed as
-   * absolute values. Tracked at feature level 4 and above.
+   * How much the offset between wall-clock time and real time has changed in total. Each change
+   * adds its absolute value. Tracked at feature level 4 and above.
    */
   readonly shiftedMs?: number | undefined;
 };
@@ -115,9 +115,9 @@ export const shiftBetween = (before: StoreClock, after: StoreClock): number =>
   after.realOffset - after.unixOffset - (before.realOffset - before.unixOffset);
 
 /**
- * Returns how much of a forward clock jump is a correction and not elapsed time. `stepMs` is the
- * size of the jump, and `errorMs` is how far the clock may have been behind. A jump of less than
- * half of `errorMs` is never treated as a correction.
+ * Returns how many milliseconds of a forward clock jump count as a clock correction rather than as
+ * elapsed time. `stepMs` is the size of the jump, and `errorMs` is how far the clock may have been
+ * behind. A jump of less than half of `errorMs` is never treated as a correction.
  */
 const correctionIn = (stepMs: number, errorMs: number): number =>
   2 * stepMs >= errorMs ? Math.min(stepMs, errorMs) : 0;

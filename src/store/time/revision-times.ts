@@ -14,8 +14,9 @@ import { type StoreClock, timeOfDay } from "./clock.ts";
 export const tierUnitsMs: readonly number[] = [1, 1000, 60_000, 3_600_000, 86_400_000];
 
 /**
- * Limits on the (revision, time) marks in a tier. Each tier keeps at least its newest `kept` marks.
- * Older marks move to the next tier in batches of `moved`, so that moves are infrequent.
+ * Limits on the number of marks, or (revision, time) pairs, in each tier. A tier always keeps the
+ * `kept` most recent marks. Older marks go to the next tier, `moved` marks at a time, so that they
+ * do not have to be moved often.
  */
 export const markLimits = { kept: 8192, moved: 1024 } as const;
 
@@ -25,7 +26,10 @@ export const markLimits = { kept: 8192, moved: 1024 } as const;
  */
 export type Tier = { readonly revisions: number[]; readonly times: number[] };
 
-/** All tiers of marks, starting with the newest and most precise. */
+/**
+ * The table that maps revisions to wall-clock times. It is a list of tiers, starting with the
+ * newest and most precise one.
+ */
 export type RevisionTimes = readonly Tier[];
 
 export const createRevisionTimes = (): RevisionTimes =>

@@ -17,8 +17,9 @@ type KeptRevision = {
 };
 
 /**
- * Requests one part of a revision. `position` is the index of the first change within the revision.
- * `changesMax` limits the changes examined, and `bytesMax` the bytes returned.
+ * A request for some of the changes in one revision, starting with the change at index `position`.
+ * `changesMax` limits the number of changes examined, and `bytesMax` limits the number of bytes
+ * returned.
  */
 export type PartRequest = {
   readonly position: number;
@@ -41,7 +42,10 @@ export type ChangeLogOptions = {
   readonly isNeeded: (key: string, revision: Revision) => boolean;
   /** Called just before compaction, while the changes up to revision `last` are still readable. */
   readonly beforeCompaction?: (last: Revision) => void;
-  /** Maximum total size of the copied changes. Beyond this, the oldest copies are dropped. */
+  /**
+   * Maximum total size of the changes that are copied before compaction so that slow watchers can
+   * still read them. When this limit is exceeded, the oldest copies are dropped.
+   */
   readonly keptBytesMax: number;
 };
 
@@ -186,7 +190,7 @@ export class ChangeLog {
     this.#keptBegin = 0;
   }
 
-  /** Returns the index in `#kept` of the first copy at or after this revision. */
+  /** Returns the index of the first item in `#kept` whose revision is at least `revision`. */
   #findKept(revision: Revision): number {
     let low = this.#keptBegin;
     let high = this.#kept.length;

@@ -1,8 +1,8 @@
 /**
- * Stores the filters of a watcher that has thousands of filters, packed into one byte array with a
- * sorted index. Storing the filters as objects in the shared filter index would use ten times as
- * much memory. In exchange, the node must check every changed key against each watcher with packed
- * filters. That cost is acceptable because a node has few such watchers.
+ * Compact storage for a watcher with thousands of filters. The filters are packed into one byte
+ * array with a sorted index, which takes a tenth of the memory that they would need in the shared
+ * filter index. The drawback is that the node must check every changed key against each of these
+ * watchers. That cost is acceptable because a node has few of them.
  */
 import type { FilterList } from "./filter-list.ts";
 

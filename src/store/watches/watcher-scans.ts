@@ -29,13 +29,16 @@ export class WatcherScans {
   readonly #current = new Set<Watcher>();
   /** The lagging watchers that have space in their queues. */
   readonly #catchingUp = new Set<Watcher>();
-  /** Called when a watcher has new events to receive or has lost changes to compaction. */
+  /**
+   * Called when there are new events for a watcher, or when changes that the watcher still needed
+   * have been compacted.
+   */
   readonly #onDue: (watcher: Watcher) => void;
   readonly #keptBytesMax: number;
   #log: ChangeLog;
   /**
-   * The next revision to scan for up-to-date watchers. `#tail` is the next revision to scan for
-   * lagging watchers.
+   * `#head` is the next revision to scan on behalf of the up-to-date watchers. `#tail` is the same
+   * for the lagging watchers.
    */
   #head: Revision;
   #tail = noRevision;
@@ -81,7 +84,10 @@ export class WatcherScans {
     if (this.#current.size === 0) this.#head = nextRevision(table.revision);
   }
 
-  /** Adds a watcher. The table must still have the changes starting at the watcher's position. */
+  /**
+   * Adds a watcher. The key table must still contain all changes from the watcher's position
+   * onward.
+   */
   add(watcher: Watcher): void {
     this.#log.need(watcher.nextToScan);
     this.#catchingUp.add(watcher);
@@ -123,7 +129,7 @@ export class WatcherScans {
     return selected === undefined ? groups : [...groups, selected];
   }
 
-  /** Resumes scanning for a lagging watcher once at least half of its queue is free. */
+  /** Resumes scanning changes for a lagging watcher once its queue is no more than half full. */
   onAcknowledged(watcher: Watcher): void {
     if (!this.#current.has(watcher) && 2 * watcher.queueLength <= watcherLimits.queueMax)
       this.#catchingUp.add(watcher);
@@ -246,9 +252,9 @@ export class WatcherScans {
         for (const watcher of group) if (this.#firstNeeded(watcher) <= revision) return true;
         return false;
       });
-    // Before the store compacts revisions, scan those revisions to find out which of the up-to-date
-    // watchers need them. The change log may have no space to keep a copy of the revisions. Thanks
-    // to the scan, the loss then affects only the watchers that actually need those revisions.
+    // The change log may not have room to copy the revisions that the store is about to compact.
+    // Scan them first to find out which up-to-date watchers need them. If the revisions are then
+    // lost, the other watchers are not affected.
     const beforeCompaction = (last: Revision): void => {
       while (this.#current.size > 0 && this.#head >= table.firstKnownRevision && this.#head <= last)
         this.#head = this.#scan(this.#current, this.#head, nextRevision(last));

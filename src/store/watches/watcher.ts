@@ -45,20 +45,20 @@ export class Watcher {
   /** The filters that select which keys under the prefix the watcher receives. */
   filters: readonly KeyFilter[] | PackedFilters = [];
   /**
-   * The first revision that has not been scanned for this watcher yet. All up-to-date watchers
-   * share one scan. While this watcher is up to date, the field can lag behind that scan's
-   * position, and the higher of the two revisions applies.
+   * The first revision that has not been scanned for this watcher yet. Up-to-date watchers share a
+   * single scan, which can get ahead of this field. For such a watcher, the real position is the
+   * higher of this field and the shared scan's position.
    */
   nextToScan: Revision;
   /** True if the client is owed a response. A batch is then sent even if it has no events. */
   isResponseDue = true;
   /**
-   * The position at which the next part starts, if the first unsent revision is being sent in
-   * parts. Null otherwise.
+   * Set while a revision's changes are being sent in several parts, and null otherwise. `position`
+   * is where the next part starts within that revision.
    */
   part: { readonly revision: Revision; readonly position: number } | null = null;
   #queue: Revision[] = [];
-  /** Number of revisions at the front of the queue that are in flight. */
+  /** Number of in-flight revisions. They are at the front of the queue. */
   #sentCount = 0;
   #firstUnacked: Revision;
   #receiveWindow: number;
@@ -87,8 +87,8 @@ export class Watcher {
   }
 
   /**
-   * Returns the unsent revision at index `at`, where 0 is the first queued revision that has not
-   * been sent.
+   * Returns one of the queued revisions that have not been sent yet. `at` is its position among
+   * them, starting at 0.
    */
   unsent(at: number): Revision | undefined {
     return this.#queue[this.#sentCount + at];
@@ -186,8 +186,8 @@ export class Watcher {
   }
 
   /**
-   * Records that a batch was sent. It ends at `lastRevision` and contains `count` revisions from
-   * the queue.
+   * Records that a batch was sent. The batch contains `count` of the queued revisions and ends at
+   * `lastRevision`.
    */
   onSent(
     batch: Pick<InflightBatch, "lastRevision" | "bytes" | "isSplit">,

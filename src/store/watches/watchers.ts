@@ -96,9 +96,9 @@ export class WatcherGroup implements MachineService {
   }
 
   /**
-   * Maximum time that may pass before the node confirms again that its store is up to date, or null
-   * if there are no watchers. The node must tell watchers how stale their data may be, so it
-   * requests a new read index after this time.
+   * How often the node must confirm that its store is up to date, or null if there are no watchers.
+   * The node requests a new read index at this interval so that it can tell watchers how stale
+   * their data may be.
    */
   get ageMsMax(): number | null {
     return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
@@ -173,7 +173,8 @@ export class WatcherGroup implements MachineService {
     if (now >= this.#checkAt) this.#checkAll(now, scans);
     const hasScanLeft = scans.advance();
     this.#used = { changes: 0, bytes: 0, batches: 0 };
-    // A watcher that is re-added to the set is visited again, after all the others.
+    // If the loop adds a watcher back to the set, it visits that watcher again after all the
+    // others.
     for (const watcher of this.#due) {
       if (this.#isLimitReached()) break;
       this.#due.delete(watcher);
@@ -185,8 +186,8 @@ export class WatcherGroup implements MachineService {
   nextDeadline(): Millis {
     if (this.#scans === null) return noDeadline;
     const now = this.#host.now();
-    // After hitting a limit, `serve` pauses for a multiple of the replica turn's duration. The next
-    // turn is requested immediately so that `serve` can measure that duration.
+    // When `serve` hits a per-turn limit, it pauses for a time proportional to the duration of that
+    // replica turn. Request the next turn immediately, so that `serve` can measure this duration.
     if (this.#limitReachedAt !== null) return now;
     return this.#resumeAt > now ? this.#resumeAt : this.#checkAt;
   }
@@ -310,7 +311,7 @@ export class WatcherGroup implements MachineService {
       this.#end(watcher, "compacted", nextRevision(watcher.unsent(0)!));
       return false;
     }
-    // The client responds to each part, and that response triggers sending the next part.
+    // A large revision is sent in parts. The client's response to each part triggers the next one.
     const isInParts = batch === "large" && !route.features.isFirstRelease;
     if (isInParts && clients.pendingBytesTo(watcher.address) < watcherLimits.windowBytesMax) {
       this.#sendPart(now, scans, watcher);
@@ -321,8 +322,8 @@ export class WatcherGroup implements MachineService {
     const message = this.#message(now, scans, watcher, { events, count });
     const lastRevision = message.to;
     const body = watchEventsSchema.encode(message);
-    // A batch without events must not queue behind other messages, because it tells the client that
-    // this node is alive.
+    // A batch without events serves as a heartbeat for the client, so it must not wait behind other
+    // messages.
     const isSent = clients.send(watcher.address, "watch-events", body, count > 0);
     this.#used.batches += 1;
     this.#used.bytes += body.length;
@@ -376,8 +377,8 @@ export class WatcherGroup implements MachineService {
   readonly #onRead = (): void => void this.#used.changes++;
 
   /**
-   * Reads the next batch for a watcher. Returns "large" if the first unsent revision does not fit
-   * in a batch or the client could not decode it.
+   * Reads the next batch for a watcher. Returns "large" if the first unsent revision is too large
+   * to fit in a batch, or too large for the client to decode.
    */
   #readBatch(scans: WatcherScans, watcher: Watcher, route: Route): Batch | "large" {
     const { isFirstRelease } = route.features;

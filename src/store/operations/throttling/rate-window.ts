@@ -20,9 +20,9 @@ import { secondLevelLimits } from "../limits.ts";
 import type { TimedReply, TimedStep } from "../timed-command.ts";
 
 /**
- * Maximum number of admissions (allowed requests) stored per window. When a window exceeds this
- * number, one admission is merged into the next newer admission. As a result, the older admission
- * counts toward the rate limit slightly too long. The extra time is at most 1/63 of the window's
+ * Maximum number of admissions (allowed requests) stored per window. If a window has more, two
+ * consecutive admissions are merged and given the time of the newer one. The older admission then
+ * counts toward the rate limit for slightly longer than it should, by at most 1/63 of the window's
  * duration.
  */
 export const admissionsMax = 128;
@@ -119,8 +119,8 @@ function windowFor(windows: Window[], lengthMs: number): Window {
 }
 
 /**
- * Returns the time until enough old admissions have left the window to free `missing` units of
- * capacity.
+ * Returns how long it will take for `missing` units of capacity to become free. Capacity is freed
+ * as previously admitted requests age out of the window.
  */
 function waitMs(
   admissions: readonly Admission[],
@@ -141,7 +141,7 @@ function record(admissions: Admission[], cost: number): void {
   if (admissions.length > admissionsMax) mergeClosest(admissions);
 }
 
-/** Refunds `cost`, starting with the newest admissions. */
+/** Refunds `cost` units by subtracting them from the recorded admissions, newest first. */
 function takeBack(
   admissions: Admission[],
   { cost, windowMs }: Pick<Step, "cost" | "windowMs">,
@@ -182,9 +182,9 @@ function parseWindows(
 }
 
 /**
- * Merges two adjacent admissions into one. Each stored admission stands for all requests that were
- * admitted since the previous stored admission. To lose the least precision, the function picks the
- * pair that covers the shortest time span.
+ * Merges two adjacent entries of `admissions` into one. Each entry represents all requests admitted
+ * since the previous entry. To minimize the loss of precision, the function picks the pair that
+ * covers the shortest time span.
  */
 function mergeClosest(admissions: Admission[]): void {
   const spanAt = (at: number): number => admissions[at - 1]!.ageMs - admissions[at + 1]!.ageMs;

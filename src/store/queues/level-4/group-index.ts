@@ -56,8 +56,9 @@ export class GroupIndex {
   }
 
   /**
-   * The `order` value to store for a full group. This value is the current concurrency limit. If a
-   * group's stored `order` is lower, the limit has been raised since the group became full.
+   * The `order` value to store for a group that has reached its concurrency limit. The value is the
+   * current limit itself. If a group's stored `order` is lower, the limit has been raised since the
+   * group reached it.
    */
   get fullOrder(): number {
     return this.limits.runningPerGroup ?? rankMax;
@@ -81,7 +82,7 @@ export class GroupIndex {
     }
   }
 
-  /** Returns a group's index entry, or null if it has no key under `turn/`. */
+  /** Returns a group's index entry, or null if the group has no key under `turn/`. */
   turnOf(group: string): GroupTurn | null {
     const rest = this.#textOf(this.keys.group + group);
     const turn = parseTurn(rest);
@@ -145,7 +146,7 @@ export class GroupIndex {
       const position = isRunning ? positionOfRunning(keys, key) : parseWaiting(keys, key);
       if (position?.group === undefined) continue;
       const { group, stamp } = position;
-      // A schedule's run keeps its slot while it waits to be retried.
+      // A job that was created by a schedule keeps its concurrency slot while it waits for a retry.
       if (!isRunning && !key.startsWith(keys.grouped + rankedLater)) groups.add(group);
       else if (isRunning || isGroupOfSchedule(group)) {
         const place = placePrefix(keys, group) + stamp;

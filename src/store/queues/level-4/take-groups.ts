@@ -82,8 +82,8 @@ const indexBytesMax = ({ all }: QueueKeys): number =>
   3 * itemBytes(all.length + groupedArrivalBytesMax, 0);
 
 /**
- * Moves one page of grouped jobs that have become due from `later/` to `ready/`. Returns true if
- * none remain.
+ * Moves the grouped jobs that have become due from `later/` to `ready/`, at most one page per call.
+ * Returns true if no due jobs remain under `later/`.
  */
 function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now: Now): boolean {
   const { keys } = index;
@@ -100,8 +100,8 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
       view.put(keys.waiting + key.slice(keys.grouped.length), value, noLease);
       continue;
     }
-    // When a scheduled run is retried, the run must finish before the schedule's next run starts.
-    // The retried run therefore goes to the front of its group.
+    // If a job from a schedule is being retried, it must finish before that schedule's next job
+    // starts. Put it at the front of its group.
     const isFirst = isGroupOfSchedule(position.group!);
     const stamp = isFirst ? withTime(position.stamp, 0) : position.stamp;
     view.put(waitingKey(keys, { ...position, stamp }, "ready"), value, noLease);
@@ -111,8 +111,8 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
 }
 
 /**
- * Re-evaluates one page of the groups that became full before the concurrency limit was raised.
- * Returns true if this was the last page.
+ * Rechecks one page of the groups that were marked as full under an earlier, lower concurrency
+ * limit. Returns true if this was the last page.
  */
 function reopenGroups(view: QueueView, index: GroupIndex): boolean {
   const page = firstReopened(view, index, repairedKeysMax);
@@ -172,7 +172,7 @@ function startJobs(view: QueueView, index: GroupIndex, step: Take, now: Now): It
   return items;
 }
 
-/** A group that may start `room` more jobs, beginning with `first`. */
+/** A group that is allowed to start up to `room` more jobs. `first` is its next job. */
 type OpenGroup = {
   readonly turn: number;
   readonly room: number;
