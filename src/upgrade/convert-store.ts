@@ -16,7 +16,7 @@ import { createStore, type Store } from "../store/store.ts";
 import type { Format1Store } from "./format1-store.ts";
 
 /**
- * Builds a current store from a format 1 store. `index` and `time` come from the last applied
+ * Converts a format 1 store to the current format. `index` and `time` come from the last applied
  * entry.
  */
 export function convertStore(

@@ -154,8 +154,8 @@ const isComplete = (candidate: Format1Journal["candidate"]): candidate is Readab
   candidate.kind === "readable" && candidate.damaged === null;
 
 /**
- * Returns true if the journal's log is more up to date than `last`. For a damaged log, only the
- * commit index is reliable enough to compare.
+ * Returns true if the journal's log is more up to date than a log that ends at `last`. If the
+ * journal is damaged, its last entry is unreliable, so its commit index is compared instead.
  */
 const isAhead = ({ candidate, nodeState }: Format1Journal, last: EntryId): boolean =>
   isComplete(candidate)
@@ -196,8 +196,8 @@ function computeState(options: ConversionOptions, journals: readonly NodeJournal
 }
 
 /**
- * Returns the most up-to-date complete log. Throws if the node with that log could not have won the
- * votes of a majority.
+ * Returns the most up-to-date of the complete logs. Throws unless that log is recent enough for its
+ * node to have won an election with a majority of the votes.
  */
 function selectLog(
   { disk, scope, nodes }: ConversionOptions,

@@ -103,8 +103,9 @@ export const isFormatUnknown = (files: FolderFiles, node: NodeId): boolean =>
 export function hasRaisedLevel(files: FolderFiles, node: NodeId): boolean {
   const { names, open } = files;
   const snapshots = snapshotNames(node, names).filter((name) => parseSnapshotName(name) !== null);
-  // A crash can leave several snapshots, and this function cannot tell which snapshot is active.
-  // The snapshots therefore count as evidence only if all of them record a feature level.
+  // A crash can leave several snapshots behind, and we cannot tell here which one is active.
+  // Conclude from the snapshots that the level was raised only if all of them record a feature
+  // level.
   const hasLevel = (name: string): boolean =>
     (readSnapshotVersion(open(name)) ?? 0) >= snapshotVersions.withLevel;
   return (snapshots.length > 0 && snapshots.every(hasLevel)) || hasEntry(files, node, "level");
@@ -129,7 +130,7 @@ export function hasFormat1ClusterFile({ names, open }: FolderFiles): boolean {
   try {
     return /"founders"\s*:/.test(decodeTextFile(bytes));
   } catch {
-    // A damaged file does not count as evidence.
+    // A file that cannot be decoded is not evidence that the folder uses format 1.
     return false;
   }
 }
@@ -201,8 +202,8 @@ function formatOfLocation(old: JournalEnd | null, current: JournalEnd | null): D
 }
 
 /**
- * Returns the journal end recorded in the newest location file whose name contains `word`, or null
- * if there is no such file.
+ * Returns the journal's end position according to the node's newest location file, or null if there
+ * is no location file. Only files whose names contain `word` are considered.
  */
 export function recordedEnd(
   { names, open }: FolderFiles,

@@ -21,8 +21,9 @@ const votersOf = ({ voters, outgoing }: Configuration): readonly NodeId[] =>
   [...new Set([...voters, ...outgoing])].sort((a, b) => a - b);
 
 /**
- * Creates the error for a starting node that cannot convert its format 1 journal without the
- * journals of other nodes. `isShared` is true if the folder also contains other nodes' journals.
+ * Creates the error that a node reports at startup if it needs other nodes' journals to convert its
+ * own format 1 journal. `isShared` is true if the data folder also contains journals of other
+ * nodes.
  */
 export const cannotConvertAloneError = (
   folder: string,

@@ -81,8 +81,8 @@ export const decodeFormat1Reply = (bytes: Uint8Array, current: Revision): Reply 
   decodeFields(bytes, (fields) => readReply(fields, current));
 
 /**
- * A single shared error object, because capturing a stack trace is expensive and this one is never
- * shown.
+ * This error is never shown to the user, so one instance is reused to avoid the cost of capturing
+ * stack traces.
  */
 const malformed = new Error("the fields are malformed");
 
@@ -256,8 +256,8 @@ function readList(fields: Fields, isRange: boolean): Operation {
     includeValues: fields.oneOf([false, true]),
   } as const;
   if (!isRange) return { ...list, revision: noRevision };
-  // Validate the `moment` field but ignore its value, because the next field already gives the log
-  // index to read at. Unless `moment` is "at", that index is 0, which means the current state.
+  // Validate the `moment` field but ignore its value. The next field already gives the log index to
+  // read at. When `moment` is "now" or "hold", that index is 0, which selects the current state.
   fields.oneOf(["now", "hold", "at"]);
   return { ...list, revision: fields.revision() };
 }

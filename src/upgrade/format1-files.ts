@@ -46,9 +46,9 @@ export const format1FilePattern =
   /^(node\d+\.(home(-\d+|\.new)|log\.(cut(-\d+)+|converting|converted)|snap\.converted)|converted\.snap(\.new)?)$/;
 
 /**
- * Renames the fields of a format 1 `cluster.json` to their current names. The file's version number
- * is the same in both formats, so the number does not identify an old file. The second release
- * renamed only some of the fields, so a file can also mix old and new field names.
+ * Renames the fields of a format 1 `cluster.json` to their current names. The version number in the
+ * file is the same in both formats, so it cannot be used to tell them apart. A file may also mix
+ * old and new names, because the second release renamed only some of the fields.
  */
 export function upgradeClusterJson(json: Record<string, unknown>): Record<string, unknown> {
   const { founders, highest, clientSecretFile: _, nodes, ...rest } = json;

@@ -70,8 +70,8 @@ function readBlock(
 }
 
 /**
- * Returns the version of a snapshot file in any format, or null if its first block is not a valid
- * header.
+ * Returns the format version of a snapshot file, or null if the file's first block is not a valid
+ * header. The file does not have to be in format 1.
  */
 export function readSnapshotVersion(source: ByteSource): number | null {
   const block = readBlock(source, { offset: 0, checksum: 0 });
@@ -204,7 +204,8 @@ class SectionReader {
 
   #readLeaseItem(bytes: Uint8Array, at: number): number | null {
     const { keys, leases } = this.store;
-    // Skip the cluster time item, because the header's time is at least as recent.
+    // Skip the item that holds the cluster time. The snapshot's header has the same time or a later
+    // one.
     if (bytes[at] === 1) return at + 7;
     if (bytes[at] === 2 && at + 20 <= bytes.length) {
       leases.set(readU48(bytes, at + 1), {

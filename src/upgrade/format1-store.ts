@@ -297,8 +297,8 @@ function applyTransaction(
 }
 
 /**
- * Evaluates a transaction's condition. A missing key has revision 0, and comparing its value is
- * true only for `!=`.
+ * Evaluates a transaction's condition. A missing key has revision 0. A comparison with a missing
+ * key's value is false unless the operator is `!=`.
  */
 function isTrue(store: Format1Store, compare: Compare): boolean {
   if (compare.kind === "not") return !isTrue(store, compare.operand);

@@ -1,8 +1,9 @@
 /**
  * Replaces a node's files with a format 2 journal, after copying the originals to another folder.
  *
- * A crash before the new journal is renamed to `node1.log.converted` leaves the old journal
- * unchanged. After a later crash, `finishReplacement` performs the remaining steps.
+ * If the process crashes before the new journal is renamed to `node1.log.converted`, the old
+ * journal is left unchanged. If it crashes after the rename, `finishReplacement` performs the
+ * remaining steps.
  */
 
 import { assert } from "../base/assert.ts";
@@ -145,8 +146,8 @@ function* chunksOf({ size, read }: ByteSource): Generator<Uint8Array> {
 }
 
 /**
- * Writes and syncs a file, replacing any existing one. Its name is durable only after the folder is
- * synced.
+ * Writes and syncs a file, replacing any existing file with the same name. The file's directory
+ * entry is not durable until the folder is also synced.
  */
 export function writeSynced(disk: Disk, name: string, chunks: Iterable<Uint8Array>): void {
   if (disk.list().includes(name)) removeAll(disk, [name]);
