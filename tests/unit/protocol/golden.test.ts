@@ -79,5 +79,5 @@ test("protocol.md explains every byte of the encrypted heartbeat", () => {
 });
 
 test("protocol.md states the current protocol version", () => {
-  expect(protocol).toContain(`read and write version ${datagramVersion}.`);
+  expect(protocol).toContain(`use version ${datagramVersion} of the protocol.`);
 });
