@@ -254,8 +254,8 @@ export class BatchWriter {
   }
 
   /**
-   * Writes a batch. Each key that needs a new lease is written individually. The remaining keys are
-   * then written in one transaction.
+   * Writes a batch. The first key of each new lease is written individually, which creates that
+   * lease. The remaining keys are then written in one transaction.
    */
   async #send(changes: readonly KeyChange[], batch: Batch): Promise<void> {
     // A key can appear more than once in an import, and its last value must win.

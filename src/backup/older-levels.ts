@@ -68,7 +68,7 @@ export const hasKeyQuotas = ({ connection }: Cluster): boolean => connection.sup
 
 /**
  * Returns whether queue workers can be notified that their queue was restored. The notification is
- * written to a key that workers do not watch below feature level 3.
+ * a write to a key that workers watch only at feature level 3 or higher.
  */
 export const canWakeWorkers = ({ connection }: Cluster): boolean =>
   connection.supports("ranked-jobs");

@@ -22,8 +22,9 @@ function describeString(text: string): string {
 }
 
 /**
- * Describes an object by its class name. A plain object is described by its field names instead.
- * The description never includes field values, which may be confidential.
+ * Describes a built-in object, such as a Promise or a Map, by its type. Any other object is
+ * described by its field names. The description never includes field values, which may be
+ * confidential.
  */
 function describeObject(value: object): string {
   if (Array.isArray(value)) return value.length === 0 ? "an empty array" : "an array";

@@ -71,8 +71,8 @@ const durationProblems: readonly (readonly [pattern: RegExp, problem: string])[]
 ];
 
 /**
- * Explains why `parseDuration` rejects the text. Returns null if the text is valid, or if it does
- * not look like a duration at all.
+ * Explains why `parseDuration` rejects the text. Returns null if the text is valid, or if it
+ * matches none of the common mistakes in `durationProblems`.
  */
 export function explainDuration(text: string): string | null {
   if (parseDuration(text) !== null) return null;

@@ -718,10 +718,11 @@ export class ClientCore {
 
   #onFailedAttempt(node: Node, attempt: Attempt, outcome: Exclude<RequestOutcome, Replied>): void {
     const { pending, epoch } = attempt;
-    // Each of these outcomes means that the node did not apply the request. However, the network
-    // may have duplicated the datagram, and the node could still apply the duplicate. Only a
-    // permanent rejection guarantees that the duplicate will fail too. "Feature level too low" is
-    // not permanent, because the cluster's level can be raised before the duplicate arrives.
+    // Each of these outcomes means that the node did not apply the request. However, a large
+    // request can be delivered twice (see `Attempt.mayArriveTwice`), and the node could still apply
+    // the duplicate. Only a permanent rejection guarantees that the duplicate will fail too.
+    // "Feature level too low" is not permanent, because the cluster's level can be raised before
+    // the duplicate arrives.
     const isAlwaysRefused =
       outcome.kind === "refused" && rejectionOf(pending.spec, outcome.reason).kind === "refused";
     if (!isAlwaysRefused && attempt.mayArriveTwice) pending.mayHaveApplied = true;

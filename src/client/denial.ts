@@ -38,7 +38,7 @@ export function explainDenial(denial: OwnDenial): string {
       return "another command finished or abandoned the restore in the meantime";
     case "role":
       // Creating a lease only requires write access to at least one key. If the client has no write
-      // access, nodes that run earlier releases misleadingly report a missing role.
+      // access, the nodes misleadingly report a missing role.
       if (denial.action === "create a lease")
         return `${key} is not allowed to create a lease: that requires write access to some keys`;
       return `${key} is not allowed to ${denial.action}: that requires the role "${denial.needs}"`;

@@ -57,9 +57,9 @@ export function checkLargeCommand(leader: Node, pending: PendingRequest): Verdic
 }
 
 /**
- * Converts a node's refusal into a `Rejection`. A release that predates feature levels reports
- * every command of a higher level as "malformed". This function translates that report to
- * "level-too-low".
+ * Converts a node's refusal into a `Rejection`. A release that predates feature levels knows only
+ * the commands of level 1, and reports any newer command as "malformed". This function translates
+ * that report to "level-too-low".
  */
 export function rejectionOf(spec: RequestSpec, refusal: RequestRefusalReason): Rejection {
   const level = "operation" in spec ? levelOfOperation(spec.operation) : firstLevel;

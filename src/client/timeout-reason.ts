@@ -17,8 +17,8 @@ type Observations = {
    */
   readonly confirmedLeader: Node | null;
   /**
-   * Whether the request needs a leader. False for a stale read, which any node can answer on its
-   * own.
+   * Whether the request needs a leader. False for a stale read without an age limit, which any node
+   * can answer on its own.
    */
   readonly needsLeader: boolean;
   readonly stage: RequestStage;
@@ -57,8 +57,9 @@ export function timeoutReason(observed: Observations): Rejection {
 
 /**
  * Returns true if the request timed out too quickly to show that the nodes are unreachable. That is
- * the case if the nodes responded to earlier requests and the timeout was shorter than the time
- * needed to detect a node failure.
+ * the case if some node responded to an earlier request, the timeout was shorter than the time
+ * needed to detect a node failure, and no node contacted since the request was submitted appears to
+ * be down.
  */
 const wasTooShort = ({ nodes, submittedAt, now }: Observations): boolean =>
   now - submittedAt < clientTiming.silentMs &&

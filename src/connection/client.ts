@@ -193,7 +193,8 @@ export class Client {
     this.#waiting.add(this.#core.submit(request, now), onResult);
     this.#core.stalls.expectTurnAt(now);
     // If this request was submitted while `#turn` is delivering results, there is no need to
-    // schedule a send. `#turn` will send the request before it returns.
+    // schedule a send. `#turn` will either send the request before it returns or schedule another
+    // iteration.
     if (this.#frozenNow !== null) return;
     const isLone = this.#waiting.size === 1 && this.#lastResultCount <= 1;
     if (isLone && this.clock.beforeInput !== undefined) this.clock.beforeInput(this.#sendLone);

@@ -118,8 +118,9 @@ export async function countInOneRequest(
  * Writes a key without changing its lease. The `put` argument must specify the key's current lease,
  * along with a condition that fails if the lease has changed.
  *
- * If the cluster supports "update" operations, the write is sent as an update. Otherwise it is sent
- * as a put, which has the side effect of restarting the key's TTL.
+ * If the key has a lease and the cluster supports "update" operations, the write is sent as an
+ * update. Otherwise it is sent as a put, which has the side effect of restarting the key's TTL, if
+ * it has one.
  */
 export async function putKeepingLease(
   send: (operation: Operation) => Promise<Reply>,

@@ -106,9 +106,9 @@ function endOfPart({ items, continueAfter }: ListedReply): string | null {
  * too many keys.
  *
  * A job in a job queue consists of several keys, which must be deleted together. This function
- * therefore never splits a queue that lies entirely within the range. If such a queue is too large
- * for one part, the function calls `removeQueue` instead, provided that the cluster's feature level
- * supports queue removal.
+ * therefore avoids splitting a queue that lies entirely within the range. If such a queue is too
+ * large for one part, the function calls `removeQueue` instead. The queue is split only if
+ * `removeQueue` is omitted or the cluster's feature level does not support queue removal.
  */
 export async function* deleteInParts<Deleted>(
   source: {

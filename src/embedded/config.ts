@@ -189,9 +189,9 @@ function idInFolder(folder: string, refuse: Refuse): NodeId {
 }
 
 /**
- * Returns the address to bind to, given the node's own address. If that address has a host name,
- * the node binds to all interfaces. The name may not resolve yet, may resolve differently on this
- * machine, or may resolve to either IPv4 or IPv6.
+ * Returns the address to bind to, given the node's own address. If that address has a host name
+ * other than `localhost`, the node binds to all interfaces. The name may not resolve yet, may
+ * resolve differently on this machine, or may resolve to either IPv4 or IPv6.
  */
 const bindTo = (own: Address): Address =>
   isLoopback(own.host) || /^[\d.]+$|:/.test(own.host) ? own : { ...own, host: "::" };

@@ -59,7 +59,7 @@ export type OpenOptions = {
   readonly replaces?: number;
   /**
    * The UDP address to bind to, as `host:port`. Defaults to the node's own address from `advertise`
-   * or `peers`, or to all interfaces if that address is a host name.
+   * or `peers`, or to all interfaces if that address is a host name other than `localhost`.
    */
   readonly listen?: string;
   /**
@@ -133,8 +133,9 @@ export type OpenOptions = {
    */
   readonly log?: (entry: LogEntry) => void;
   /**
-   * Called once if the node fails after `open` has resolved, for example because the disk is full.
-   * From then on, every call on the client fails with the same error that this callback received.
+   * Called once if the node fails after `open` has resolved, for example because the disk of a
+   * single-node cluster is full. From then on, every call on the client fails with the same error
+   * that this callback received.
    */
   readonly onFailure?: (error: BoatError) => void;
 };

@@ -218,8 +218,8 @@ export function addReply<Reply extends object>(
 
 /**
  * Evicts cached replies as if the clients had acknowledged them, starting with the least recently
- * used sessions. Eviction continues until the cache is down to half of its limit, so that this scan
- * rarely has to run.
+ * used sessions. The most recently used session keeps its replies. Eviction continues until the
+ * cache is down to half of its limit, so that this scan rarely has to run.
  *
  * Eviction advances a session's `acknowledged` number, possibly past a request that is still in
  * flight. When that request arrives, the server does not apply it. The client then reports that the

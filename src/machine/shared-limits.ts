@@ -178,7 +178,7 @@ export const formatTopUser = ({ limit, top }: LimitUse): string | null =>
   top && `${top.name} has ${formatAmount(limit, top.used)}${formatQueueOf(top)}`;
 
 /**
- * Describes the usage of a limit, for example: `the limit of leases is 90 % used (90,000 of 100,000
+ * Describes the usage of a limit, for example: `the lease limit is 90 % used (90,000 of 100,000
  * leases; key "web" has 89,000)`.
  */
 export function formatLimitUse(use: LimitUse, node: number): string {

@@ -91,7 +91,10 @@ export type Proposal<Command> = WriteId & {
    * rate limit while writes are throttled.
    */
   readonly isCoordination?: boolean;
-  /** The maximum number of changes that the command can make to the state. Default: 1. */
+  /**
+   * The number of operations in the command. Write throttling uses it to estimate the command's
+   * cost. Default: 1.
+   */
   readonly steps?: number;
   /**
    * Set if the command depends on a timer command that has not been applied yet. For example, a
@@ -150,7 +153,7 @@ export type MachineExpiry<Command = unknown, Query = unknown> = {
   /**
    * Called on the leader before it proposes `command`. Returns another command that must be
    * appended first, "wait" if `command` cannot be proposed yet, or null if nothing is needed.
-   * `time` is null while a log entry that changes the cluster time is waiting to be applied.
+   * `time` is null while a log entry that sets the state machine's clock is waiting to be applied.
    */
   commandBefore(command: Command, time: Millis | null): Uint8Array | "wait" | null;
 };

@@ -115,7 +115,10 @@ export const nodeLimits = {
   snapshotEntriesMax: 10 ** 9,
   memoryBytesMin: 200 * 2 ** 20,
   memoryBytesMax: 2 ** 44,
-  /** Large enough for a request with the longest key to fit in one datagram. */
+  /**
+   * Large enough for a request with the longest key of feature level 1 (1,024 bytes) to fit in one
+   * datagram.
+   */
   datagramBytesMin: 1200,
   /** The maximum UDP payload over IPv4. */
   datagramBytesMax: 65_507,
@@ -243,8 +246,9 @@ function checkPeers(config: NodeConfig): void {
 }
 
 /**
- * Throws if an advertised address is unreachable from other machines. A node that joined with such
- * an address would never receive the log.
+ * Throws if the address advertised to clients is a wildcard, or if a joining node advertises an
+ * address that the existing members cannot reach. A node that joined with such an address would
+ * never receive the log.
  */
 function checkAdvertised({ id, advertise, advertiseClient, join }: NodeConfig): void {
   const { host } = advertise;

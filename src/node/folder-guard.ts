@@ -26,8 +26,8 @@ const checkMs = {
   /**
    * The minimum interval between checks if other voters also store the data. The longer `idle`
    * interval takes precedence when it applies. Noticing lost files late is harmless here, because
-   * to the cluster it just looks as if they were lost slightly later. A sole voter ignores this
-   * interval and checks every time.
+   * to the cluster it just looks as if they were lost slightly later. For a sole voter, only the
+   * `idle` interval applies.
    */
   replicated: 20,
 } as const;

@@ -1,7 +1,7 @@
 /**
- * Runs the steps that load a node's snapshot and replay the log, yielding to the event loop after
- * each step. During a long replay, a `ReplayingReplica` listens on the node's port and tells
- * callers that the node is still replaying.
+ * Runs the steps that load a node's snapshot and replay the log, regularly yielding to the event
+ * loop between steps. During a long replay, a `ReplayingReplica` listens on the node's port and
+ * tells callers that the node is still replaying.
  */
 import type { Address } from "../base/address.ts";
 import type { Steps } from "../base/steps.ts";

@@ -502,7 +502,7 @@ async function clusterIdOf(
   { keys, stopRequested }: Pick<OpenOptions, "keys" | "stopRequested">,
 ): Promise<number | "stopped"> {
   const hasJournal = nodesInFolder(listFolder(dataFolder)).includes(id);
-  // A seal file indicates that the data folder comes from an embedded single-node cluster. Such a
+  // A seal file indicates that an embedded node has used the data folder. An embedded single-node
   // cluster does not derive its ID from the node's address, so the default ID computed from the
   // peers would not match the journal. In that case, use the ID in the journal.
   const isGuessed = peers.size === 1 && clusterId === derivedClusterId(peers);
@@ -581,8 +581,9 @@ const replicaSettings = (
 
 /**
  * Throws if `--peers` lists different members than the journal, because the flag cannot change the
- * membership. The check is skipped once the membership has changed, since the log then defines the
- * members. `--peers` then only supplies addresses that are missing from the log.
+ * membership. The check is skipped for a joining node, and once the membership has changed or the
+ * log has been compacted. The log or the snapshot then defines the members, and `--peers` only
+ * supplies addresses that are missing there.
  */
 function checkMembers(config: NodeConfig, recovered: RecoveredJournal): void {
   const { configuration, origin, entries, base } = recovered;

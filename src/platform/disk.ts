@@ -1,7 +1,7 @@
 /**
- * Implements `Disk` (storage/disk.ts) for one folder on the real file system. Appending to a file
- * keeps the file open, whereas all other operations open and close the file each time. Other
- * processes, such as `inspect`, can read data that has been written but not yet synced.
+ * Implements `Disk` (storage/disk.ts) for one folder on the real file system. `append`, `extend`,
+ * `startSync` and `isInPlace` keep the file open, whereas the other operations leave no file open.
+ * Other processes, such as `inspect`, can read data that has been written but not yet synced.
  *
  * The files contain all keys and values, so they are readable only by their owner (mode 0600).
  */
@@ -200,9 +200,10 @@ export class FileDisk implements Disk {
       this.#fsyncPolicy.record(performance.now() - startedAt, bytes);
       this.#onSynced({ kind: "synced", operationId, outcome });
     };
-    // Sync on the event loop only if the disk is otherwise idle. Other file system activity, such
-    // as writing a snapshot or deleting an old snapshot, could hold up the sync and thus block the
-    // event loop. Deleting a snapshot takes 40 ms.
+    // Unless the policy always syncs inline, sync on the event loop only if the disk is otherwise
+    // idle. Other file system activity, such as writing a snapshot or deleting an old snapshot,
+    // could hold up the sync and thus block the event loop. Deleting a snapshot can delay a sync by
+    // 40 ms.
     const isIdle = this.#syncsInProgress + this.#removalsInProgress + this.#unsynced.size === 0;
     if (this.#fsyncPolicy.isAlwaysInline)
       return onDone(this.#flushNow(descriptor, syncNow(descriptor)));
@@ -543,8 +544,8 @@ export const fsyncLimits = {
  *
  * - The kernel pauses a container that has used up its CPU quota, often in the middle of a sync.
  *   Such a delay says nothing about the disk, and the thread pool would use up the quota even
- *   sooner. The policy therefore ignores a slow sync if the process has been paused since the
- *   previous slow sync.
+ *   sooner. The policy therefore ignores a slow sync if it took at most `throttledMsMax` and the
+ *   process has been paused since the previous slow sync.
  * - On macOS, each sync is followed by a slow flush of the drive's cache (drive-flush.ts), so syncs
  *   use the thread pool.
  * - An embedded node shares the thread pool with its application, and the application can keep the

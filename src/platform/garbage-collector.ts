@@ -65,9 +65,9 @@ export const garbageLimits = {
    */
   uncheckedBytesMax: 1 << 20,
   /**
-   * Memory use is checked whenever this many bytes have been encoded or decoded, even in the middle
-   * of an event loop iteration. A timer is not enough, because it cannot fire while the node is
-   * applying a long log. The threshold is low because small keys produce a lot of garbage per byte.
+   * Memory use is checked as soon as this many bytes have been encoded or decoded within a single
+   * replica turn. A timer is not enough, because it cannot fire while the node is applying a long
+   * log. The threshold is low because small keys produce a lot of garbage per byte.
    */
   uncheckedWorkBytesMax: 64 << 10,
   /**
@@ -99,9 +99,10 @@ export const garbageLimits = {
    */
   threadCheckShare: 1 / 16_384,
   /**
-   * When estimating garbage, each replica turn counts as this many bytes of work. This accounts for
-   * turns that produce garbage without any I/O, such as those that count keys or scan changes for
-   * watchers.
+   * When a worker thread estimates its garbage, each replica turn counts as this many bytes of
+   * work. This accounts for turns that produce garbage without any I/O, such as those that count
+   * keys or scan changes for watchers. On the main thread, these bytes only help decide whether the
+   * process is idle.
    */
   turnBytes: 2048,
 } as const;
@@ -119,7 +120,7 @@ export type Heap = {
    * array buffers.
    */
   readonly objectBytes: () => number;
-  /** Runs a full collection. Returns the size of the live objects. */
+  /** Runs a full collection. Returns the size of the live objects, or 0 on Node.js. */
   readonly collect: () => number;
   readonly collectYoung?: (() => void) | undefined;
 };

@@ -18,8 +18,8 @@ type KeptInput = {
   readonly inode: number | null;
   readonly bytes: Uint8Array;
   /**
-   * True if the input's contents cannot change. False if the path is a descriptor (such as
-   * /dev/fd/9) that refers to a regular file. In that case, the file is reread on every use, and
+   * True if the input's contents cannot change. False if, on Linux, the path is a descriptor (such
+   * as /dev/fd/9) that refers to a regular file. In that case, the file is reread on every use, and
    * `bytes` is kept only to be passed to child processes.
    */
   readonly isFinal: boolean;

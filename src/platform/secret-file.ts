@@ -1,9 +1,9 @@
 /**
  * Reads and writes secret files.
  *
- * Each line consists of a role (`peer:`, `operator:`, `client:` or `reader:`) and 64 hex digits.
- * The `peer:` value is the cluster secret. The other keys are derived from it one-way
- * (protocol/encryption.ts), so a client cannot compute the secret from its key.
+ * Each line is either a named key (secret-text.ts), or a role (`peer:`, `operator:`, `client:` or
+ * `reader:`) and 64 hex digits. The `peer:` value is the cluster secret. The other keys are derived
+ * from it one-way (protocol/encryption.ts), so a client cannot compute the secret from its key.
  *
  * During a secret rotation the file has two lines, with the new secret first. Running processes
  * pick up changes to the file, unless it is a pipe.

@@ -38,8 +38,8 @@ export function parseSecret(text: string): Secret | null {
 export function parseSecrets(text: string): readonly Secret[] | null {
   const lines = text.trim().split(/[\r\n]\s*/);
   const secrets = lines.map(parseSecret).filter((secret) => secret !== null);
-  // If the file contains a named key, every line must be a key with that same name, because a
-  // handshake can identify only one named key.
+  // If the file contains a named key, every line must be a key with the same name, ID and child
+  // rights, because a handshake can identify only one named key.
   const isMixed =
     secrets.some(({ kind }) => kind === "named") && new Set(secrets.map(holderOf)).size > 1;
   const isValid = secrets.length === lines.length && lines.length <= acceptedSecretsMax;

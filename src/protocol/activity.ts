@@ -57,8 +57,8 @@ const activityEvent = union({
       votedFor: nullable(node),
       leader: nullable(node),
       /**
-       * The responses to this candidate's vote requests, including its own vote. Empty in other
-       * roles.
+       * The responses to the vote requests of this candidate or pre-candidate, including its own
+       * vote. Empty in other roles.
        */
       votes: array(struct({ node, granted: boolean }), Number.POSITIVE_INFINITY),
     },

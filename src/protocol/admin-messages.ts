@@ -1,8 +1,8 @@
 /**
  * Messages for cluster administration: membership changes, leadership transfers and upgrades. A
  * request states the desired result, so a client can retry it until that result is reached. A
- * request also names the configuration or term that it applies to (`expectedVersion`). This keeps a
- * delayed duplicate from having any effect.
+ * membership change or a transfer also names the configuration or term that it applies to
+ * (`expectedVersion`). This keeps a delayed duplicate from having any effect.
  */
 
 import { type Address, formatAddress, parseAddress } from "../base/address.ts";

@@ -12,7 +12,9 @@ import { partLengthAt } from "./stream/bursts.ts";
 
 /**
  * Appends a burst of datagrams to `outgoing`. The burst is merged into the previous burst's buffer
- * if the two are adjacent in memory and have the same destination and datagram size.
+ * if the two are adjacent in memory and have the same destination and datagram size. In addition,
+ * the previous burst must end with a full-size datagram, and the merged buffer must stay within
+ * `segmentLimits`.
  */
 export function addSegments(
   outgoing: OutgoingDatagram[],

@@ -449,8 +449,8 @@ const entries = bytes(Number.POSITIVE_INFINITY).convert<readonly Entry[]>(
 export const repairAnswer = union({
   /**
    * The responder cannot supply the data. "lagging" means that the responder's log has not reached
-   * the entries named in the request. "damaged" means that the responder cannot read its own copy
-   * of the data.
+   * the entries named in the request, or has a different, uncommitted entry in their place.
+   * "damaged" means that the responder cannot read its own copy of the data.
    */
   unavailable: [
     0,

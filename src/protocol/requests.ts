@@ -46,8 +46,8 @@ const readSchema = <Query>({
 }: Pick<RequestEncoding<Query, never, never>, "query" | "needsLeader">) =>
   union({
     /**
-     * A linearizable or stale read. A stale read returns the state that the node has applied,
-     * without contacting any other node.
+     * A linearizable or stale read. A stale read normally returns the state that the node has
+     * applied, without waiting for any other node.
      */
     read: [0, { operation: query, consistency: oneOf({ linearizable: 0, stale: 1 }) }],
     /**

@@ -348,8 +348,9 @@ export class SecureChannels {
       onFailed: (channel) => {
         options.onDropped?.("stream-failed", channel.address);
         this.#close(channel);
-        // Once the link is removed, the next datagram to or from the channel's peer triggers a new
-        // handshake.
+        // The channel is now closed, so the next datagram to or from the other process leads to a
+        // new handshake. If that process is a client, its link is removed here, and only the client
+        // can start the handshake.
         this.#removeLink(channel);
       },
     });

@@ -11,7 +11,7 @@
  * All followers receive the hint at about the same time, so their pre-votes could collide even with
  * a randomized timeout. The followers therefore start their pre-votes one after another, in order
  * of node ID. If two pre-votes still overlap, a pre-candidate backs off when its rival has a more
- * up-to-date log or a lower ID.
+ * up-to-date log, or an equally up-to-date log and a lower ID.
  */
 import { addMs, distantPast, minTime } from "../base/ids.ts";
 import { isLessUpToDate } from "./log.ts";

@@ -222,8 +222,9 @@ export function withMemberInfo(
 }
 
 /**
- * Replaces machine-local addresses, such as loopback addresses, with null (unknown). Such an
- * address works only on the member's own machine, so the other members must not use it.
+ * Replaces machine-local addresses with null (unknown). These are wildcard addresses, and loopback
+ * addresses if some member runs on another machine. Such an address works only on the member's own
+ * machine, so the other members must not use it.
  */
 const withoutLocalAddresses = (members: readonly MemberInfo[]): MemberInfo[] =>
   members.map((member) =>

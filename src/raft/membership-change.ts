@@ -33,7 +33,9 @@ export type MembershipChangeRefusal =
   | "no-commit-in-term"
   /** A learner is so far behind that promoting it would delay commits. */
   | "not-caught-up"
-  /** A majority of the new voters is not responding, so the change could not complete. */
+  /**
+   * Too few of the new voters are responding to form a majority, so the change could not complete.
+   */
   | "would-lose-quorum";
 
 /**
@@ -62,9 +64,10 @@ const haveSameVoters = (a: Configuration, b: Configuration): boolean =>
   a.voters.length === b.voters.length && a.voters.every((id, at) => id === b.voters[at]);
 
 /**
- * Returns whether a learner can be promoted without delaying commits. The learner's last catch-up
- * round must have taken less than an election timeout, and its current round must still be within
- * that limit (dissertation 4.2.1).
+ * Returns whether a learner can be promoted without delaying commits. The learner must have
+ * responded within an election timeout. Unless it already has the entire log, its last catch-up
+ * round must also have taken less than an election timeout, and its current round must still be
+ * within that limit (dissertation 4.2.1).
  */
 function isCaughtUp(state: RaftState, { matchIndex, catchUp, lastContactAt }: Progress): boolean {
   const { electionMsMin } = state.settings.timing;

@@ -249,7 +249,8 @@ export type RaftEffects = {
   /** Reads that can be served as soon as all entries up to `index` have been applied. */
   readonly readsReady: { readonly readId: ReadId; readonly index: LogIndex }[];
   /**
-   * Reads that failed because there is no leader or the leader changed. The client can retry them.
+   * Reads that failed because there is no leader, the leader changed, or the leader did not respond
+   * in time. The client can retry them.
    */
   readonly readsFailed: ReadId[];
   /** Followers that need a snapshot because the entries they are missing have been compacted. */

@@ -5,9 +5,9 @@
  * whether that state has been reached, what the request is waiting for, or why the request was
  * rejected. The handler stores nothing about a request.
  *
- * A request also includes the configuration index or term that the operator last saw. If that index
- * or term is no longer current, the handler rejects the request. A delayed duplicate therefore has
- * no effect.
+ * A request for a membership change or a transfer also includes the configuration index or term
+ * that the operator last saw. If that index or term is no longer current, the handler rejects the
+ * request. A delayed duplicate therefore has no effect.
  */
 
 import { unreachable } from "../base/assert.ts";

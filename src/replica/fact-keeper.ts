@@ -40,8 +40,8 @@ export type Fact<Message extends Announcement = Announcement> = {
    */
   readonly levels: { readonly announced: FeatureLevel; readonly proposed: FeatureLevel };
   /**
-   * If true, this node polls more often right after startup or a membership change. The faster
-   * polling applies to members that it has not heard from yet.
+   * If true, this node sends its announcements more often right after startup or a membership
+   * change, as long as there is a member that it has not heard from yet.
    */
   readonly isUrgent: boolean;
   /**
@@ -178,7 +178,8 @@ export class FactKeeper {
 
   /**
    * Sends any announcements that are due. On the leader, also proposes a command if the announced
-   * values differ from those in the state machine. Called once per replica turn.
+   * values differ from those in the state machine. For a fact that has a `precondition`,
+   * `prepareRequests` proposes the command instead. Called once per replica turn.
    */
   advance(now: Millis): void {
     const { applier, proposer, state } = this.#options;

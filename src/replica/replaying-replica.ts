@@ -86,9 +86,9 @@ export class ReplayingReplica {
 }
 
 /**
- * Formats the status of a server that is replaying its log. The status omits the log positions and
- * the members, because neither is known until the replay finishes. The values in the segment header
- * are no substitute, since the header can be far out of date.
+ * Formats the status of a server that is replaying its log. The status reports 0 for the log
+ * positions and omits the members, because neither is known until the replay finishes. The values
+ * in the segment header are no substitute, since the header can be far out of date.
  */
 function describeReplay(header: SegmentHeader, settings: ReplicaTransportSettings): string {
   const { software } = formatShortStatus({

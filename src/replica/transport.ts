@@ -481,8 +481,8 @@ export class ReplicaTransport {
     if (this.#responses.size === 0) return;
     for (const [to, responses] of this.#responses) {
       const batchBytes = responses.length > 1 ? this.clients.batchBytesTo(to) : this.bodyBytesMax;
-      // Encoding the reply to a `get` requires knowing which features the client supports. Caching
-      // the features avoids a lookup for every reply.
+      // Encoding some replies, such as those to lists and transactions, requires knowing which
+      // features the client supports. Caching the features avoids a lookup for every such reply.
       let known: PeerFeatures | null = null;
       const features = (): PeerFeatures => {
         known ??= this.clients.routeTo(to).features;

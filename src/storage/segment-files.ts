@@ -27,10 +27,11 @@ export type SegmentFiles = {
 /**
  * Finds the segments of a node's journal. A crash can leave an extra file, `node1.log.new`:
  *
- * - If there is an active segment, or there are no segments at all, the file was never used and
- *   should be removed.
+ * - If there is an active segment, the file was never used and should be removed.
  * - If there are closed segments but no active one, a rotation was interrupted before its last
  *   step, and this file is the active segment.
+ * - If there are no other segments, the file is the active segment if its header has a segment
+ *   number above 1. Otherwise, the file was never used and should be removed.
  *
  * Throws an `OperatorError` if the active segment is missing in a way that a crash cannot explain.
  */

@@ -18,10 +18,10 @@
  * That clock advances with cluster time. If there is no clock key, a lower `due` is plain cluster
  * time. One prefix can hold keys on both time scales.
  *
- * Only level 2 steps create a clock key. The clock key keeps due times valid after a restore into a
- * cluster with a different cluster time. After a restore, the clock key's revision no longer
- * matches the revision in its value. When a step sees this mismatch, the clock resumes from the
- * stored `now`.
+ * Only steps without a `time` field, such as level 2 steps, create a clock key. The clock key keeps
+ * due times valid after a restore into a cluster with a different cluster time. After a restore,
+ * the clock key's revision no longer matches the revision in its value. When a step sees this
+ * mismatch, the clock resumes from the stored `now`.
  */
 
 import { emptyBytes, fromBinaryString } from "../base/bytes.ts";

@@ -39,9 +39,10 @@ const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
 /**
  * Plans the changes to users, roles and named keys, without writing anything.
  *
- * Throws if authentication is enabled in the backup but cannot be enabled in the destination.
- * Restoring anyway would leave the data unprotected. Authentication cannot be enabled if the
- * cluster's feature level is too low or the caller lacks permission.
+ * Throws if the backup has authentication enabled and the destination does not, but the feature
+ * level is too low or the caller lacks permission to restore the access rules. Restoring anyway
+ * would leave the data unprotected. If the rules are not restored for another reason, such as an
+ * incomplete access file, the plan only contains a warning.
  */
 export async function planAccess(
   destination: Destination,

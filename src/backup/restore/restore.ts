@@ -90,8 +90,8 @@ export type Restored = {
 
 /**
  * Restores a backup. Throws an `OperatorError` with code "no-backup" if the target contains no
- * backup, or "cluster-not-empty" if the cluster already has keys and there is no interrupted
- * restore to finish.
+ * backup. Unless `prefix`, `overwrites` or `dryRun` is set, throws "cluster-not-empty" if the
+ * cluster already has keys and there is no interrupted restore to finish.
  */
 export const restoreBackup = (options: RestoreOptions): Promise<Restored> =>
   new Restore(options).run();
@@ -595,7 +595,8 @@ class Size {
 
   /**
    * Pass true for `becomeTtls` if the destination cluster is at feature level 3 or higher. At those
-   * levels, a key that had a lease in the backup is restored with its own TTL instead.
+   * levels, a saved lease is restored as a TTL, which the quota counts per key instead of per
+   * lease.
    */
   constructor(becomeTtls: boolean) {
     this.#becomeTtls = becomeTtls;

@@ -10,8 +10,9 @@ import type { Colors } from "./output.ts";
 type Row = readonly [left: string, right: string];
 
 /**
- * The colors and line width for help text. If the output is not a terminal, `columns` is infinite.
- * Each flag then stays on the same line as its description, so `grep` prints both.
+ * The colors and line width for help text. If neither stdout nor stderr is a terminal and `COLUMNS`
+ * is not set, `columns` is infinite. Each flag then stays on the same line as its description, so
+ * `grep` prints both.
  */
 type Layout = { readonly colors: Colors; readonly columns: number };
 

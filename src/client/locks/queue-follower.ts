@@ -288,7 +288,8 @@ class QueueFollower {
 
   /**
    * Notifies each waiter whose position in the lock's queue has changed. Returns the entries ahead
-   * of this client's first waiter, or null if this client has no waiter in `queue`.
+   * of this client's first waiter that does not hold the lock yet, or null if `queue` contains no
+   * such waiter.
    */
   #report(queue: LockQueue): readonly KeyVersion[] | null {
     const entries = queue.entries();

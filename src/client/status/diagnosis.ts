@@ -99,8 +99,8 @@ function observe(message: FeedMessage): ObservedNode {
 // Diagnosing a cluster without a leader.
 
 /**
- * Errors that prove a node's process is not running. Any other error could just mean that the
- * observer cannot reach the node.
+ * Errors that indicate that a node's process is stopped or paused. Any other error could just mean
+ * that the observer cannot reach the node.
  */
 const stoppedNodeErrors = ["stopped", "paused", "connection refused"];
 
@@ -347,8 +347,8 @@ const isCut = (cuts: readonly CutLink[], from: number, to: number): boolean =>
   cuts.some((cut) => cut.from === from && cut.to === to);
 
 /**
- * Returns a node that is cut off from all other responding nodes in both directions, or null if
- * there is none.
+ * Returns a node that is cut off from all other responding nodes in both directions. Returns null
+ * if there is no such node, or if fewer than three nodes are responding.
  */
 function findIsolatedNode(cuts: readonly CutLink[], nodes: readonly ObservedNode[]): number | null {
   const ids = nodes.filter(({ status }) => status !== null).map(({ id }) => id);

@@ -34,8 +34,8 @@ export type NodeStatus = {
   readonly commit: number;
   readonly applied: number;
   /**
-   * The current revision of the node's store. Null while the node is repairing its journal or
-   * loading a snapshot.
+   * The current revision of the node's store. Null while the node is repairing its journal,
+   * replaying its log or loading a snapshot.
    */
   readonly revision: number | null;
   /** The store's identity. Null if the store has no ID, or if the node currently has no store. */

@@ -48,8 +48,8 @@ const timing = {
 } as const;
 
 /**
- * The two ways for clients to reach the node. They use `network` when the node runs in another
- * process, and `direct` when it runs in this process.
+ * The two ways for clients to reach the node without a UDP socket. They use `direct` when this
+ * caller runs the node, and `network` when another caller runs it and the node has no port.
  */
 export type ClientWays = { readonly network: ClientNetwork; readonly direct: DirectClients };
 

@@ -136,8 +136,8 @@ const unary = <Request, Response>(
 });
 
 /**
- * Defines a gRPC method that takes a single request. The handler writes the response itself instead
- * of returning it.
+ * Defines a method that takes a single request. The handler writes the response itself instead of
+ * returning it.
  */
 const sending = <Request, Response>(
   request: Message<Request>,

@@ -76,8 +76,9 @@ type ListOptions = {
 };
 
 /**
- * Thrown when a list request has to start over on the leader. This happens if the requested
- * revision has been compacted, or if the node serving the request is too far behind.
+ * Thrown when a list request has to start over on the leader. This happens if the client asked for
+ * no specific revision and the first page's revision has since been compacted. It also happens if
+ * the node serving a stale read is too far behind or does not have the revision.
  */
 export class OutdatedList extends Error {}
 

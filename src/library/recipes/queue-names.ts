@@ -15,9 +15,9 @@ import type { KeyCalls } from "../key-calls.ts";
 export type QueueNames = { readonly names: readonly string[]; readonly next: string | null };
 
 /**
- * @internal Returns a page of queue names. This function sends at most one short list request per
- * queue, no matter how many jobs the queue holds. The page can be shorter than `limit` if there are
- * unrelated keys under `queue/`.
+ * @internal Returns a page of queue names. This function needs at most one short list request per
+ * queue, no matter how many jobs the queue holds. Unrelated keys under `queue/` can take additional
+ * requests, and can make the page shorter than `limit`.
  */
 export async function pageOfQueues(
   boat: KeyCalls,

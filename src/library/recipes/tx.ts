@@ -232,9 +232,9 @@ export class Tx {
    * commit, the transaction has a conflict and runs again. Requires feature level 3.
    */
   cancel(queue: QueueOf<never>, id: string): Promise<boolean> {
-    // This method is deliberately not async. If it were, an error in a call that is not awaited
-    // would crash the process as an unhandled rejection. As written, such an error only fails the
-    // transaction.
+    // This method is deliberately not async. If it were, a failed job lookup in a call that is not
+    // awaited would crash the process as an unhandled rejection. As written, a failed lookup only
+    // fails the transaction.
     try {
       this.#checkRuns("cancel");
       return this.#pending.refusal ?? this.jobs.cancel(queue, id);

@@ -38,7 +38,7 @@ function stageOf(node: NodeView, index: number): Stage {
 }
 
 /**
- * Returns the log index range of each visible column. When the log reaches the last column, the
+ * Returns the log index range of each visible column. When the log grows past the last column, the
  * view scrolls by half of the visible columns. Scrolling in such large steps keeps the entries from
  * moving most of the time.
  */

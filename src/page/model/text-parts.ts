@@ -31,8 +31,8 @@ export function partFrom(text: string, from: number): Part {
 const contextCharacters = 200;
 
 /**
- * Returns a part of `text` that starts shortly before offset `at`. If `text` fits in one part, the
- * whole text is returned.
+ * Returns a part of `text` that starts shortly before offset `at`. If `text` fits in one part, or
+ * `at` lies in the first half of the first part, the first part is returned.
  */
 export function partAround(text: string, at: number): Part {
   const first = partFrom(text, 0);

@@ -110,7 +110,7 @@ export class StreamSender {
   #bytesSinceAckRequest = 0;
   /**
    * The time at which the sender began waiting for an acknowledgement. This time is reset whenever
-   * an acknowledgement arrives or data is queued after an idle period.
+   * an acknowledgement covers a new packet or data is queued after an idle period.
    */
   #waitingSince: Millis = distantPast;
 

@@ -11,7 +11,8 @@
  *
  * - If a follower is lagging, the leader stops retaining entries for that follower.
  * - If the server is busy with its own snapshot, it restricts writes until the snapshot is
- *   complete. A leader accepts only lock-related writes, and a follower accepts no entries.
+ *   complete. A leader accepts only small coordination and upkeep writes, such as lock operations
+ *   and deletes, and a follower accepts no entries.
  */
 import {
   addMs,
@@ -53,8 +54,8 @@ export const backlogLimits = {
   unmeasuredShare: 1 / 64,
   measureMs: 50,
   /**
-   * A snapshot or a lagging follower counts as stalled after this many election timeouts without
-   * progress. Stalled work may never finish, so writes are not throttled to wait for it.
+   * A follower's snapshot or a lagging follower counts as stalled after this many election timeouts
+   * without progress. Stalled work may never finish, so writes are not throttled to wait for it.
    */
   stalledElectionTimeouts: 3,
 } as const;
@@ -270,8 +271,9 @@ export class Backlog {
    * Returns the throttling request to send to the leader, or null if no request is due.
    *
    * A follower that is loading a snapshot requests step 0 (no throttling), just to tell the leader
-   * that loading is still making progress. This follower does not need throttling, because new
-   * entries accumulate in the leader's memory rather than in its own.
+   * that loading is still making progress. This follower does not need throttling, because it can
+   * reject new entries once its own backlog is full. The leader still has those entries, and only
+   * needs to know that they are worth retaining.
    */
   drainRequest(): { readonly to: NodeId; readonly step: number } | null {
     const { state, applier } = this.#options;

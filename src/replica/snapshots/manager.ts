@@ -643,9 +643,9 @@ export class SnapshotManager {
   get #dueSnapshotBytes(): number {
     const { journal, settings, applier } = this.#options;
     const { bytesPerJournalByte, hurryFactor } = snapshotLimits;
-    // The snapshot is written at a pace that follows the journal's growth. Do not count the first
-    // `everyBytes / 8` bytes of that growth, so that a small snapshot is not written in large
-    // slices.
+    // The faster the journal grows, the faster the snapshot must be written. That pressure starts
+    // only after the journal has grown by `everyBytes / 8` bytes, which gives a small snapshot time
+    // to finish in slices of the normal size.
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
     const { costs } = applier.machine;
     const dueShare = (costs && this.#costPolicy?.dueShare(costs)) ?? 0;

@@ -37,11 +37,13 @@ export type SnapshotSettings = {
   readonly costRule: CostRule | null;
   /**
    * Maximum number of entries to keep in the log even though a snapshot covers them. These entries
-   * allow slightly lagging followers to catch up without a snapshot.
+   * allow slightly lagging followers to catch up without a snapshot. This limit applies only if
+   * `costRule` is null.
    *
    * `keptBytesMax` limits the total size of these entries. It also limits the size of the applied
-   * entries that are newer than the snapshot and still in memory. The defaults are enough for a few
-   * seconds of writes at full load.
+   * entries that are newer than the snapshot and still in memory. A large state can raise the size
+   * limit (see `snapshotLimits.logShareMax`). The defaults are enough for a few seconds of writes
+   * at full load.
    */
   readonly keptEntriesMax: number;
   readonly keptBytesMax: number;

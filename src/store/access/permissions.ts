@@ -7,10 +7,10 @@
  * The check does not depend on which keys exist, so a denial reveals nothing about the stored keys.
  * The rights must cover a range in full, and both branches of a transaction are checked.
  *
- * Lease checks are the exception, since they do depend on the stored keys. A principal may use any
- * lease that it created. To use another lease, the principal needs write access to all of that
- * lease's keys. A key's TTL (key-ttls.ts) records no creator, so using a TTL always requires this
- * write access.
+ * Lease checks are the exception, since they do depend on the stored keys. A named key may use any
+ * lease that it created. To use another lease, it needs write access to all of that lease's keys.
+ * An etcd user needs this write access even for its own leases. A key's TTL (key-ttls.ts) records
+ * no creator, so using a TTL always requires this write access.
  */
 
 import { unreachable } from "../../base/assert.ts";

@@ -1,6 +1,7 @@
 /**
  * Combines the key table with the leases, and defines the views through which keys are read. All
- * changes to keys go through the functions in this file.
+ * changes to keys go through the functions in this file, except for the fast path for plain puts
+ * (apply-plain-put.ts).
  */
 
 import { ownSlice } from "../../base/bytes.ts";
@@ -176,8 +177,8 @@ function fillPage(
 }
 
 /**
- * Returns the keys in a range. Returns null if the range contains more keys than a single log entry
- * may delete.
+ * Returns the keys in a range. Unless `isUnbounded` is true, returns null if the range contains
+ * more keys than a single log entry may delete.
  */
 export function keysToDelete(
   view: KeyView,

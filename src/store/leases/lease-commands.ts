@@ -78,8 +78,9 @@ export function applyLeaseCommand(
 }
 
 /**
- * Renews a lease or a key's TTL and returns its duration in milliseconds. Returns null if the lease
- * or TTL has expired or does not exist.
+ * Renews a lease or a key's TTL and returns its duration in milliseconds. Returns null if the ID is
+ * unknown or the TTL has expired. An ordinary lease can be renewed even after its deadline, until
+ * an "expire" command removes it.
  */
 function renew(leases: Leases, id: LeaseId, context: EntryContext): number | null {
   const lease = leases.byId.get(id);

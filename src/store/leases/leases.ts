@@ -1,7 +1,8 @@
 /**
  * The lease table. A client must keep renewing a lease, or else the keys attached to the lease are
- * deleted. A lease ends only through a log entry: either a client revokes it, or the leader
- * proposes its expiry once the TTL has elapsed.
+ * deleted. A lease ends only through a log entry. Usually, a client revokes it, or the leader
+ * proposes its expiry once the TTL has elapsed. A lease created by a put also ends when it loses
+ * its last key.
  *
  * Leases run on cluster time, which is recorded in log entries, so no replica uses its own clock.
  * Whether a lease has expired is decided when the expiry entry is applied. A renewal earlier in the

@@ -25,9 +25,9 @@ import { operandsOf } from "../operations/validation.ts";
 
 /**
  * Limits for finding the expired keys in an operation's ranges. If the store has at most
- * `dueKeysMax` expired keys, each of them is tested against the ranges. With more expired keys, the
- * ranges are scanned instead. That scan is limited to ranges with at most `rangeKeysMax` keys, and
- * takes up to about 5 ms.
+ * `dueKeysMax` expired keys, and no more than the ranges have keys, each expired key is tested
+ * against the ranges. Otherwise, the ranges are scanned instead. That scan is limited to ranges
+ * with at most `rangeKeysMax` keys in total, and takes up to about 5 ms.
  */
 const dueKeysMax = 1000;
 const rangeKeysMax = 10_000;

@@ -13,8 +13,8 @@ export const secondLevelLimits = {
   valueBytesMax: 3 << 19,
   /**
    * Maximum size of a request. For a transaction, the size is the total of its keys and values. For
-   * a `cas`, it is the total of the two values. For a range, it is the total of the prefix and the
-   * bounds.
+   * a `cas`, it is the total of the two values and, above feature level 1, the key. For a range, it
+   * is the total of the prefix and the bounds.
    */
   requestBytesMax: 3 << 20,
   /** Maximum number of keys in one page of a list. */

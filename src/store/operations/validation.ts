@@ -428,8 +428,9 @@ const validateTtl = (ttlMs: number, limits: StoreLimits): InvalidOperationReason
   isValidTtl(ttlMs, limits) ? null : "ttl-out-of-range";
 
 /**
- * Returns true for operations that manage or inspect access control. These are the only store
- * operations that the "client" role may not perform.
+ * Returns true for access control changes, and for the queries that list principals, issue named
+ * keys or read password hashes. These are the only store operations that the "client" role may not
+ * perform.
  */
 export const needsOperator = (operation: Operation): boolean =>
   operation.kind === "access" ||

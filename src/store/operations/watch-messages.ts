@@ -158,8 +158,8 @@ export const watcherLimits = {
    */
   keptBytesMax: 64 << 20,
   /**
-   * Maximum number of steps per replica turn when scanning for the changes that watchers need.
-   * Reading a change counts as one step. Each watcher that the change is offered to counts as
+   * Maximum number of steps that each scan for the changes that watchers need may take per replica
+   * turn. Reading a change counts as one step. Each watcher that the change is offered to counts as
    * another.
    */
   scanStepsPerTurn: 4096,

@@ -319,8 +319,8 @@ export class JobIndex {
   }
 
   /**
-   * Yields the due time and group of each lane's next delayed job, earliest first. A lane is the
-   * set of jobs that have the same group and rank.
+   * Yields the due time and group of each lane's first delayed job, earliest first. Lanes that are
+   * already marked as due are omitted. A lane is the set of jobs that have the same group and rank.
    */
   *timers(): Generator<{ readonly at: number; readonly group: Group }, undefined> {
     for (const timer of this.#timers.keysFrom("")) {

@@ -107,8 +107,8 @@ function freesSlot(
     const isFreed = group.state === "full" && group.running + change < index.limitOf(group);
     if (isFreed && keepsQueuedJob(view, group, index)) return true;
   }
-  // A scheduled job that is waiting for a retry blocks its schedule's next run. Deleting such a job
-  // therefore also frees a slot.
+  // If a schedule forbids overlapping runs, a job that is waiting for a retry blocks the schedule's
+  // next run. Deleting such a job therefore also frees a slot.
   return view.jobKeys.some((key) => {
     if (view.writes.get(key) !== null || !isLaterKey(keys, key)) return false;
     const name = parseWaiting(keys, key)?.group ?? "";

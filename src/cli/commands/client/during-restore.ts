@@ -1,7 +1,7 @@
 /**
- * Lets read-only commands work during a restore. Clients normally have to wait until the restore
- * has finished. Read-only commands instead show the keys right away, with a warning that some may
- * be missing.
+ * Lets commands that only show keys, such as `get` and `ls`, work during a restore. Clients
+ * normally have to wait until the restore has finished. These commands instead show the keys right
+ * away, with a warning that some may be missing.
  */
 import { explainRestore } from "../../../client/restore-mark.ts";
 import type { Outcome } from "../../../connection/connection.ts";

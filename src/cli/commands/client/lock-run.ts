@@ -67,7 +67,7 @@ export async function runUnderLock(
   if (context.client === undefined) warnOfNewStores(connection, context.messages);
   const group = context.isStdinTerminal ? "shared-group" : "own-group";
   const prefix = queuePrefix(lock);
-  // If the interactive prompt is reading commands from standard input, the child process must not
+  // If the interactive prompt is reading commands from a pipe or a file, the child process must not
   // inherit that stream. Otherwise, the child would consume the prompt's commands.
   const childStdin = !context.isStdinTerminal && client.stdin === null ? "ignore" : "inherit";
   let printError: unknown = null;
@@ -161,8 +161,8 @@ function holdLeadership(
 }
 
 /**
- * The kinds of result that are already reported as errors. For these results, the command omits the
- * redundant message that the lock "could not be released".
+ * The kinds of result whose errors already say what happens to the entry in the lock's wait queue.
+ * For these results, the command omits the redundant message that the lock "could not be released".
  */
 const resultsWithOwnError: readonly string[] = ["lost", "unanswered", "refused"];
 

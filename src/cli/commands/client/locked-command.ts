@@ -148,7 +148,8 @@ export class LockedCommand {
 
   /**
    * Stops the command because the lock was lost. The command receives SIGTERM, followed by SIGKILL
-   * at `stopBy` or after the grace period, whichever comes first.
+   * at `stopBy` or after the grace period, whichever comes first. If `stopBy` has already passed,
+   * the command receives only SIGKILL.
    *
    * The command gets the grace period even if the cluster has already expired or revoked the lease.
    * In that case, another client may acquire the lock while the command is still running.

@@ -64,8 +64,8 @@ class LogColumn {
   }
 
   /**
-   * Returns whether `index` is covered by a snapshot. Call this only if this log has no entry at
-   * `index`.
+   * Returns whether `index` is covered by a snapshot. The result is only meaningful if this log has
+   * no entry at `index`.
    */
   isCompacted(index: number): boolean {
     if (this.#next !== Infinity) return index < this.#next;

@@ -102,8 +102,9 @@ export async function readStatus(
  * Throws unless the caller has the `needed` rights. "user" accepts any valid user, and "root"
  * requires the root role. The check always passes while authentication is disabled.
  *
- * If the cluster has no leader, the check falls back to any node's local state. Operators can then
- * still inspect the cluster's members.
+ * The "user" check reads any node's local state. The "root" check asks the leader, and falls back
+ * to any node's local state if that request fails. Operators can therefore still inspect the
+ * cluster's members while there is no leader.
  */
 export async function checkCaller(store: EtcdStore, needed: "user" | "root"): Promise<void> {
   if (store.caller === null) return;

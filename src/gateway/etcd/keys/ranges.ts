@@ -293,9 +293,9 @@ function selectedPages(
 }
 
 /**
- * Returns how many keys to read before sorting, following etcd's rule. If the request simply asks
- * for the first `limit` keys in key order, etcd reads only `limit + 1` keys. For any other request,
- * etcd reads the whole range.
+ * Returns how many keys to read before sorting, following etcd's rule. If the request has a limit
+ * and no revision filters, and either sets no sort order or asks for ascending key order, etcd
+ * reads only `limit + 1` keys. For any other request, etcd reads the whole range.
  */
 function readLimit(request: RangeRequest): number {
   const { limit } = request;

@@ -116,8 +116,9 @@ export async function listJobs(
   checkCount(limit, { call, name: "limit" }, limitMax);
   if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed"))) {
     const listing = listFromIndex(calls, keys, { state, group, limit, after }, limits);
-    // If the cluster is too old to have the job index, fall through and read the job keys directly.
-    // The fallback still finds all waiting jobs but does not sort grouped jobs by priority.
+    // If the cluster is too old to have the job index and no `group` was given, fall through and
+    // read the job keys directly. The fallback still finds all waiting jobs but does not sort
+    // grouped jobs by priority.
     const jobs = await (group === undefined ? ifSupported(listing) : listing);
     if (jobs !== null) return jobs;
   }

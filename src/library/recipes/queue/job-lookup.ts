@@ -97,8 +97,9 @@ export async function findRenewed(
 }
 
 /**
- * @internal Parses the value of an `id/ID` key as a completed job. Returns null if the job has not
- * finished, in which case the value is only a pointer to the job.
+ * @internal Parses the value of an `id/ID` key as a completed job. Returns null if the value is not
+ * a job record. For example, the value is only a pointer to the job while the job is waiting or
+ * running.
  */
 export function completedJob(entry: Entry): StoredJob | null {
   const record = entry.text().startsWith("{") ? parseJob(entry) : null;

@@ -146,7 +146,8 @@ export class GroupIndex {
       const position = isRunning ? positionOfRunning(keys, key) : parseWaiting(keys, key);
       if (position?.group === undefined) continue;
       const { group, stamp } = position;
-      // A job that was created by a schedule keeps its concurrency slot while it waits for a retry.
+      // If a schedule forbids overlapping runs, its job keeps its concurrency slot while it waits
+      // for a retry.
       if (!isRunning && !key.startsWith(keys.grouped + rankedLater)) groups.add(group);
       else if (isRunning || isGroupOfSchedule(group)) {
         const place = placePrefix(keys, group) + stamp;

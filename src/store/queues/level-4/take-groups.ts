@@ -100,8 +100,8 @@ function sortDueOfGroups(view: QueueView, index: GroupIndex, limit: number, now:
       view.put(keys.waiting + key.slice(keys.grouped.length), value, noLease);
       continue;
     }
-    // If a job from a schedule is being retried, it must finish before that schedule's next job
-    // starts. Put it at the front of its group.
+    // If a schedule forbids overlapping runs, a job that is being retried must finish before that
+    // schedule's next job starts. Put it at the front of its group.
     const isFirst = isGroupOfSchedule(position.group!);
     const stamp = isFirst ? withTime(position.stamp, 0) : position.stamp;
     view.put(waitingKey(keys, { ...position, stamp }, "ready"), value, noLease);

@@ -1,9 +1,9 @@
 /**
  * Batches the completions of jobs whose handlers did not read anything.
  *
- * A worker has one batch in flight at a time. Completions that become ready in the meantime are
- * sent together in the next transaction, in order. If that transaction fails, the worker retries
- * the completions one by one.
+ * Completions that become ready while a batch is in flight wait for it to finish, and are then sent
+ * together in one transaction, in order. If they cannot all share a transaction, they are split
+ * into several batches. If a batch fails, the worker retries its completions one by one.
  */
 import { BoatError } from "../../../errors.ts";
 import type { KeyCalls } from "../../../key-calls.ts";

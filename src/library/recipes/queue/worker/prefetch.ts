@@ -3,9 +3,9 @@
  * run during one round trip to the cluster, so that the worker does not have to wait for a request
  * after every short job.
  *
- * If jobs take longer than a round trip, the worker prefetches only one job. If jobs take so long
- * that a prefetched job would not start within `prefetchedMsMax`, the worker does not prefetch at
- * all.
+ * If the worker finishes less than one job per round trip, it still prefetches one job. However, if
+ * jobs take so long that this job might not start within `prefetchedMsMax`, the worker does not
+ * prefetch it.
  */
 
 /**

@@ -57,9 +57,9 @@ const suspectCrashes = 2;
  */
 const postponedMs = 1000;
 /**
- * If a worker claims at least this many jobs at once, it sends the next request for jobs before
- * running any handlers. Sending the request early costs an extra disk sync. For smaller batches,
- * that cost outweighs the time saved.
+ * If a worker claims at least this many jobs at once and the queue still has a backlog, the worker
+ * sends the next request for jobs before running any handlers. Sending the request early costs an
+ * extra disk sync. For smaller batches, that cost outweighs the time saved.
  */
 const overlappedJobsMin = 32;
 
