@@ -1,4 +1,4 @@
-/** Reads a script or import data as text, from a file or a pipe. */
+/** Reads text input, such as a script or the data for an import, from a file or a pipe. */
 
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { EncodingError, TextFileDecoder } from "../base/text-file.ts";

@@ -142,9 +142,9 @@ export class FolderClaim {
   }
 
   /**
-   * Lets a node use this claim on the data folder without owning it. The folder then stays locked
-   * even if the node is replaced. Disposing of the returned object closes the open disks but keeps
-   * the locks.
+   * Lends this claim to a node. The node can use the data folder but does not own the locks, so the
+   * folder stays locked even if the node is replaced. Disposing of the returned object closes the
+   * open disks but keeps the locks.
    */
   lend(): NodeClaim {
     return { openDisk: this.openDisk.bind(this), [Symbol.dispose]: () => this.#closeDisks() };

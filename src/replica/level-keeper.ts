@@ -173,7 +173,7 @@ export class LevelKeeper {
         "It cannot be reached at its address, or it runs an older release";
       reportEvent(state, "peer-rejected", text);
     }
-    // The node's feature level is unconfirmed, rather than its address. We still report
+    // It is the node's feature level that is unconfirmed, not its address. We still report
     // "address-not-confirmed", so that releases that predate feature levels can decode the
     // response.
     return { kind: "pending", reason: "address-not-confirmed" };

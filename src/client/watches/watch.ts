@@ -87,8 +87,8 @@ export type WatchOptions = {
 
 export type WatchEnded =
   /**
-   * Every node has compacted revision `next`. `first` is the oldest revision whose changes some
-   * node still has.
+   * Every node has compacted revision `next`. `first` is the oldest revision that is still
+   * available on any node.
    */
   | { readonly kind: "compacted"; readonly next: Revision; readonly first: Revision }
   /** The store that was being watched has been replaced by a different one. */

@@ -240,7 +240,7 @@ export class SnapshotManager {
 
   /**
    * Prepares for shutdown by speeding up the snapshot in progress. Also requests a new snapshot if
-   * the entries applied since the last snapshot started would be too costly to replay.
+   * the next startup would otherwise have too much to replay.
    */
   prepareStop(): void {
     const { applier, counters } = this.#options;

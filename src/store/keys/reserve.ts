@@ -125,9 +125,9 @@ const storedIndexKinds: ReadonlySet<QueueKeyKind | undefined> = new Set([
  */
 const singleKeyKinds: readonly QueueKeyKind[] = ["clock", "signal", "wake", "totals"];
 /**
- * Maximum number of a queue's rate limit keys that are treated as bookkeeping keys (see
- * `bookkeepingAt`). Each of these keys records recent job starts, to enforce either the queue's
- * `rate` or a worker's `limit` option.
+ * Maximum number of rate limit keys per queue that count as bookkeeping keys (see `bookkeepingAt`).
+ * Each of these keys records recent job starts, to enforce either the queue's `rate` or a worker's
+ * `limit` option.
  */
 const windowKeysMax = 8;
 

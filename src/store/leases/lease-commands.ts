@@ -32,7 +32,10 @@ export type EntryContext = {
   readonly index: LogIndex;
   /** The entry's cluster time. */
   readonly time: Millis;
-  /** The store's clock, which converts cluster time to the real-time scale used for TTLs. */
+  /**
+   * The store's clock. It converts cluster time, which pauses during downtime, to the time that
+   * TTLs use, which does not.
+   */
   readonly clock: StoreClock;
   readonly level: FeatureLevel;
   /** The revision assigned to any keys that the entry changes. */

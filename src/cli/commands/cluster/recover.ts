@@ -277,8 +277,8 @@ function formatReport({
 }
 
 /**
- * Returns instructions that explain how to keep the old secret and list the three ways to start the
- * new cluster.
+ * Returns the instructions to print after a recovery. They explain how to keep the old secret, and
+ * they list the three ways to start the new cluster.
  */
 function formatNextSteps({ dataFolder, file }: ClusterPlan): readonly string[] {
   const { nodes, secretFile } = file;

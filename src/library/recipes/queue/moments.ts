@@ -54,9 +54,9 @@ export async function realignDelayedJobs(
 }
 
 /**
- * Reschedules a job if a clock adjustment has made the due time in its key differ from its `runAt`.
- * The job is skipped if another client changes it concurrently, since that client computes the due
- * time from the adjusted clock.
+ * Reschedules a job whose due time no longer matches its `runAt` after a clock adjustment. The due
+ * time is stored in the job's key. The job is skipped if another client changes it concurrently,
+ * since that client computes the due time from the adjusted clock.
  */
 async function moveJob(
   root: KeyCalls,
