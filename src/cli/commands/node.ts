@@ -76,7 +76,7 @@ export const tuningArgs = {
     { default: formatDuration(nodeDefaults.electionMsMin) },
   ),
   "segment-size": option(
-    "Maximum size of a log file. A node with little memory or disk space uses smaller files",
+    "Size at which the node starts a new log file. A node with little memory or disk space does so earlier",
     sizeIn({ min: nodeLimits.segmentBytesMin, max: nodeLimits.segmentBytesMax }),
     { default: formatSize(nodeDefaults.segmentBytesMax) },
   ),
