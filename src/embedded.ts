@@ -68,7 +68,9 @@ export async function open(options: OpenOptions): Promise<Boat> {
     backup = await startBackup(node, settings.data, options);
     running.admitOpeners();
     const backupStatus = backup?.status.bind(backup);
-    return await Boat.openEmbedded({ ...node, stop, backupStatus }, options.timeoutMs);
+    const abandonBackup = backup?.abandon.bind(backup);
+    const embedded = { ...node, stop, backupStatus, abandonBackup };
+    return await Boat.openEmbedded(embedded, options.timeoutMs);
   } catch (error) {
     await stop();
     throw error instanceof BoatError ? error : toBoatError(describeFailure(error), settings.data);

@@ -37,7 +37,13 @@ import * as queues from "./queue-requests.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, Version } from "./reads.ts";
 import * as reads from "./reads.ts";
-import { type CutJob, type DisposeOptions, windDown } from "./recipes/disposal.ts";
+import {
+  type CutJob,
+  type DisposeOptions,
+  finalBackupMs,
+  timeoutIn,
+  windDown,
+} from "./recipes/disposal.ts";
 import type { Host } from "./recipes/host.ts";
 import { Latches } from "./recipes/latches.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
@@ -583,11 +589,14 @@ export class Boat {
   async dispose(options?: DisposeOptions): Promise<unknown> {
     const resultOf = (cutJobs: CutJob[]) => (options === undefined ? undefined : { cutJobs });
     if (this.#root !== this) return resultOf([]);
+    const timeoutMs = timeoutIn(options ?? {});
+    const { clock } = this.#host;
+    const startedAt = clock.now();
     try {
-      return resultOf(await windDown(this.#host, this.#holdings, options ?? {}));
+      return resultOf(await windDown(this.#host, this.#holdings, timeoutMs));
     } finally {
       this.close();
-      await this.#calls.nodeStopped;
+      await this.#calls.waitForNode(finalBackupMs(timeoutMs, clock.now() - startedAt));
     }
   }
 

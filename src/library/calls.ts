@@ -134,6 +134,18 @@ export class Calls {
     this.nodeStopped = this.#node?.stop();
   }
 
+  /**
+   * Waits until the embedded node of a closed client, if any, has stopped. The node's final backup
+   * is cut short after `backupMs`.
+   */
+  async waitForNode(backupMs: number): Promise<void> {
+    const abandon = this.#node?.abandonBackup;
+    if (abandon === undefined || !Number.isFinite(backupMs)) return this.nodeStopped;
+    const cancel = this.client.clock.scheduleAt(addMs(this.client.now, backupMs), abandon);
+    await this.nodeStopped;
+    cancel();
+  }
+
   adopt(node: EmbeddedNode): void {
     this.#node = node;
     void node.failed.then((failure) => this.close(failure));

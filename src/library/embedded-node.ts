@@ -37,6 +37,8 @@ export type EmbeddedNode = {
   readonly makesBackup: () => boolean;
   /** Fetches the status of the backup. Present only if the `backup` option is set. */
   readonly backupStatus?: ((timeoutMs: number) => Promise<BackupStatus>) | undefined;
+  /** Cuts short the final backup that `stop` waits for. Present only if `backup` is set. */
+  readonly abandonBackup?: (() => void) | undefined;
   /** Stops the node and resolves once it has stopped. */
   readonly stop: () => Promise<void>;
 };

@@ -13,10 +13,12 @@ import { BackupTarget } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
 import { errorMessage, OperatorError } from "../../base/error.ts";
-import { noStore } from "../../base/ids.ts";
+import { noRevision, noStore } from "../../base/ids.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import type { EmbeddedNode } from "../../library/embedded-node.ts";
+import { callOnAbort } from "../../library/recipes/host.ts";
 import type { BackupStatus } from "../../library/status.ts";
+import { deferred } from "../../platform/deferred.ts";
 import { describeFailure } from "../failure.ts";
 import type { Failure } from "../messages.ts";
 import type { LogEntry } from "../options.ts";
@@ -39,6 +41,8 @@ const timing = {
    */
   lastReadMs: 1500,
   lastWriteMs: 10_000,
+  /** The timeout for asking the node which writes an abandoned final backup has not saved. */
+  lastStatusMs: 200,
 } as const;
 
 export type BackupSettings = {
@@ -87,6 +91,11 @@ export class NodeBackup {
   readonly #target: BackupTarget;
   readonly #checked: CheckedStores;
   readonly #stopping = new AbortController();
+  readonly #abandoning = new AbortController();
+  /** The most recently created backup, which may have ended. */
+  #latest: Backup | null = null;
+  /** The highest revision that the backups before `#latest` are known to have saved. */
+  #savedEarlier: number = noRevision;
   #checkedStore = noStore;
   #hasNodeFailed = false;
   #supervised = Promise.resolve();
@@ -223,7 +232,7 @@ export class NodeBackup {
       // be read from the node again later. If the node has failed, that is not possible, so give
       // the writes time to finish.
       const timer = setTimeout(() => writing.abort(), this.#hasNodeFailed ? timing.lastWriteMs : 0);
-      await ended;
+      await this.#unlessAbandoned(ended, writing);
       clearTimeout(timer);
     };
     return { backup, stop };
@@ -235,7 +244,13 @@ export class NodeBackup {
       this.#log(isWarning(event) ? "warn" : "info", formatEvent(event));
     };
     const { source } = new Destination("the read of the store", access);
-    return new Backup({ source, target, keepMs: this.#settings.keepMs, report });
+    this.#savedEarlier = this.#savedRevision();
+    this.#latest = new Backup({ source, target, keepMs: this.#settings.keepMs, report });
+    return this.#latest;
+  }
+
+  #savedRevision(): number {
+    return Math.max(this.#savedEarlier, this.#latest?.status().revision ?? noRevision);
   }
 
   /** Stops the backup after saving the latest writes. Never rejects. */
@@ -243,18 +258,56 @@ export class NodeBackup {
     this.#stopped ??= (async () => {
       this.#stopping.abort();
       await this.#supervised;
-      if (!this.#hasNodeFailed) {
-        await this.#catchUp().catch((error) =>
+      const { signal: abandoned } = this.#abandoning;
+      if (!this.#hasNodeFailed && !abandoned.aborted) {
+        const writing = new AbortController();
+        await this.#unlessAbandoned(this.#catchUp(writing), writing).catch((error) =>
           this.#log("error", `it may be missing the latest writes: ${errorMessage(error)}`),
         );
       }
+      if (abandoned.aborted) await this.#reportUnsaved();
       this.#node.client.close();
     })();
     return this.#stopped;
   }
 
-  async #catchUp(): Promise<void> {
-    const writing = new AbortController();
+  /** Makes a `stop` that is in progress give up on the latest writes, and report them. */
+  abandon(): void {
+    this.#abandoning.abort();
+  }
+
+  /**
+   * Waits for `work`. If the backup is abandoned first, aborts `writing` and returns at once,
+   * because some calls cannot be aborted, such as a write to an unresponsive network file system.
+   */
+  async #unlessAbandoned(work: Promise<void>, writing: AbortController): Promise<void> {
+    const abandoned = deferred<void>();
+    const stopListening = callOnAbort([this.#abandoning.signal], () => {
+      abandoned.resolve();
+      writing.abort();
+    });
+    await Promise.race([abandoned.promise, work]).finally(stopListening);
+  }
+
+  async #reportUnsaved(): Promise<void> {
+    const status = this.#hasNodeFailed ? null : await this.#node.status(timing.lastStatusMs);
+    const saved = Math.max(this.#savedRevision(), status?.backup?.revision ?? noRevision);
+    const current = status?.revision ?? null;
+    const cause = "the final backup did not finish within the `timeoutMs` of `dispose`";
+    if (current !== null && saved >= current)
+      return this.#log(
+        "warn",
+        `${cause}, but all writes up to revision ${saved} were saved earlier`,
+      );
+    const known = saved === noRevision ? "no revision is" : `only revisions up to ${saved} are`;
+    const store = current === null ? "" : `, and the store is at revision ${current}`;
+    this.#log(
+      "error",
+      `it may be missing the latest writes: ${cause}; ${known} known to be saved${store}`,
+    );
+  }
+
+  async #catchUp(writing: AbortController): Promise<void> {
     const endAt = performance.now() + timing.lastWriteMs;
     const onRetry = ({ details }: OperatorError): void => {
       if (performance.now() > endAt) writing.abort(new Error(details.reason));

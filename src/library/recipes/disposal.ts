@@ -58,10 +58,9 @@ export const lastStepMs = 1000;
 export async function windDown(
   host: { readonly workers: Workers; readonly clock: Clock; readonly timeoutMs: number },
   holdings: { releaseAll(limits?: ReleaseLimits): Promise<void> },
-  options: DisposeOptions,
+  timeoutMs: number | undefined,
 ): Promise<CutJob[]> {
   const { workers, clock } = host;
-  const timeoutMs = timeoutIn(options);
   const startedAt = clock.now();
   const limits = { timeoutMs, requestMs: timeoutMs === undefined ? host.timeoutMs : lastStepMs };
   const stops = Array.from(workers.running, (worker) => worker.stopWithin(limits));
@@ -79,13 +78,21 @@ export async function windDown(
 }
 
 /**
- * Returns the timeout from the options of `dispose`. Invalid options only cause a warning, because
- * `dispose` never throws.
+ * @internal Returns how long the final backup of an embedded node may take, if the shutdown has
+ * taken `elapsedMs` so far. The backup may use three of the four seconds that follow the timeout,
+ * which leaves one for the node to stop. It gets a chance even if the earlier steps have used them.
+ */
+export const finalBackupMs = (timeoutMs: number | undefined, elapsedMs: number): number =>
+  Math.max((timeoutMs ?? Number.POSITIVE_INFINITY) + 3 * lastStepMs - elapsedMs, lastStepMs / 2);
+
+/**
+ * @internal Returns the timeout from the options of `dispose`. Invalid options only cause a
+ * warning, because `dispose` never throws.
  *
  * A string such as "SIGTERM" is silently ignored. `dispose` receives such a string when it is
  * registered directly as a listener with `process.on`.
  */
-function timeoutIn(options: DisposeOptions): number | undefined {
+export function timeoutIn(options: DisposeOptions): number | undefined {
   if (typeof options === "string" && /^SIG/.test(options)) return undefined;
   try {
     checkOptions(options, ["timeoutMs"], "dispose");

@@ -24,6 +24,7 @@ import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.
 import type { Boat } from "../../../src/index.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { eventually } from "../../harness/real-cluster.ts";
+import { silence, startS3 } from "../../harness/s3-mock.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-embedded-backup-"));
 afterAll(() => rmSync(root, { recursive: true }));
@@ -120,6 +121,26 @@ test("a store whose keys were deleted is not restored, and opens even if its bac
   expect(problems.slice(1)).toEqual([
     expect.stringMatching(/^warn: backup: cannot write to .*; the backup waits$/),
     expect.stringMatching(/^error: backup: it may be missing the latest writes: cannot write to/),
+  ]);
+});
+
+test("the timeout of `dispose` cuts short a final backup whose target has stopped responding", async () => {
+  using s3 = startS3();
+  const { start, problems } = application("silent");
+  const variables = process.env;
+  process.env = { ...variables, ...s3.variables };
+  const boat = await start({ backup: "s3://bucket/shop", restoreIfEmpty: false }).finally(() => {
+    process.env = variables;
+  });
+  const { revision } = await boat.put("a", "1");
+  await untilStored(boat, revision);
+  for (const kind of ["list", "put"]) s3.faults[kind] = Array(100).fill(silence);
+  await boat.put("a", "2");
+  await boat.dispose({ timeoutMs: 0 });
+  expect(problems).toEqual([
+    expect.stringContaining(
+      `only revisions up to ${revision} are known to be saved, and the store is at revision ${revision + 1}`,
+    ),
   ]);
 });
 

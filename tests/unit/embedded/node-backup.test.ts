@@ -191,6 +191,57 @@ test("the final backup stops retrying after 10 s, and no other backup starts in 
   expect(lines).toEqual(["error backup: it may be missing the latest writes: r"]);
 });
 
+const cutShort = "the final backup did not finish within the `timeoutMs` of `dispose`";
+const missing = `error backup: it may be missing the latest writes: ${cutShort}`;
+
+test.each([
+  [
+    { ...leader, revision: 12 },
+    `${missing}; only revisions up to 9 are known to be saved, and the store is at revision 12`,
+  ],
+  [
+    { ...follower, revision: 12, backup: { revision: 11 } },
+    `${missing}; only revisions up to 11 are known to be saved, and the store is at revision 12`,
+  ],
+  [
+    { ...leader, revision: 9 },
+    `warn backup: ${cutShort}, but all writes up to revision 9 were saved earlier`,
+  ],
+  [null, `${missing}; only revisions up to 9 are known to be saved`],
+])(
+  "an abandoned final backup ends even if its target hangs, and reports what is not saved (%j)",
+  async (status, line) => {
+    const { start, time, catchUp, lines, runs, client } = instance(status);
+    catchUp.mockImplementation(() => new Promise(() => {}));
+    const backup = await start();
+    await time.advance(0);
+    const stopped = track(backup.stop());
+    await time.advance(60_000);
+    expect(stopped.isSettled).toBe(false);
+    backup.abandon();
+    await time.advance(0);
+    expect([stopped.isSettled, runs.at(-1).target.signal.aborted, lines]).toEqual([
+      true,
+      true,
+      [line],
+    ]);
+    expect(client.close).toHaveBeenCalledTimes(1);
+  },
+);
+
+test("after the node fails, abandoning the backup ends the wait for a write in progress", async () => {
+  const { start, time, fail, runs, lines } = instance();
+  const backup = await start();
+  await time.advance(0);
+  fail(new Error("disk"));
+  await time.advance(3000);
+  const stopped = backup.stop();
+  backup.abandon();
+  await time.finish(stopped);
+  expect([time.now(), time.timerCount(), runs[0].target.signal.aborted]).toEqual([3000, 0, true]);
+  expect(lines).toEqual([`${missing}; only revisions up to 9 are known to be saved`]);
+});
+
 test.each([3000, 10_000])(
   "after the node fails, shutdown waits %d ms for a backup write that is in progress",
   async (ms) => {

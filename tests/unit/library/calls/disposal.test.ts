@@ -1,6 +1,6 @@
 /** Tests how workers and locks share the time allowed for disposing of a client. */
 import { afterEach, expect, mock, test } from "bun:test";
-import { windDown } from "../../../../src/library/recipes/disposal.ts";
+import { finalBackupMs, timeoutIn, windDown } from "../../../../src/library/recipes/disposal.ts";
 import { restoreStubs, stub } from "../../../harness/stubs.ts";
 import { ManualClock } from "./support.ts";
 
@@ -21,7 +21,7 @@ test.each([
     const stopWithin = mock(() => clock.advance(300).then(() => ["job"]));
     const [workers, releaseAll] = [{ running: new Set([{ stopWithin }]) }, mock()];
     expect([
-      await windDown({ workers, clock, timeoutMs: 70 }, { releaseAll }, options),
+      await windDown({ workers, clock, timeoutMs: 70 }, { releaseAll }, timeoutIn(options)),
       workers.isDisposing,
     ]).toEqual([["job"], true]);
     expect(stopWithin.mock.calls).toEqual([
@@ -34,5 +34,17 @@ test.each([
         { code: "dispose-options" },
       ]),
     );
+  },
+);
+
+test.each([
+  [undefined, 60_000, Infinity],
+  [20_000, 100, 22_900],
+  [0, 0, 3000],
+  [1000, 5000, 500],
+])(
+  "with a timeout of %p ms, of which %d have passed, the final backup gets %p ms",
+  (timeoutMs, elapsedMs, ms) => {
+    expect(finalBackupMs(timeoutMs, elapsedMs)).toBe(ms);
   },
 );
