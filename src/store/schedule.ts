@@ -28,7 +28,8 @@ import { emptyBytes, fromBinaryString } from "../base/bytes.ts";
 import type { Revision } from "../base/ids.ts";
 import type { KeyView } from "./keys/keyspace.ts";
 import { type LeaseId, noLease, type StoredValue } from "./operations/command.ts";
-import { formatPointer, formatWaiting, queueLimitsLevel } from "./operations/queue-keys.ts";
+import { formatPointer, formatWaiting } from "./operations/queue-keys.ts";
+import type { QueueRules } from "./operations/queue-rules.ts";
 import { realTimeMin } from "./operations/time.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import {
@@ -49,7 +50,7 @@ import { deadlineAt, realTime, type StoreClock } from "./time/clock.ts";
 
 /** A transaction's read-write view of the store. */
 export type WritableView = KeyView & {
-  readonly level: number;
+  readonly rules: QueueRules;
   readonly writeRevision: Revision;
   readonly writes: ReadonlyMap<string, StoredValue | null>;
   put(key: string, value: Uint8Array, lease: LeaseId): void;
@@ -160,14 +161,14 @@ function schedule(view: WritableView, step: Schedule, now: Now): Outcome {
   const part = waitMs(due, now) > 0 ? "later" : "ready";
   const keyOf = (stamp: string): string => prefix + formatWaiting({ stamp, rank, group }, part);
   const stamp = putDue(view, keyOf, { due, value, arrival });
-  if (unique !== "" && view.level >= 3)
+  if (unique !== "" && view.rules.hasPausesAndPointers)
     view.put(unique, fromBinaryString(formatPointer({ stamp, rank, group })), noLease);
   return { items: [{ key: keyOf(stamp), value: null }], nextMs: null };
 }
 
 export function take(view: WritableView, step: Take, now: Now): Outcome {
   const { prefix, into, ranked, limit } = step;
-  if (view.level >= 3 && view.peek(prefix + pauseMark) !== undefined)
+  if (view.rules.hasPausesAndPointers && view.peek(prefix + pauseMark) !== undefined)
     return { items: [], nextMs: retryMsOfBlocked(step) };
   // Ranked keys that are due must first be moved to `ready/`, where they are sorted by rank. No key
   // can be claimed until all of them have been moved.
@@ -184,7 +185,7 @@ export function moveInto(view: WritableView, step: Take, entry: Scheduled, now: 
   const { into } = step;
   const { value } = entry;
   view.delete(entry.key);
-  const next = { due: dueOf(step, now), value, arrival: arrivalAfter(step, entry, view.level) };
+  const next = { due: dueOf(step, now), value, arrival: arrivalAfter(step, entry, view.rules) };
   return { key: into + putDue(view, (stamp) => into + stamp, next), value };
 }
 
@@ -214,7 +215,7 @@ export function nextDueMs(
 function arrivalAfter(
   { label, prefix, into }: Take,
   { stamp, due }: Scheduled,
-  level: number,
+  { enforcesLimits }: QueueRules,
 ): string | undefined {
   const arrival = stamp.slice(digits);
   if (arrivalPattern.test(arrival))
@@ -222,8 +223,7 @@ function arrivalAfter(
   // A worker requeues a job whose lease has expired by first claiming it again. If the job belongs
   // to a group, its key must keep the group's name during this second claim, so allow a longer
   // suffix.
-  const bytesMax =
-    level >= queueLimitsLevel && prefix === into ? groupedArrivalBytesMax : arrivalBytesMax;
+  const bytesMax = enforcesLimits && prefix === into ? groupedArrivalBytesMax : arrivalBytesMax;
   const isKept = label !== undefined && labelledPattern.test(arrival) && arrival.length <= bytesMax;
   return isKept ? arrival : undefined;
 }

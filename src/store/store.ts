@@ -84,7 +84,8 @@ import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
 import { isPlainPut } from "./operations/plain-put.ts";
-import { affectsSlots, queueLimitsLevel } from "./operations/queue-keys.ts";
+import { affectsSlots } from "./operations/queue-keys.ts";
+import { queueRulesAt } from "./operations/queue-rules.ts";
 import type { TimeCommand } from "./operations/time.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
 import { dropPayloads } from "./queues/payloads.ts";
@@ -392,7 +393,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
  * job's concurrency slot even when an operator deletes the job's key directly.
  */
 const needsIndexUpdate = (store: Store, key: string): boolean =>
-  store.level >= queueLimitsLevel && affectsSlots(key);
+  queueRulesAt(store.level).enforcesLimits && affectsSlots(key);
 
 /**
  * Applies a delete as a one-step transaction, because only transactions update a queue's

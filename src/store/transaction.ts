@@ -52,10 +52,9 @@ import {
   affectsSlots,
   parsePlacePrefix,
   parseQueueKey,
-  queueIndexLevel,
-  queueLimitsLevel,
   queueOfTake,
 } from "./operations/queue-keys.ts";
+import { type QueueRules, queueRulesAt } from "./operations/queue-rules.ts";
 import { admit } from "./operations/throttling/rate-window.ts";
 import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import { withExpiry } from "./operations/times.ts";
@@ -90,7 +89,6 @@ export function applyTransaction(
   transaction: Transaction,
 ): Reply {
   const view = new TransactionView(store, transaction.isUnbounded === true);
-  view.level = store.level;
   if (store.quota !== null) view.roomBytes = quotaBytesOf(store.quota) - usedBytes(store);
   const leases = new TransactionLeases(store.leases, entry);
   const selected = selectBranch(view, transaction);
@@ -101,7 +99,7 @@ export function applyTransaction(
     return { kind: "range-too-large" };
   if (reply.kind === "txn-refused" || !view.hasWritten) return reply;
   view.rangeKeysMax = Number.POSITIVE_INFINITY;
-  if (store.level < queueIndexLevel) updateQueues(view);
+  if (view.rules.groupIndex === "stored") updateQueues(view);
   else finishJobChanges(view, entry.clock);
   if (view.hasOversizedWrite) return { kind: "range-too-large" };
   const attached = view.hasLease ? attachedKeys(view.writes) : noAttachedKeys;
@@ -126,6 +124,8 @@ export function applyTransaction(
 class TransactionView implements QueueView {
   readonly committed: KeyTable;
   readonly queues: QueueTable;
+  readonly level: number;
+  readonly rules: QueueRules;
   readonly #leases: Leases;
   readonly isUnbounded: boolean;
   /** The buffered writes by key. A null value means that the key is deleted. */
@@ -155,7 +155,6 @@ class TransactionView implements QueueView {
    */
   hasOversizedWrite = false;
   roomBytes = Number.POSITIVE_INFINITY;
-  level = 0;
   hasWritten = false;
   hasPut = false;
   hasLease = false;
@@ -169,7 +168,9 @@ class TransactionView implements QueueView {
   /** The portion of `replyBytes` that comes from list operations. */
   listBytes = 0;
 
-  constructor({ keys, leases, queues }: Keyspace, isUnbounded: boolean) {
+  constructor({ keys, leases, queues, level }: Keyspace, isUnbounded: boolean) {
+    this.level = level;
+    this.rules = queueRulesAt(level);
     this.queues = queues;
     this.committed = keys;
     this.#leases = leases;
@@ -243,7 +244,7 @@ class TransactionView implements QueueView {
 
   #onChanged(key: string): void {
     this.hasWritten = true;
-    if (this.level >= queueLimitsLevel && affectsSlots(key)) this.jobKeys.push(key);
+    if (this.rules.enforcesLimits && affectsSlots(key)) this.jobKeys.push(key);
   }
 
   put(key: string, value: Uint8Array, lease: LeaseId, expiresAt?: number): void {
@@ -372,7 +373,7 @@ function runOperation(
     case "sweep":
       return sweep(view, operation, leases);
     case "schedule":
-      if (view.level >= queueIndexLevel && operation.group !== undefined) {
+      if (view.rules.groupIndex === "in-memory" && operation.group !== undefined) {
         view.groupCaps ??= new GroupCaps(view);
         // If the job's group has reached the `waitingPerGroup` limit, report the failure as
         // "out-of-range". Clients of earlier releases can decode that reason. The reason is also
@@ -381,7 +382,7 @@ function runOperation(
       }
       return applyScheduleStep(view, operation, leases);
     case "take": {
-      const queue = view.level >= queueLimitsLevel ? queueOfTake(operation) : undefined;
+      const queue = view.rules.enforcesLimits ? queueOfTake(operation) : undefined;
       if (queue === undefined) return applyScheduleStep(view, operation, leases);
       const context: QueueTake = { view, queue, admit: (step) => runAdmit(leases, view, step) };
       return applyScheduleStep(view, operation, leases, (step, now) =>
@@ -403,7 +404,7 @@ function runAdmit(
   const { key } = step;
   const stored = view.peek(key);
   const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };
-  const isOfQueue = view.level >= queueLimitsLevel && parseQueueKey(key)?.kind === "limit";
+  const isOfQueue = view.rules.enforcesLimits && parseQueueKey(key)?.kind === "limit";
   const { reply, value, ttlMs } = admit(step, window ?? null, view.level, isOfQueue);
   if (value?.length === 0) view.delete(key);
   else if (value !== null) {
@@ -486,7 +487,7 @@ function commit(store: Keyspace, { writes, writeRevision, commitCalls }: Transac
  * level 5 and above, no keys are stored under the prefix, so the answer comes from the job index.
  */
 function holdsSlot(view: TransactionView, keys: KeyRange): boolean | null {
-  if (view.level < queueIndexLevel) return null;
+  if (view.rules.groupIndex === "stored") return null;
   const place = parsePlacePrefix(keys.prefix);
   if (place === null) return null;
   const group = view.queues.indexOf(place.queue)?.groups.get(place.group);

@@ -20,7 +20,7 @@ import {
   reserveLevel,
   ttlBytes,
 } from "../operations/limits.ts";
-import { queueLimitsLevel } from "../operations/queue-keys.ts";
+import { queueRulesAt } from "../operations/queue-rules.ts";
 import { type Intervals, intersect } from "../operations/rights.ts";
 import type { KeyTable } from "./key-table.ts";
 import { lockIntervals, rateLimitIntervals } from "./range-sizes.ts";
@@ -148,7 +148,7 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
   const reserveBytes = reserveBytesOf(keyQuota.bytes);
   const lockBytes = keys.sizes.bytesIn(intersect(keyQuota.intervals, lockIntervals));
   if (use === "lock") return lockBytes + growthBytes <= reserveBytes;
-  if (level < queueLimitsLevel) return true;
+  if (!queueRulesAt(level).enforcesLimits) return true;
   const effect = effectOnJobs(writes, keys, level);
   if (effect === "move") return true;
   const excessBytes = keys.sizes.bytesIn(keyQuota.intervals) + growthBytes - keyQuota.bytes;

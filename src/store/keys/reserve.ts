@@ -8,15 +8,12 @@
 import { type LeaseId, noLease } from "../operations/command.ts";
 import { isLockKey, itemBytes } from "../operations/limits.ts";
 import {
-  isControlKey,
-  jobStateOfKey,
   parseQueueKey,
   type QueueKeyKind,
-  queueIndexLevel,
   queueKeysOf,
-  queueLimitsLevel,
   queuesPrefix,
 } from "../operations/queue-keys.ts";
+import { isControlKey, jobStateOfKey, queueRulesAt } from "../operations/queue-rules.ts";
 
 export const reserveShares = {
   /** Share of the reserve for completing a job, including the writes made by the job's handler. */
@@ -141,7 +138,8 @@ type StoredKeys = {
  * job when the job changes state.
  */
 function bookkeepingAt(level: number, keys: StoredKeys): (key: string) => boolean {
-  if (level < queueIndexLevel) return (key) => storedIndexKinds.has(parseQueueKey(key)?.kind);
+  if (queueRulesAt(level).groupIndex === "stored")
+    return (key) => storedIndexKinds.has(parseQueueKey(key)?.kind);
   let newWindows = 0;
   return (key) => {
     const parsed = parseQueueKey(key);
@@ -174,7 +172,7 @@ export function effectOnJobs(
   let valueGrowthBytes = 0;
   for (const [key, write] of writes) {
     const stored = keys.peek(key)?.value;
-    const isJob = jobStateOfKey(key, queueLimitsLevel) !== null;
+    const isJob = jobStateOfKey(key, level) !== null;
     if (isJob) valueGrowthBytes += (write?.value.length ?? 0) - (stored?.length ?? 0);
     if (write === null) {
       hasRemovedJob ||= isJob && stored !== undefined;

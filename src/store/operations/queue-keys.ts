@@ -77,15 +77,6 @@ import {
 export const queuesPrefix = "queue/";
 export const nameEnd = "/:";
 
-/** The feature level that introduces queue limits and job groups. */
-export const queueLimitsLevel = 4;
-
-/**
- * The first feature level at which a queue's group index is kept in memory and jobs can be selected
- * by group.
- */
-export const queueIndexLevel = 5;
-
 /**
  * The path of each kind of queue key, relative to `queue/NAME/:`. A path that ends with "/" is a
  * prefix.
@@ -216,43 +207,7 @@ export function queueKindOf(key: string, at: number): QueueKeyKind | null {
   return null;
 }
 
-// The store uses these patterns to classify keys when it is full or throttled. Replaying a log
-// applies the patterns of the log's feature level and must always give the same result. The
-// patterns of a released level must therefore never change, not even in how they classify malformed
-// keys.
-
-const jobPatterns = {
-  third: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
-  fourth: /^queue\/.*?\/:((?:waiting|running)(?:_grouped)?|waiting_ranked|failed)\//s,
-};
-
-const controlPatterns = {
-  third: /^queue\/.*?\/:(waiting\/!paused|signal|signal\/restored|limit\/\d+)$/s,
-  fourth: /^queue\/.*?\/:(waiting\/!paused|waiting_wake|signal(\/restored)?|limits|limit\/\d+)$/s,
-  fifth:
-    /^queue\/.*?\/:(waiting\/!paused|paused\/.+|waiting_wake|signal(\/restored)?|limits|limit\/\d+)$/s,
-};
-
 const runningPattern = /^queue\/.*\/:running(?:_grouped)?\//s;
-
-/**
- * Classifies a key as holding a "running" job or a job in any "other" state. Returns null if the
- * key does not hold a job.
- */
-export function jobStateOfKey(key: string, level: number): "running" | "other" | null {
-  const path = jobPatterns[level < queueLimitsLevel ? "third" : "fourth"].exec(key)?.[1];
-  if (path === undefined) return null;
-  return path.startsWith("running") ? "running" : "other";
-}
-
-/**
- * Returns true if the key controls a queue's workers. These are the keys for pauses, signals,
- * limits and rate windows.
- */
-export const isControlKey = (key: string, level: number): boolean =>
-  controlPatterns[
-    level < queueLimitsLevel ? "third" : level < queueIndexLevel ? "fourth" : "fifth"
-  ].test(key);
 
 export const isRunningKey = (key: string): boolean => runningPattern.test(key);
 

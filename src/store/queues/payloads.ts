@@ -11,7 +11,8 @@ import { quotaBytesOf } from "../../machine/quota.ts";
 import { type Keyspace, putValue } from "../keys/keyspace.ts";
 import { usedBytes } from "../keys/quota.ts";
 import { RecordFields } from "../operations/job-record.ts";
-import { queueIndexLevel, queuesPrefix } from "../operations/queue-keys.ts";
+import { queuesPrefix } from "../operations/queue-keys.ts";
+import { queueRulesAt } from "../operations/queue-rules.ts";
 import { type Intervals, prefixInterval } from "../operations/rights.ts";
 import type { QueueView } from "./queue-view.ts";
 
@@ -23,7 +24,7 @@ const shortShare = 3 / 4;
 const pageJobsMax = 1000;
 
 const hasPayloads = ({ level, queues }: Keyspace): boolean =>
-  level >= queueIndexLevel && !queues.payloads.isEmpty;
+  queueRulesAt(level).dropsData === "above-threshold" && !queues.payloads.isEmpty;
 
 const excessBytes = (store: Keyspace): number =>
   store.quota === null ? 0 : usedBytes(store) - shortShare * quotaBytesOf(store.quota);

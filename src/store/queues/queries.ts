@@ -8,7 +8,6 @@ import {
   formatTurn,
   isGroupOfSchedule,
   parseQueueKey,
-  queueIndexLevel,
   queueKeysOf,
   queueNameOf,
   turnPrefix,
@@ -19,6 +18,7 @@ import {
   totalBytes,
   type UsageReply,
 } from "../operations/queue-operations.ts";
+import { queueRulesAt } from "../operations/queue-rules.ts";
 import { formatDue, readClock } from "../operations/timed-command.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
@@ -132,7 +132,8 @@ export const largestGroup = (index: JobIndex | null): Group | undefined =>
  */
 export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   const { prefix, from, to, after, limit, revision } = list;
-  if (store.level < queueIndexLevel || revision === noRevision || list.includeValues) return null;
+  if (queueRulesAt(store.level).groupIndex === "stored") return null;
+  if (revision === noRevision || list.includeValues) return null;
   const parsed = parseQueueKey(prefix);
   const index = parsed?.kind === "turns" ? store.queues.indexOf(parsed.queue) : null;
   if (index === null || from + to + after !== "") return null;

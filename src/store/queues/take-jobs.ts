@@ -7,13 +7,7 @@
  * is in start-jobs.ts, or in level-4/ for feature level 4.
  */
 
-import {
-  limitKey,
-  type QueueKeys,
-  queueIndexLevel,
-  queueKeysOf,
-  rateKey,
-} from "../operations/queue-keys.ts";
+import { limitKey, type QueueKeys, queueKeysOf, rateKey } from "../operations/queue-keys.ts";
 import { decodeLimits, type QueueLimits } from "../operations/throttling/queue-limits.ts";
 import type { TimedReply, TimedStep } from "../operations/timed-command.ts";
 import { type Now, type Outcome, retryMsOfBlocked, type Take, take } from "../schedule.ts";
@@ -48,7 +42,7 @@ export function takeJobs(context: QueueTake, step: Take, now: Now): Outcome {
 }
 
 function takeWithinLimits({ view, queue, admit }: QueueTake, step: Take, now: Now): Outcome {
-  const hasStoredIndex = view.level < queueIndexLevel;
+  const hasStoredIndex = view.rules.groupIndex === "stored";
   const keys = view.queues.indexOf(queue)?.keys ?? queueKeysOf(queue);
   if (hasStoredIndex) updateQueues(view);
   else deleteStoredIndex(view, keys);

@@ -6,10 +6,8 @@ import { expect, test } from "bun:test";
 import {
   formatGroup,
   groupOfSchedule,
-  isControlKey,
   isGroupOfSchedule,
   isRunningKey,
-  jobStateOfKey,
   parseQueueKey,
   parseRunning,
   parseWaiting,
@@ -19,6 +17,7 @@ import {
   splitAtTimes,
   waitingKey,
 } from "../../../src/store/operations/queue-keys.ts";
+import { isControlKey, jobStateOfKey } from "../../../src/store/operations/queue-rules.ts";
 import { formatDue, formatRank } from "../../../src/store/operations/timed-command.ts";
 
 const keys = queueKeysOf("billing/mail");

@@ -1,0 +1,83 @@
+/**
+ * The rules that the store applies to queues at each feature level. Code that depends on the level
+ * asks for a rule by name and does not compare levels.
+ *
+ * Replaying a log applies the rules of the log's level and must always give the same result. The
+ * rules of a released level must therefore never change, not even in how their patterns classify
+ * malformed keys.
+ */
+
+export type QueueRules = {
+  /** Whether "take" respects a queue's pause marker, and `id/ID` points to the waiting job. */
+  readonly hasPausesAndPointers: boolean;
+  /**
+   * Whether the store knows a queue's keys. If so, "take" enforces the queue's limits and serves
+   * its groups, and deleting a running job frees its slot.
+   */
+  readonly enforcesLimits: boolean;
+  /**
+   * Where "take" looks up a queue's groups: in stored keys (queues/level-4/), or in memory
+   * (queues/job-index.ts). With the index in memory, the store also enforces `waitingPerGroup` and
+   * keeps the queue's totals.
+   */
+  readonly groupIndex: "stored" | "in-memory";
+  /** When the store drops the data of completed jobs (queues/payloads.ts). */
+  readonly dropsData: "never" | "above-threshold";
+  /** Matches the keys that hold jobs, and captures the path that names the job's state. */
+  readonly jobPattern: RegExp;
+  /** Matches the keys that control a queue's workers: pauses, signals, limits and rate windows. */
+  readonly controlPattern: RegExp;
+};
+
+const firstLevelRules: QueueRules = {
+  hasPausesAndPointers: false,
+  enforcesLimits: false,
+  groupIndex: "stored",
+  dropsData: "never",
+  jobPattern: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
+  controlPattern: /^queue\/.*?\/:(waiting\/!paused|signal|signal\/restored|limit\/\d+)$/s,
+};
+
+const thirdLevelRules: QueueRules = { ...firstLevelRules, hasPausesAndPointers: true };
+
+const fourthLevelRules: QueueRules = {
+  ...thirdLevelRules,
+  enforcesLimits: true,
+  jobPattern: /^queue\/.*?\/:((?:waiting|running)(?:_grouped)?|waiting_ranked|failed)\//s,
+  controlPattern:
+    /^queue\/.*?\/:(waiting\/!paused|waiting_wake|signal(\/restored)?|limits|limit\/\d+)$/s,
+};
+
+const fifthLevelRules: QueueRules = {
+  ...fourthLevelRules,
+  groupIndex: "in-memory",
+  dropsData: "above-threshold",
+  controlPattern:
+    /^queue\/.*?\/:(waiting\/!paused|paused\/.+|waiting_wake|signal(\/restored)?|limits|limit\/\d+)$/s,
+};
+
+/** The rules of each level, starting with level 1. */
+const rulesByLevel: readonly QueueRules[] = [
+  firstLevelRules,
+  firstLevelRules,
+  thirdLevelRules,
+  fourthLevelRules,
+  fifthLevelRules,
+];
+
+/** Returns a level's rules. A level that is not listed has the rules of the last listed level. */
+export const queueRulesAt = (level: number): QueueRules =>
+  rulesByLevel[level - 1] ?? rulesByLevel.at(-1)!;
+
+/**
+ * Classifies a key as holding a "running" job or a job in any "other" state. Returns null if the
+ * key does not hold a job.
+ */
+export function jobStateOfKey(key: string, level: number): "running" | "other" | null {
+  const path = queueRulesAt(level).jobPattern.exec(key)?.[1];
+  if (path === undefined) return null;
+  return path.startsWith("running") ? "running" : "other";
+}
+
+export const isControlKey = (key: string, level: number): boolean =>
+  queueRulesAt(level).controlPattern.test(key);
