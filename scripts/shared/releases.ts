@@ -13,7 +13,14 @@ import { dirname, join } from "node:path";
 const root = dirname(dirname(import.meta.dir));
 
 /** The released commits, oldest first. */
-export const releaseNames = ["c388a25", "f6f3598a", "10694993", "8616dc7d", "33629a68"] as const;
+export const releaseNames = [
+  "c388a25",
+  "f6f3598a",
+  "10694993",
+  "8616dc7d",
+  "33629a68",
+  "ea85b51c",
+] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
 const releasedCommits: Readonly<Record<ReleaseName, string>> = {
@@ -22,6 +29,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   "10694993": "106949933f623cdad70ea53967a91e80f1bb0d9f",
   "8616dc7d": "8616dc7daa8e64a918fd2c63e83decfca7c2d9ff",
   "33629a68": "33629a68fe315921472023869f3e48a3d0c2d851",
+  ea85b51c: "ea85b51c9c391c110ed2fe5eee7ad7374bd9969d",
 };
 
 export type Release = {

@@ -11,6 +11,7 @@ import type { ReleaseName } from "../../scripts/shared/releases.ts";
 import type { Boat } from "../../src/index.ts";
 import { expectLevel3DataToContinue, writeLevel3Data } from "./level-3-data.ts";
 import { expectLevel4DataToContinue, writeLevel4Data } from "./level-4-data.ts";
+import { expectLevel5DataToContinue, writeLevel5Data } from "./level-5-data.ts";
 import { eventually } from "./real-cluster.ts";
 import { recordedError } from "./recorded-error.ts";
 import { fixturesFolder } from "./released-data.ts";
@@ -25,6 +26,7 @@ export const recordings: readonly Recording[] = [
   { level: 2, release: "10694993", folder: join(fixturesFolder, "level-2") },
   { level: 3, release: "8616dc7d", folder: join(fixturesFolder, "level-3") },
   { level: 4, release: "33629a68", folder: join(fixturesFolder, "level-4") },
+  { level: 5, release: "ea85b51c", folder: join(fixturesFolder, "level-5") },
 ];
 
 /** The secret of the cluster in the fixtures. The cluster's named keys are derived from it. */
@@ -99,6 +101,7 @@ export async function writeApplicationData(
   await boat.queue(`${part}-mail`).add({ to: "waiting" }, { id: "waiting" });
   await boat.queue(`${part}-mail`).add({ to: "delayed" }, { id: "delayed", delayMs: 25 * yearMs });
   if (level >= 3) await writeLevel3Data(boat, part);
+  if (level >= 5) await writeLevel5Data(boat, part);
   // This key outlives the abandoned job's lease, so once the key has expired, that lease has too.
   await boat.put(`${part}/expired`, "1", { ttlMs: 1500 });
   await eventually("a key expires", async () =>
@@ -183,6 +186,7 @@ export async function expectApplicationToContinue(
 ): Promise<void> {
   if (level >= 3) await expectLevel3DataToContinue(boat, part);
   if (level >= 4) await expectLevel4DataToContinue(boat, part);
+  if (level >= 5) await expectLevel5DataToContinue(boat, part);
   const admission = await boat.rateLimit(`${part}-api`, { ...rateLimit, cost: 2 });
   expect(admission).toMatchObject({ allowed: true, remaining: 0 });
   expect((await boat.rateLimit(`${part}-api`, rateLimit)).allowed).toBe(false);

@@ -26,6 +26,10 @@ export const level4QueueKeyKinds: readonly RegExp[] = [
   /^waiting_grouped\/ready\//,
   /^running_grouped\//,
   /^tick_grouped\//,
+];
+
+/** The keys that hold the index of the groups. From level 5 on, that index is in memory. */
+export const groupIndexKeyKinds: readonly RegExp[] = [
   /^place\//,
   /^turn\/open\//,
   /^turn\/full\//,

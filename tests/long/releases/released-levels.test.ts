@@ -20,7 +20,8 @@ import {
 } from "../../harness/application-data.ts";
 import { EtcdJson } from "../../harness/etcd-json.ts";
 import { queueKeyKinds } from "../../harness/level-3-data.ts";
-import { level4QueueKeyKinds } from "../../harness/level-4-data.ts";
+import { groupIndexKeyKinds, level4QueueKeyKinds } from "../../harness/level-4-data.ts";
+import { level5QueueKeyKinds } from "../../harness/level-5-data.ts";
 import { freePorts } from "../../harness/ports.ts";
 import {
   buildExecutable,
@@ -135,7 +136,12 @@ describe.each([...recordings])("the files written by $release", (recording) => {
           "has every kind of queue key, and an interrupted import resumes at its mark",
           async () => {
             const names: string[] = recorded.keys.map(({ key }) => key.split("/:")[1] ?? "");
-            const kinds = [...queueKeyKinds, ...(level >= 4 ? level4QueueKeyKinds : [])];
+            const kinds = [
+              ...queueKeyKinds,
+              ...(level >= 4 ? level4QueueKeyKinds : []),
+              ...(level === 4 ? groupIndexKeyKinds : []),
+              ...(level >= 5 ? level5QueueKeyKinds : []),
+            ];
             expect(kinds.filter((kind) => !names.some((name) => kind.test(name)))).toEqual([]);
             await using boat = await connect({ nodes, secretFile });
             const queue = boat.queue("imported");

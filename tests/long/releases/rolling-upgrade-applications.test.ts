@@ -32,6 +32,7 @@ const releases = [
   { commit: "10694993", version: "0.2.0", level: 2 },
   { commit: "8616dc7d", version: "0.3.0", level: 3 },
   { commit: "33629a68", version: "0.4.0", level: 4 },
+  { commit: "ea85b51c", version: "0.4.0", level: 5 },
 ] as const;
 
 for (const { commit, version, level } of releases)
