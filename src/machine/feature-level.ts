@@ -28,4 +28,4 @@ export const timeLevel: FeatureLevel = featureLevel(3);
 export const momentsLevel: FeatureLevel = featureLevel(4);
 
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(5);
+export const latestLevel: FeatureLevel = featureLevel(6);

@@ -33,6 +33,9 @@ test.each([
 
 test("the project's changelog has a valid entry for the version in package.json", async () => {
   const changelog = await Bun.file(join(import.meta.dir, "../../CHANGELOG.md")).text();
-  const released = changelog.replace(/^## Unreleased\n.*?(?=^## )/ms, "");
+  // Until the version is released, its entry has the heading "Unreleased".
+  const released = changelog.includes(`\n## ${version} `)
+    ? changelog.replace(/^## Unreleased\n.*?(?=^## )/ms, "")
+    : changelog.replace("## Unreleased", `## ${version} - 9999-12-31`);
   expect(changelogProblems(released, { version, today: "9999-12-31" })).toEqual([]);
 });

@@ -82,6 +82,7 @@ export const levelTable: LevelTable = {
     secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
+    secondLevelLimits,
   ],
   operations: operationLevels,
   commands: {
