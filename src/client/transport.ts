@@ -289,6 +289,9 @@ export class ClientTransport {
     node.statusAt = now;
     if (status.level > this.#nodes.levelMax) this.#nodes.levelMax = Number.POSITIVE_INFINITY;
     this.#nodes.onMembers(status.addresses, now);
+    // A node that has a store knows its members, even if it cannot list an address for any of them.
+    // This is the case for a single node that has no port, or that knows only a wildcard address.
+    if (status.revision !== null) this.#nodes.membersKnownAt = now;
   }
 
   /**

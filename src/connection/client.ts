@@ -187,6 +187,11 @@ export class Client {
     return () => void this.#storeListeners.delete(listener);
   }
 
+  /** Sets the listener that is told when no node has served a watch for a long time. */
+  onWatchUnserved(listener: (nodes: readonly NodeReport[]) => void): void {
+    this.#core.watches.onUnserved = () => listener(ownReports(this.report(), this.#keyInfo));
+  }
+
   /** Submits a request. `onResult` is called exactly once, no later than the request's deadline. */
   submit(request: Request, onResult: OnResult): void {
     const { now } = this;

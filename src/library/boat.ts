@@ -74,7 +74,7 @@ import {
   type TxnTimedStep,
   transact,
 } from "./transaction.ts";
-import { type Watch, Watches, type WatchOptions } from "./watch.ts";
+import { explainUnservedWatch, type Watch, Watches, type WatchOptions } from "./watch.ts";
 import type { DeleteOptions, IncrementOptions, PutOptions } from "./writes.ts";
 import * as writes from "./writes.ts";
 
@@ -160,6 +160,7 @@ export class Boat {
     checkLimits({ timeoutMs }, "connect");
     const client = await Client.open(target);
     client.onStoreReplaced(() => warn("store-replaced", explainNewStore(client.store)));
+    client.onWatchUnserved((nodes) => warn("watch-unserved", explainUnservedWatch(nodes)));
     const deadline = addMs(client.now, timeoutMs);
     // Request each node's status now, because the reply lists all cluster members. If the
     // configured nodes fail later, the client can switch to the other members.

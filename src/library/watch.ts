@@ -2,8 +2,8 @@
 
 import { nextRevision, previousRevision, type Revision } from "../base/ids.ts";
 import type { StorePin } from "../client/known-store.ts";
-import type { NodeReport } from "../client/request.ts";
-import type { WatchEnded } from "../client/watches/watch.ts";
+import { formatNodeReports, type NodeReport } from "../client/request.ts";
+import { type WatchEnded, watchTiming } from "../client/watches/watch.ts";
 import {
   type CursorChange,
   parseCursor,
@@ -390,6 +390,10 @@ class WatchReader {
     }
   }
 }
+
+/** @internal Returns the warning for a client whose watches keep failing to reach a node. */
+export const explainUnservedWatch = (nodes: readonly NodeReport[]): string =>
+  `no node has served a watch for ${watchTiming.unservedMs / 1000} s: ${formatNodeReports(nodes)}. The client keeps trying; until it succeeds, its watches, mirrors and workers are not told of changes`;
 
 /**
  * Returns whether waiting is pointless: no node has responded, and at least one rejected the

@@ -117,6 +117,8 @@ export class Subscription implements Progress {
   #hasNewEvents = false;
   /** How many times the subscription has switched nodes since the last batch arrived. */
   #failures = 0;
+  /** When the first of these switches happened, or null if there has been none. */
+  #failingSince: Millis | null = null;
   /**
    * Tracks the nodes' rejections of the subscription. Set at the first rejection and cleared when a
    * batch arrives.
@@ -176,7 +178,22 @@ export class Subscription implements Progress {
   }
 
   get wakeAt(): Millis {
-    return minTime(this.#nextRequestAt, this.#connectionDeadline());
+    return minTime(this.#sendAt, this.#connectionDeadline());
+  }
+
+  /** When to send the next request. Nothing can bring it forward into a backoff. */
+  get #sendAt(): Millis {
+    return millis(Math.max(this.#nextRequestAt, this.#connection.connectedAt));
+  }
+
+  /** Returns how long the subscription has been trying nodes without being served by one. */
+  failingMs(now: Millis): number {
+    return now - (this.#failingSince ?? now);
+  }
+
+  #retryMs(now: Millis): number {
+    const { retryMs, backoffShare, keepAliveMs } = watchTiming;
+    return Math.min(Math.max(retryMs, Math.floor(this.failingMs(now) * backoffShare)), keepAliveMs);
   }
 
   remove(watch: Watch): void {
@@ -275,7 +292,7 @@ export class Subscription implements Progress {
   }
 
   sendIfDue(now: Millis): void {
-    if (now < this.#nextRequestAt) return;
+    if (now < this.#sendAt) return;
     const { nodes, transport } = this.#host;
     const { node, lastResponseAt } = this.#connection;
     const receiveWindow = this.#room();
@@ -291,7 +308,7 @@ export class Subscription implements Progress {
     if (this.#needsFilters && node.supportedLevel === null) transport.requestMembers(node);
     if (!this.#hasNewEvents) nodes.onRequestSent(node, now);
     this.#hasNewEvents = false;
-    const delayMs = lastResponseAt === null ? watchTiming.retryMs : watchTiming.keepAliveMs;
+    const delayMs = lastResponseAt === null ? this.#retryMs(now) : watchTiming.keepAliveMs;
     this.#nextRequestAt = addMs(now, delayMs);
   }
 
@@ -418,6 +435,7 @@ export class Subscription implements Progress {
     const connection = this.#connection;
     connection.lastResponseAt = now;
     this.#failures = 0;
+    this.#failingSince = null;
     const isUpToDate = ageMs !== null && ageMs < watchTiming.upToDateMs;
     const isBehind = current < previousRevision(this.next);
     // Detect a node that claims to be up to date but has not reached the last revision that the
@@ -535,7 +553,8 @@ export class Subscription implements Progress {
     // Rejections arrive immediately. To avoid a busy loop, wait before each attempt once every node
     // has been tried.
     this.#failures += 1;
-    this.#nextRequestAt = this.#failures < nodes.all.length ? now : addMs(now, watchTiming.retryMs);
+    this.#failingSince ??= now;
+    this.#nextRequestAt = this.#failures < nodes.all.length ? now : addMs(now, this.#retryMs(now));
     this.#connection = connectTo(
       untried ?? nodes.nextAvailable(this.node, now),
       this.#nextRequestAt,

@@ -24,6 +24,14 @@ export const watchTiming = {
   /** Interval at which the watch request is resent until the node first responds. */
   retryMs: 100,
   /**
+   * While no node serves a subscription, the retry interval grows to this fraction of the time
+   * since the failures began, up to `keepAliveMs`. A failover is therefore not slowed down, and a
+   * long outage causes no more requests than normal operation does.
+   */
+  backoffShare: 1 / 50,
+  /** A client reports it if no node has served one of its subscriptions for this long. */
+  unservedMs: 30_000,
+  /**
    * If a node takes longer than this to send its first response, the subscription switches to
    * another node.
    */

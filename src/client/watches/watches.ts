@@ -50,6 +50,12 @@ type WatchesOptions = {
 
 export class Watches {
   readonly counters = { duplicates: 0, gaps: 0, nodeSwitches: 0, merges: 0 };
+  /**
+   * Called when no node has served a subscription for `unservedMs`. It is called once per outage,
+   * however many subscriptions are affected.
+   */
+  onUnserved = (): void => undefined;
+  #isUnserved = false;
   readonly #options: WatchesOptions;
   readonly #host: SubscriptionHost;
   readonly #subscriptions = new Map<number, Subscription>();
@@ -194,10 +200,14 @@ export class Watches {
     if (this.#waiting.size > 0 && now >= this.#subscribeAt) this.#subscribeWaiting(now);
     if (this.#merge === null) this.#beginMerge(now);
     let wakeAt = this.#waiting.size > 0 ? this.#subscribeAt : noDeadline;
+    const wasUnserved = this.#isUnserved;
+    this.#isUnserved = false;
     for (const subscription of this.#subscriptions.values()) {
       subscription.sendIfDue(now);
       wakeAt = minTime(wakeAt, subscription.wakeAt);
+      this.#isUnserved ||= subscription.failingMs(now) >= watchTiming.unservedMs;
     }
+    if (this.#isUnserved && !wasUnserved) this.onUnserved();
     return wakeAt;
   }
 

@@ -29,6 +29,7 @@ import {
   watchEndSchema,
   watchEventBytesMax,
   watchEventsSchema,
+  watchFiltersSchema,
   watchRequestSchema,
 } from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
@@ -53,6 +54,9 @@ class Harness {
   isRefusing = false;
   /** The ID and members of the cluster that answers status requests. */
   status = { cluster, members: [] as readonly number[] };
+  /** The status that every node sends, if it is not the one that `status` describes. */
+  statusText: string | null = null;
+  statusRequests = 0;
   /** The nodes that have reported which store they have. */
   readonly introduced = new Set<number>();
 
@@ -87,11 +91,11 @@ class Harness {
     for (const { to, kind, body } of datagrams) {
       if (kind === "watch-cancel") this.cancelled += 1;
       if (kind === "status-request") this.#answerStatus(to.port - 7100);
-      if (kind !== "watch-request") continue;
-      this.requests.push({
-        node: to.port - 7100,
-        request: watchRequestSchema.decode(body)!,
-      });
+      const node = to.port - 7100;
+      if (kind === "watch-request")
+        this.requests.push({ node, request: watchRequestSchema.decode(body)! });
+      if (kind === "watch-filters")
+        this.requests.push({ node, request: watchFiltersSchema.decode(body)!.request });
     }
   }
 
@@ -106,9 +110,10 @@ class Harness {
 
   #answerStatus(node: number): void {
     const { cluster, members } = this.status;
-    if (members.length === 0) return;
+    this.statusRequests += 1;
+    if (members.length === 0 && this.statusText === null) return;
     const addresses = members.map((id) => `(${id} "${formatAddress(addressOf(id))}")`);
-    const text = `(node ${node} (addresses ${addresses.join(" ")}))`;
+    const text = this.statusText ?? `(node ${node} (addresses ${addresses.join(" ")}))`;
     this.receive(node, "status-response", statusResponseSchema.encode({ id: 0, text }), cluster);
   }
 
@@ -337,6 +342,63 @@ test("the watch does not end with `compacted` if a newly discovered member still
   harness.batch(2, 5, 6);
   expect(harness.revisions).toEqual([5, 6]);
 });
+
+test.each([
+  ["has no port", '(1 "127.0.0.1:0")'],
+  ["knows only a wildcard address", ""],
+])("a single node that %s can end a watch, and is asked for its members once", (_, address) => {
+  const text = `(node 1 (addresses ${address}) (store (revision 99)))`;
+  for (const [reason, kind] of [
+    ["compacted", "compacted"],
+    ["busy", "refused"],
+  ] as const) {
+    const harness = new Harness(1);
+    harness.statusText = text;
+    for (let revision = 5; revision < 20; revision++) harness.batch(1, revision, revision);
+    expect(harness.statusRequests).toBe(1);
+    harness.advance(10);
+    harness.end(1, reason, 30);
+    expect(harness.watch.ended?.kind).toBe(kind);
+  }
+});
+
+test.each(["rejects it", "refuses connections", "is silent"])(
+  "while the node %s, the watch backs off, is reported once per outage, and then resumes",
+  (failure) => {
+    const harness = new Harness(1);
+    let reports = 0;
+    harness.client.watches.onUnserved = () => void reports++;
+    // The watch needs filters, and the status never completes the member list.
+    harness.client.watches.remove(harness.watch);
+    harness.client.watches.add({ prefix: "k", isExact: true, from: toRevision(5) }, harness.now);
+    harness.statusText = "(node 1 (supported-level 5))";
+    harness.flush();
+    const failFor = (ms: number): number => {
+      const before = harness.requests.length;
+      harness.isRefusing = failure === "refuses connections";
+      harness.datagramCount = 0;
+      for (let passed = 0, seen = before; passed < ms; passed += 10) {
+        harness.advance(10);
+        if (failure !== "rejects it" || seen === harness.requests.length) continue;
+        seen = harness.requests.length;
+        harness.end(1, "compacted", 30);
+      }
+      return harness.isRefusing ? harness.datagramCount : harness.requests.length - before;
+    };
+    for (const outage of [1, 2]) {
+      expect(failFor(2000)).toBeWithin(10, 25);
+      failFor(timing.unservedMs - 2100);
+      expect(reports).toBe(outage - 1);
+      failFor(3000);
+      expect(failFor(10_000)).toBeWithin(10, 22);
+      expect(reports).toBe(outage);
+      harness.isRefusing = false;
+      harness.advance(timing.keepAliveMs);
+      harness.batch(1, 5, 4);
+      harness.advance(failure === "is silent" ? timing.silentMs : timing.keepAliveMs);
+    }
+  },
+);
 
 test("the watch ends if a different cluster responds at its nodes' addresses", () => {
   const harness = new Harness();

@@ -2,7 +2,7 @@
  * Tests the library's watches on a simulated cluster: where they start, how they end, and many
  * watches at the same time.
  */
-import { afterEach, beforeEach, expect, test } from "bun:test";
+import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import type { Boat, Watch, WatchedChange } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
 
@@ -103,6 +103,22 @@ test("while no node responds, `ready` rejects but the watch keeps waiting and re
   for (const node of [1, 2]) cluster.kill(node);
   await cluster.advance("4s");
   expect(watch.connected).toBe(false);
+});
+
+test("a client warns once if no node has served its watches for 30 s, and they resume afterwards", async () => {
+  using warning = spyOn(process, "emitWarning").mockImplementation(() => {});
+  const watches = [boat.watch({ key: "a" }), boat.watch({ key: "b" })];
+  await Promise.all(watches.map(({ ready }) => ready));
+  cluster.partition([boat], [1, 2, 3]);
+  await cluster.advance("29s");
+  expect(warning.mock.calls).toEqual([]);
+  await cluster.advance("60s");
+  expect(warning.mock.calls).toMatchObject([
+    [expect.stringContaining("0 of 3 nodes answered"), { code: "watch-unserved" }],
+  ]);
+  cluster.heal();
+  await cluster.advance("1s");
+  expect(watches.map(({ connected }) => connected)).toEqual([true, true]);
 });
 
 test.each([
