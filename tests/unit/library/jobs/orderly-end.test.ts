@@ -85,10 +85,20 @@ test("a job whose completion is in flight at the timeout is not cut off", async 
   expect(await t.other.queue("q").counts()).toEqual(none);
 });
 
-test("a cancelled job is not reported as cut off", async () => {
+test("a cancelled job does not count as cut off, but its unfinished handler is reported", async () => {
   await startJob(never);
   await t.other.queue("q").cancel("a");
-  expect([await t.boat.dispose({ timeoutMs: 100 }), warnings]).toEqual([{ cutJobs: [] }, []]);
+  expect(await t.boat.dispose({ timeoutMs: 100 })).toEqual({ cutJobs: [] });
+  expect(warnings).toMatchObject([
+    { code: "job-cancelled", text: expect.stringContaining("was cancelled and is still running") },
+  ]);
+});
+
+test("`dispose` waits for a cancelled job's handler to clean up", async () => {
+  await startJob(({ signal }) => untilAborted(signal).then(() => t.cluster.advance(4000)));
+  await t.other.queue("q").cancel("a");
+  expect(await timed(() => t.boat.dispose({ timeoutMs: 20_000 }))).toEqual([{ cutJobs: [] }, 40]);
+  expect(warnings.map(({ text }) => text)).toEqual([expect.stringContaining("`abortGraceMs`")]);
 });
 
 test("a second shutdown call with a shorter timeout also ends the first, and the job is reported once", async () => {

@@ -85,22 +85,141 @@ test("with maxCrashes 2, the second crash fails the poison job but not the jobs 
   expect((await errorOf(queue.result("poison"))).message).toContain("lost the lease 2 times");
 });
 
-test.each([
-  ["is cancelled", "job-cancelled", (queue) => queue.cancel("stuck")],
-  ["loses its key", "job-lost", () => t.boat.delete({ prefix: "queue/q/:running/" })],
-])("a handler that hangs after its job %s loses its slot and is reported", async (_, code, end) => {
-  const queue = t.boat.queue("q");
-  await queue.addMany(["stuck", "next"].map((id) => ({ data: 0, id })));
-  const [started, reports] = [[], []];
-  const handler = ({ id }) => started.push(id) === 1 && gate().opened;
-  await queue.work(handler, {
-    ttlMs: 600,
-    onError: (error, job) => reports.push([error.code, job.id]),
+describe("a job's last run", () => {
+  /** Starts a worker whose jobs take `data` milliseconds. Returns the log of starts and ends. */
+  async function logRuns(options = {}) {
+    const log = [];
+    const handler = async ({ id, data }) => {
+      log.push(`+${id}`);
+      await t.cluster.advance(data);
+      log.push(`-${id}`);
+    };
+    const all = { concurrency: 3, ttlMs: 300, maxCrashes: 2, onError() {}, ...options };
+    return { log, worker: await t.boat.queue("q").work(handler, all) };
+  }
+
+  /** Leaves the job "last" with one crash, behind a job "long" that takes two seconds. */
+  async function addLastBehindLong() {
+    const queue = t.boat.queue("q");
+    await queue.add(1000, { id: "last" });
+    await crash();
+    await queue.add(2000, { id: "long", priority: -1 });
+    return queue;
+  }
+
+  test.each([4, 5])("has the worker to itself, at feature level %d", async (level) => {
+    await t.restart(atLevel(level));
+    const queue = await addLastBehindLong();
+    const { log } = await logRuns();
+    await t.cluster.advance(600);
+    await queue.addMany(["a", "b"].map((id) => ({ data: 100, id })));
+    await t.cluster.advance("4s");
+    expect(log.join(" ")).toBe("+long -long +last -last +a +b -a -b");
   });
-  await t.cluster.advance(100);
-  await end(queue);
-  await t.cluster.advance(900);
-  expect(started).toEqual(["stuck"]);
-  await t.cluster.advance(500);
-  expect([started, reports]).toEqual([["stuck", "next"], [[code, "stuck"]]]);
+
+  test("is the only run that holds up other jobs, and no run is added", async () => {
+    const queue = t.boat.queue("q");
+    await queue.add(0, { id: "large" });
+    await queue.addMany(times(60, () => ({ data: 0 })));
+    const hadNeighbors = [];
+    async function startProcess() {
+      const boat = await t.cluster.connect();
+      let running = 0;
+      const handler = async ({ id }) => {
+        running += 1;
+        await t.cluster.advance(100);
+        if (id === "large") {
+          hadNeighbors.push(running > 1);
+          boat.close();
+          return startProcess();
+        }
+        await t.cluster.advance(200);
+        running -= 1;
+      };
+      const options = { concurrency: 3, ttlMs: 300, maxCrashes: 5, onError() {} };
+      await boat.queue("q").work(handler, options);
+    }
+    await startProcess();
+    expect((await errorOf(queue.result("large"))).code).toBe("job-failed");
+    expect(hadNeighbors).toEqual([true, true, true, true, false]);
+  });
+
+  test("shares the worker if it is also the first run", async () => {
+    await t.boat.queue("q").addMany(["a", "b"].map((id) => ({ data: 100, id })));
+    const { log } = await logRuns({ maxCrashes: 1 });
+    await t.cluster.advance(500);
+    expect(log.join(" ")).toBe("+a +b -a -b");
+  });
+
+  test.each([
+    ["the queue is paused", (queue) => queue.pause(), "waiting"],
+    ["the job is cancelled", (queue) => queue.cancel("last"), undefined],
+    ["the worker stops", (_, worker) => void worker.stop(), "waiting"],
+  ])("does not start if %s while it waits for the other jobs", async (_, interrupt, state) => {
+    const queue = await addLastBehindLong();
+    const { log, worker } = await logRuns();
+    await t.cluster.advance(1000);
+    expect((await queue.get("last")).state).toBe("running");
+    await interrupt(queue, worker);
+    await t.cluster.advance(100);
+    expect((await queue.get("last"))?.state).toBe(state);
+    await t.cluster.advance("3s");
+    expect(log.join(" ")).toBe("+long -long");
+  });
+
+  test("counts toward a rate limit at the time when it starts", async () => {
+    const queue = await addLastBehindLong();
+    const { log } = await logRuns({ limit: { jobs: 2, windowMs: 1400 } });
+    await t.cluster.advance(600);
+    await queue.addMany(["a", "b"].map((id) => ({ data: 0, id })));
+    await t.cluster.advance(2600);
+    expect(log.join(" ")).toBe("+long -long +last -last +a -a");
+  });
+});
+
+describe.each([
+  ["is cancelled", "job-cancelled", (queue) => queue.cancel("slow")],
+  ["loses its key", "job-lost", () => t.boat.delete({ prefix: "queue/q/:running/" })],
+])("after its job %s", (_, code, end) => {
+  async function startSlowJob(options, cleanUp = () => gate().opened) {
+    const queue = t.boat.queue("q");
+    await queue.addMany(["slow", "next"].map((id) => ({ data: 0, id })));
+    const [started, reports] = [[], []];
+    const handler = ({ id }) => started.push(id) === 1 && cleanUp();
+    const onError = (error, job) => reports.push([error.code, job.id]);
+    await queue.work(handler, { ttlMs: 600, onError, ...options });
+    await t.cluster.advance(100);
+    await end(queue);
+    return { started, reports };
+  }
+
+  test.each([
+    [undefined, 30_000],
+    [1000, 1000],
+    [0, 0],
+  ])(
+    "a hanging handler with abortGraceMs %p keeps its slot for %d ms",
+    async (abortGraceMs, ms) => {
+      const { started, reports } = await startSlowJob({ abortGraceMs });
+      if (ms > 0) await t.cluster.advance(ms - 100);
+      if (ms > 0) expect(started).toEqual(["slow"]);
+      await t.cluster.advance(500);
+      expect([started, reports]).toEqual([["slow", "next"], [[code, "slow"]]]);
+    },
+  );
+
+  test("a slow handler is reported after a second, and can keep its slot forever", async () => {
+    const cleanedUp = gate();
+    const options = { abortGraceMs: Number.POSITIVE_INFINITY };
+    const { started, reports } = await startSlowJob(options, () => cleanedUp.opened);
+    await t.cluster.advance(900);
+    expect(reports).toEqual([]);
+    await t.cluster.advance(400);
+    expect(reports).toEqual([[code, "slow"]]);
+    await t.cluster.advance("1m");
+    expect(started).toEqual(["slow"]);
+    cleanedUp.open();
+    await t.cluster.advance(100);
+    expect(started).toEqual(["slow", "next"]);
+  });
 });

@@ -48,6 +48,7 @@ class Driver {
     for (const { kind, job } of effects) {
       if (kind === "stopped") this.stoppedCount += 1;
       if (kind === "cancel") this.cancelled.add(job);
+      if (kind === "hold") expect([this.undecided[0], job.runsAlone]).toEqual([job, true]);
       if (kind === "run") this.#onRun(job);
       if (kind === "return" || kind === "postpone") this.#onReturn(job);
     }
@@ -55,6 +56,8 @@ class Driver {
     const active = [...this.running, ...this.committing];
     const suspects = [...active, ...this.undecided].filter((job) => job.expiries >= 2);
     expect(suspects.length).toBeLessThanOrEqual(1);
+    if ([...this.running].some((job) => job.runsAlone))
+      expect(this.jobs.length - this.waitingForSpace.size).toBe(1);
     // No job may be queued behind a suspect job, because the suspect could crash the process. If
     // there is no suspect, no queued job may have lost a lease before.
     const afterSuspect = this.undecided.slice(this.undecided.indexOf(suspects[0]) + 1);
@@ -106,6 +109,7 @@ class Driver {
       revision,
       expiries: one,
       isSuspect: one >= 2,
+      runsAlone: one >= 3,
       arrivedAt: this.now,
     }));
     this.undecided.push(...jobs);
@@ -145,7 +149,8 @@ class Driver {
   wait(ms: number): void {
     this.now += ms;
     if (prefetchDeadline(this.state) <= this.now) this.send({ kind: "timer" });
-    for (const job of this.undecided) expect(this.now - job.arrivedAt).toBeLessThan(100);
+    for (const job of this.undecided)
+      if (!job.runsAlone) expect(this.now - job.arrivedAt).toBeLessThan(100);
   }
 
   /**
@@ -157,7 +162,10 @@ class Driver {
     if (!isOldSignal) this.request?.cancelled.push(id);
     const effects = this.send({ kind: "signal", signal: { cancelled: [id] }, revision });
     const jobs = this.jobs.filter((job) => job.id === id && !isOldSignal);
-    expect(effects).toEqual(jobs.map((job) => ({ kind: "cancel", job })));
+    // A cancelled job that was waiting to run alone is also released.
+    expect(effects.filter(({ kind, job }) => kind !== "return" || !job.runsAlone)).toEqual(
+      jobs.map((job) => ({ kind: "cancel", job })),
+    );
   }
 
   pause(): void {
@@ -183,7 +191,7 @@ const action = (weight: number, name: string, ...parameters: fc.Arbitrary<unknow
   weight,
   arbitrary: fc.tuple(fc.constant(name), ...parameters),
 });
-const expiries = fc.constantFrom(...Array(20).fill(0), 1, 2);
+const expiries = fc.constantFrom(...Array(20).fill(0), 1, 2, 3);
 const actions = fc.oneof(
   action(40, "ask"),
   action(30, "reply", fc.array(expiries, { minLength: 1, maxLength: 8 })),

@@ -29,7 +29,7 @@ const limits = "signal, timeoutMs";
 const rules = "priority, group, attempts, keepIdMs, keepFailedMs";
 const ofJob = `id, delayMs, runAt, ${rules}`;
 const ofWorker =
-  "concurrency, attempts, backoffMs, maxCrashes, runTimeoutMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
+  "concurrency, attempts, backoffMs, maxCrashes, runTimeoutMs, abortGraceMs, limit, keepFailedMs, ttlMs, prefetch, onError, onCompleted";
 const ttlRule = "must be a duration in milliseconds from 100ms to 2500000h, not 99";
 const work = (options) => q.work(() => undefined, options);
 const inTx = (use) => boat.transact(use);
@@ -326,6 +326,7 @@ test("worker options have the expected defaults, and setting `limit` disables pr
     backoffMs: 1000,
     maxCrashes: 10,
     runTimeoutMs: Number.POSITIVE_INFINITY,
+    abortGraceMs: 30_000,
     ttlMs: 10_000,
     prefetch: 500,
   };

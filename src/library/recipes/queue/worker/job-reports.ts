@@ -81,11 +81,14 @@ export class Reports {
     );
   }
 
-  onSuspect(job: TakenJob): void {
+  onSuspect(job: TakenJob, { runsAlone }: { readonly runsAlone: boolean }): void {
     const { maxCrashes } = this.#settings;
     const text = `its worker died or lost the lease ${pluralize(job.record.expiries, "time")}, so the job may be crashing its process. Unless it is cancelled, it will be marked as failed after ${maxCrashes} (\`maxCrashes\`)`;
     const error = new BoatError(text, { code: "job-suspect", applied: "no" });
-    this.onSetback(error, job, "runs in isolation from other suspect jobs");
+    const consequence = runsAlone
+      ? "runs alone, once the worker's other jobs have finished"
+      : "runs in isolation from other suspect jobs";
+    this.onSetback(error, job, consequence);
   }
 
   /**

@@ -6,7 +6,7 @@ import { BoatError } from "../../../errors.ts";
 import { markAbsolute } from "../../../namespace.ts";
 import { type JobMessage, within } from "../../../tracing.ts";
 import type { AnyTxnStep, TxnCondition } from "../../../transaction.ts";
-import { callAfter, type Host, sleep } from "../../host.ts";
+import { callAfter, callOnAbort, type Host, sleep } from "../../host.ts";
 import { type Conflict, runUntilCommitted } from "../../transact.ts";
 import type { Tx } from "../../tx.ts";
 import { describeThrown, isPermanent } from "../job-errors.ts";
@@ -62,6 +62,8 @@ export type Runner = {
   readonly reports: Reports;
   readonly rates: Rates;
   readonly onKeptRecent: (valueBytes: number) => void;
+  /** Aborted when the worker has stopped, even if some of its handlers are still running. */
+  readonly ended: AbortSignal;
 };
 
 /**
@@ -76,10 +78,10 @@ const conflictBackoff = { firstMs: 4, maxMs: 1000 };
 /** The delay before a job runs again after its handler threw a "store-full" error. */
 const fullStoreDelayMs = 10_000;
 /**
- * How long a handler has to return after the job is canceled or the job's lease is lost. When this
- * time is up, the worker stops waiting for the handler and starts the next job.
+ * The worker reports a handler that is still running this long after its job was canceled or lost
+ * its lease.
  */
-const abandonAfterMs = 1000;
+const slowHandlerMs = 1000;
 /**
  * The number of transaction steps set aside for deleting the running job and writing its completed
  * record.
@@ -103,6 +105,8 @@ export class JobRun {
    * noticed an abort, and therefore cannot have returned early because of the abort.
    */
   #hasSignal = false;
+  /** True if the worker stopped waiting for the handler because `abortGraceMs` elapsed. */
+  #isAbandoned = false;
 
   constructor(runner: Runner, taken: TakenJob, onHandled: OnHandled, hasRate = false) {
     this.#hasRate = hasRate;
@@ -171,11 +175,11 @@ export class JobRun {
   }
 
   /**
-   * Waits for the handler's result. It gives up after `runTimeoutMs`, or shortly after the job is
-   * canceled or lost, even though the handler may still be running.
+   * Waits for the handler's result. It gives up after `runTimeoutMs`, or `abortGraceMs` after the
+   * job is canceled or lost, even though the handler may still be running.
    */
   async #awaitHandler(running: unknown): Promise<unknown> {
-    const { host, settings, reports } = this.#runner;
+    const { host, settings } = this.#runner;
     const { runTimeoutMs } = settings;
     const taken = this.#taken;
     const cancels: (() => void)[] = [];
@@ -188,24 +192,52 @@ export class JobRun {
           reject(error);
           taken.abortAttempt(error);
         };
-        const abandon = (): void => {
-          const text = `its handler did not return within ${abandonAfterMs} ms of the abort signal and may still be running`;
-          const code = taken.loss === "cancelled" ? "job-cancelled" : "job-lost";
-          const error = new BoatError(text, { code, applied: "no" });
-          // Only cancellations are reported here. `#onThrown` reports lost jobs.
-          if (code === "job-cancelled" && !taken.isCut)
-            reports.onSetback(error, taken, "was cancelled and is giving up its slot");
-          reject(error);
-        };
         cancels.push(callAfter(host, runTimeoutMs, onTimeout));
         taken.onLeft = () => {
-          if (!taken.isCut) cancels.push(callAfter(host, abandonAfterMs, abandon));
+          if (!taken.isCut) cancels.push(this.#startGracePeriod(reject));
         };
       });
     } finally {
       taken.onLeft = null;
       for (const cancel of cancels) cancel();
     }
+  }
+
+  /**
+   * Starts the timers for a handler whose job was canceled or lost. The first timer reports the
+   * handler as slow, and the second calls `abandon`. Returns a function that cancels both.
+   */
+  #startGracePeriod(abandon: (error: BoatError) => void): () => void {
+    const { host, settings, reports, ended } = this.#runner;
+    const { abortGraceMs } = settings;
+    const taken = this.#taken;
+    const reportMs = Math.min(slowHandlerMs, abortGraceMs);
+    const slot = Number.isFinite(abortGraceMs)
+      ? `keeps its slot for at most ${abortGraceMs} ms`
+      : "keeps its slot until it returns";
+    const toError = (): BoatError =>
+      new BoatError(
+        `its handler did not return within ${reportMs} ms of the abort signal, and ${slot} (\`abortGraceMs\`)`,
+        { code: taken.loss === "cancelled" ? "job-cancelled" : "job-lost", applied: "no" },
+      );
+    const cancelReport = callAfter(host, reportMs, () => {
+      const event = taken.loss === "cancelled" ? "was cancelled" : "lost its lease";
+      if (!taken.isCut) reports.onSetback(toError(), taken, event);
+    });
+    const cancelAbandon = callAfter(host, abortGraceMs, () => {
+      this.#isAbandoned = true;
+      abandon(toError());
+    });
+    const cancelTimers = (): void => {
+      cancelReport();
+      cancelAbandon();
+    };
+    // A pending timer would keep the process alive after the worker has stopped.
+    const forget = callOnAbort([ended], cancelTimers);
+    return () => {
+      forget();
+      cancelTimers();
+    };
   }
 
   /**
@@ -313,8 +345,10 @@ export class JobRun {
     if (taken.loss === "cancelled") return;
     if (taken.isCut) return await taken.giveBack();
     if (taken.loss === "lost") {
-      if (taken.blockError === null) reports.onRetried(thrown, taken);
-      else reports.onSetback(taken.blockError, taken, "was aborted and will run again");
+      if (taken.blockError !== null)
+        reports.onSetback(taken.blockError, taken, "was aborted and will run again");
+      // An abandoned handler has already been reported as slow.
+      else if (!this.#isAbandoned) reports.onRetried(thrown, taken);
       return await taken.giveBack();
     }
     if (isFullError(thrown)) {

@@ -55,7 +55,7 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    *
    * If workers use different values, the worker that finds the expired lease applies its own value.
    * With a value of 1, a crash fails every job that the worker was running, not just the job that
-   * caused the crash.
+   * caused the crash. With a higher value, a job's last run has the worker to itself.
    */
   readonly maxCrashes?: number;
   /**
@@ -63,6 +63,12 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    * attempt counts as failed. Default: no limit.
    */
   readonly runTimeoutMs?: number;
+  /**
+   * How long a handler keeps its concurrency slot after its job is canceled or loses its lease, in
+   * milliseconds. After that, the worker starts the next job even if the handler is still running.
+   * Use `Infinity` to wait forever. Default: 30000.
+   */
+  readonly abortGraceMs?: number;
   /**
    * A rate limit on job starts, shared by all of the queue's workers that use the same `windowMs`.
    * Jobs over the limit wait in the queue. Default: no limit.
@@ -112,6 +118,7 @@ const workOptions: readonly (keyof Settings)[] = [
   "backoffMs",
   "maxCrashes",
   "runTimeoutMs",
+  "abortGraceMs",
   "limit",
   "keepFailedMs",
   "ttlMs",
@@ -133,6 +140,7 @@ export function checkWorkOptions(options: WorkOptions): {
     backoffMs = backoffMsDefault,
     maxCrashes = 10,
     runTimeoutMs = Number.POSITIVE_INFINITY,
+    abortGraceMs = 30_000,
     limit,
     keepFailedMs,
     ttlMs = 10_000,
@@ -146,6 +154,7 @@ export function checkWorkOptions(options: WorkOptions): {
   checkCount(maxCrashes, { call, name: "maxCrashes" });
   if (typeof backoffMs !== "function") checkDelay(backoffMs, { call, name: "backoffMs" });
   checkCount(runTimeoutMs, { call, name: "runTimeoutMs" });
+  if (abortGraceMs !== 0) checkCount(abortGraceMs, { call, name: "abortGraceMs" });
   if (limit !== undefined) {
     checkFields(limit, ["jobs", "windowMs"], call, "`limit`");
     checkCount(limit.jobs ?? 0, { call, name: "limit.jobs" }, 2 ** 32);
@@ -165,6 +174,7 @@ export function checkWorkOptions(options: WorkOptions): {
       backoffMs,
       maxCrashes,
       runTimeoutMs,
+      abortGraceMs,
       limit: limit && {
         jobs: limit.jobs,
         windowMs: checkTtl(limit.windowMs ?? 0, { call, name: "limit.windowMs" })!,

@@ -3,10 +3,10 @@
  * the I/O.
  *
  * A job only moves from left to right in this diagram, and can leave the worker from any state
- * except `prefetched`:
+ * except `prefetched` and `isolating`:
  *
- *     prefetched ─┬─ running ─ (committing) ─ (waiting-for-space)
- *                 └─ returning
+ *     prefetched ─ (isolating) ─┬─ running ─ (committing) ─ (waiting-for-space)
+ *                               └─ returning
  */
 import { assert, must } from "../../../../base/assert.ts";
 import type { Signal } from "../jobs.ts";
@@ -24,12 +24,20 @@ export type JobFacts = {
    * workers.
    */
   readonly isSuspect: boolean;
+  /**
+   * True if the job is a suspect and one more crash would fail it. The job may crash only when it
+   * shares the process, for example because it needs most of the memory. It therefore gets the
+   * worker to itself for this run.
+   */
+  readonly runsAlone: boolean;
 };
 
 /** @internal The state of a job inside a worker. Times are on the local clock. */
 export type JobState =
   /** The job is waiting for a free slot in this worker. Its lease is not being renewed. */
   | { readonly kind: "prefetched"; readonly arrivedAt: number }
+  /** The job must run alone. It keeps its lease while it waits for the other jobs to finish. */
+  | { readonly kind: "isolating" }
   /** The handler is running, or may run again after a conflict. */
   | { readonly kind: "running"; readonly startedAt: number }
   /** The handler has returned, and the completion is being committed. */
@@ -97,6 +105,7 @@ export const createWorkerState = <Job extends JobFacts>(settings: {
   jobs: new Map(),
   counts: {
     prefetched: 0,
+    isolating: 0,
     running: 0,
     committing: 0,
     "waiting-for-space": 0,
@@ -110,7 +119,8 @@ type KindOrAbsent = JobState["kind"] | "absent";
 
 const nextStates: Record<KindOrAbsent, readonly KindOrAbsent[]> = {
   absent: ["prefetched"],
-  prefetched: ["running", "returning"],
+  prefetched: ["isolating", "running", "returning"],
+  isolating: ["running", "returning"],
   running: ["committing", "waiting-for-space", "absent"],
   committing: ["waiting-for-space", "absent"],
   "waiting-for-space": ["absent"],
@@ -142,7 +152,8 @@ export const stateOf = <Job extends JobFacts>(state: WorkerState<Job>, job: Job)
   must(state.jobs.get(job), "the worker has the job");
 
 /** @internal Returns the number of jobs that count toward the concurrency limit. */
-export const busyCount = ({ counts }: WorkerState<JobFacts>): number => counts.running;
+export const busyCount = ({ counts }: WorkerState<JobFacts>): number =>
+  counts.running + counts.isolating;
 
 /**
  * @internal Returns the number of jobs that the worker holds, excluding those that are waiting for
@@ -169,6 +180,11 @@ export function checkInvariants(state: WorkerState<JobFacts>): void {
     assert(phase === "working", "a worker that stops has no prefetched job");
   }
   assert(suspect === null || state.jobs.has(suspect), "the worker has its suspect");
+  if (suspect?.runsAlone === true) {
+    assert(state.take === null, "no job is claimed beside a job that must run alone");
+    if (stateOf(state, suspect).kind === "running")
+      assert(activeCount(state) === 1, "no job runs beside a job that must run alone");
+  } else assert(counts.isolating === 0, "only a job that must run alone is isolated");
   assert(
     (phase === "stopped") === (phase !== "working" && state.take === null && state.jobs.size === 0),
     "a worker has stopped when its last request and its last job have ended",

@@ -60,7 +60,9 @@ export type WorkerEvent<Job> =
  * action, worker.ts must report an "ended" event.
  */
 export type WorkerEffect<Job> =
-  /** Start renewing the job's lease, and run its handler. */
+  /** Start renewing the lease of a job that must run alone. A "run" or "return" action follows. */
+  | { readonly kind: "hold"; readonly job: Job }
+  /** Start renewing the job's lease, unless a "hold" action has done so, and run its handler. */
   | { readonly kind: "run"; readonly job: Job }
   | { readonly kind: "return"; readonly job: Job }
   /** Requeue the job with a short delay. */
@@ -90,6 +92,7 @@ type Step<Job extends JobFacts> = {
 export function jobsToTake(state: WorkerState<JobFacts>): number {
   const { counts, prefetch } = state;
   if (state.phase !== "working" || state.take !== null) return 0;
+  if (state.suspect?.runsAlone === true) return 0;
   // Wait until requeued jobs are back in the queue, so that later jobs do not overtake them.
   if (counts.returning > 0) return 0;
   if (counts["waiting-for-space"] >= waitingForSpaceMax) return 0;
@@ -170,10 +173,12 @@ function onEvent<Job extends JobFacts>(current: Step<Job>, event: WorkerEvent<Jo
       // them. If the replacement store contains the same jobs, those jobs are requeued when their
       // leases expire.
       for (const job of state.jobs.keys()) effects.push({ kind: "abandon", job });
+      returnIsolating(current);
       returnPrefetched(current);
       break;
     case "stop":
       if (state.phase === "working") state.phase = "stopping";
+      returnIsolating(current);
       returnPrefetched(current);
       break;
     default:
@@ -260,13 +265,39 @@ function obey<Job extends JobFacts>(current: Step<Job>, { signal, revision }: Se
   const cancelled = new Set(signal.cancelled);
   for (const job of state.jobs.keys())
     if (cancelled.has(job.id) && isEarlier(job)) effects.push({ kind: "cancel", job });
+  const { suspect } = state;
+  if (suspect !== null && isEarlier(suspect) && (signal.isPaused || cancelled.has(suspect.id)))
+    returnIsolating(current);
   if (signal.isPaused && state.line.some(isEarlier)) returnPrefetched(current);
 }
 
 function startJobs<Job extends JobFacts>(current: Step<Job>): void {
   const { state } = current;
-  while (state.line.length > 0 && busyCount(state) < state.concurrency)
-    run(current, state.line[0]!);
+  while (state.line.length > 0 && busyCount(state) < state.concurrency) {
+    const job = state.line[0]!;
+    if (job.runsAlone) isolate(current, job);
+    else run(current, job);
+  }
+  if (state.counts.isolating > 0 && activeCount(state) === 1)
+    run(current, must(state.suspect, "the isolated job is the suspect"));
+}
+
+/**
+ * Makes a job wait in this worker until all other jobs have finished. Requeuing the job instead
+ * would not work, because a busy queue never leaves a worker idle.
+ */
+function isolate<Job extends JobFacts>(current: Step<Job>, job: Job): void {
+  setJobState(current.state, job, { kind: "isolating" });
+  current.effects.push({ kind: "hold", job });
+  returnPrefetched(current);
+}
+
+/** Requeues the job that is waiting to run alone, if there is one. */
+function returnIsolating<Job extends JobFacts>({ state, effects }: Step<Job>): void {
+  if (state.counts.isolating === 0) return;
+  const job = must(state.suspect, "the isolated job is the suspect");
+  setJobState(state, job, { kind: "returning" });
+  effects.push({ kind: "return", job });
 }
 
 function run<Job extends JobFacts>({ state, now, effects }: Step<Job>, job: Job): void {

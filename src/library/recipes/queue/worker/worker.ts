@@ -22,6 +22,7 @@ import { FullStore } from "./full-store.ts";
 import { Reports } from "./job-reports.ts";
 import { LongLeases } from "./long-leases.ts";
 import { takeAtAnyLevel } from "./older-levels.ts";
+import { prefetchedMsMax } from "./prefetch.ts";
 import { Rates } from "./rates.ts";
 import { type JobHandler, JobRun, type Runner } from "./run-job.ts";
 import { Scheduler } from "./scheduler.ts";
@@ -132,6 +133,7 @@ export class Worker {
       completions: new Completions(host.boat, this.#keys, { keepsOrder }),
       rates: new Rates(host, this.#keys, this.#settings.limit),
       onKeptRecent: (bytes) => this.#upkeep.onKeptRecent(bytes),
+      ended: this.#ended.signal,
     };
   }
 
@@ -199,6 +201,8 @@ export class Worker {
    * finish. After that second, it puts the unfinished jobs back at the front of the queue and
    * reports them to `onError`. The call succeeds even if a job cannot be put back. Such a job is
    * requeued when its lease expires.
+   *
+   * The handlers of canceled jobs get the same time to return, and are reported if they do not.
    */
   async stop(options: CallOptions = {}): Promise<void> {
     checkOptions(options, callOptions, "stop");
@@ -221,6 +225,7 @@ export class Worker {
     const hasStopped =
       timeoutMs > 0 && (await host.wait(sleep(host, timeoutMs, { signal, until })));
     const unfinished = this.#cut(["running", "committing", "waiting-for-space"]);
+    const cancelled = unfinished.filter(({ taken }) => taken.loss === "cancelled");
     if (!hasStopped) await this.#putJobsBack(requestMs);
     const isOpen = ({ taken }: HeldJob): boolean =>
       !taken.isCompleted && taken.loss !== "cancelled";
@@ -229,6 +234,12 @@ export class Worker {
       job.runner.reports.onSetback(error, job.taken, "was interrupted and will run again");
       return { queue: this.#keys.name, id: job.id };
     };
+    for (const job of cancelled)
+      if (this.#state.jobs.get(job)?.kind === "running") {
+        const text = `its worker stopped before the handler returned. To wait longer, pass \`timeoutMs\` to \`dispose\` or \`stop\``;
+        const error = new BoatError(text, { code: "job-cancelled", applied: "no" });
+        job.runner.reports.onSetback(error, job.taken, "was cancelled and is still running");
+      }
     const lateText = `its worker stopped before the job completed. To wait longer, pass \`timeoutMs\` to \`dispose\` or \`stop\``;
     const fullText = "its worker stopped while the store had no space for its writes";
     return [
@@ -295,6 +306,9 @@ export class Worker {
 
   #perform(effect: WorkerEffect<HeldJob>): void {
     switch (effect.kind) {
+      case "hold":
+        this.#hold(effect.job);
+        break;
       case "run":
         void this.#endAfter(effect.job, this.#run(effect.job));
         break;
@@ -322,13 +336,21 @@ export class Worker {
     }
   }
 
-  async #run(job: HeldJob): Promise<void> {
+  #hold(job: HeldJob): void {
     const renewal = job.taken.hold(this.#settings.ttlMs, job.requestedAt, this.#longLeases);
-    if (job.isSuspect) job.runner.reports.onSuspect(job.taken);
+    if (job.isSuspect) job.runner.reports.onSuspect(job.taken, job);
     // A job may have to renew its lease before it can start. Later jobs wait for that renewal too,
     // so that all jobs start in order.
     if (renewal !== null) this.#lastStart = this.#lastStart.then(() => renewal);
+  }
+
+  async #run(job: HeldJob): Promise<void> {
+    if (!job.runsAlone) this.#hold(job);
     await this.#lastStart;
+    // The store counted the job against the rate limit when it was claimed. If the job then had to
+    // wait for the other jobs, that count may belong to an earlier window.
+    if (job.runsAlone && job.hasRate && this.#host.clock.now() > job.requestedAt + prefetchedMsMax)
+      await job.runner.rates.admit(job.taken.signal);
     const onHandled = (waitsForSpace: boolean): void =>
       this.#dispatch({ kind: "handled", job, waitsForSpace });
     await new JobRun(job.runner, job.taken, onHandled, job.hasRate).run();
@@ -404,7 +426,9 @@ export class Worker {
     const jobs = entries.map((entry): HeldJob => {
       const taken = new TakenJob(host, this.#keys, entry);
       const { id, expiries } = taken.record;
-      const facts = { id, expiries, isSuspect: expiries >= crashes, revision: entry.revision };
+      const isSuspect = expiries >= crashes;
+      const runsAlone = isSuspect && expiries + 1 >= maxCrashes;
+      const facts = { id, expiries, isSuspect, runsAlone, revision: entry.revision };
       return { ...facts, taken, runner, requestedAt, hasRate };
     });
     const unsentCount = runner.completions.waitingCount;
