@@ -57,4 +57,10 @@ export const accepted: readonly Accepted[] = [
     reason:
       "A handler that returns its result only in some cases did not compile, although it works.",
   },
+  {
+    releases: ["ea85b51c"],
+    pattern: /^method Queue#cancel of rusty-boat, as a (wrapper|\w+ of its)/,
+    reason:
+      "`Parameters` and `ReturnType` of `cancel` described the selector form. They can describe only one form, and follow 0.4.0.",
+  },
 ];

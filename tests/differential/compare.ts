@@ -7,13 +7,22 @@ import { buildRelease, type ReleaseName } from "../../scripts/shared/releases.ts
 import { type Accepted, accepted } from "./accepted.ts";
 import { cronProbes } from "./cron.ts";
 import { exampleProbes, readExamples } from "./examples.ts";
+import { methodProbes } from "./methods.ts";
 import { optionProbes } from "./options.ts";
 import { type Build, compareOutcomes, formatDifference, isRefusal, type Probes } from "./probe.ts";
 import { programProbes } from "./programs.ts";
 import { typeProbes } from "./types.ts";
 import { volumeProbes } from "./volume.ts";
 
-export const kinds = ["examples", "types", "programs", "options", "cron", "volume"] as const;
+export const kinds = [
+  "examples",
+  "types",
+  "methods",
+  "programs",
+  "options",
+  "cron",
+  "volume",
+] as const;
 export type Kind = (typeof kinds)[number];
 
 export type Comparison = {
@@ -47,6 +56,7 @@ function probesFor(old: Build, tree: string, seeds: readonly number[]): Record<K
   return {
     examples: exampleProbes(examples),
     types: typeProbes(tree, examples),
+    methods: methodProbes(join(tree, "dist", "library")),
     programs: programProbes(seeds),
     options: optionProbes(old),
     cron: cronProbes(seeds),

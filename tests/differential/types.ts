@@ -3,9 +3,9 @@
  * tests and examples, plus a generated grid that passes valid values, typed in various ways, to
  * each generic call.
  */
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { root } from "../../scripts/shared/programs.ts";
+import { compile } from "./compile.ts";
 import type { Example } from "./examples.ts";
 import type { Probes } from "./probe.ts";
 
@@ -69,22 +69,6 @@ function readTypeTests(tree: string): Map<string, string> {
   return new Map(names.map((name) => [`tests/types/${name}`, read(name)]));
 }
 
-/** Compiles the files with tsc and returns the error messages, keyed by `file:line`. */
-async function compile(folder: string, files: ReadonlyMap<string, string>) {
-  mkdirSync(folder, { recursive: true });
-  for (const [name, text] of files) writeFileSync(join(folder, name), text);
-  const flags = "--ignoreConfig --noEmit --strict --skipLibCheck --target esnext --module nodenext";
-  const types = ["--types", "node", "--typeRoots", join(root, "node_modules", "@types")];
-  const tsc = join(root, "node_modules", ".bin", "tsc");
-  const child = Bun.spawn([tsc, ...flags.split(" "), ...types, ...files.keys()], { cwd: folder });
-  const output = await child.stdout.text();
-  const errors = [...output.matchAll(/^(\S+)\((\d+),\d+\): error (TS(\d+).*)$/gm)];
-  // The compiler skips type checking after a syntax error or an invalid option.
-  const stopped = errors.some(([, , , , code]) => /^1\d{3}$/.test(code!));
-  if (stopped || /^error/m.test(output)) throw new Error(`tsc has stopped early: ${output}`);
-  return new Map(errors.map(([, file, line, text]) => [`${file}:${line}`, text!]));
-}
-
 export function typeProbes(tree: string, examples: readonly Example[]): Probes {
   const programs = [
     ...readTypeTests(tree),
@@ -107,9 +91,7 @@ export function typeProbes(tree: string, examples: readonly Example[]): Probes {
     ),
   ];
   return async ({ project }) => {
-    const errors = await compile(join(project, "types"), files);
-    const outcomeAt = (place: string): unknown =>
-      errors.has(place) ? { error: "compile", message: errors.get(place) } : "compiles";
+    const outcomeAt = await compile(join(project, "types"), files);
     return new Map(places.map(([name, place]) => [`type ${name}`, outcomeAt(place)]));
   };
 }

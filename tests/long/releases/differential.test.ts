@@ -20,6 +20,7 @@ for (const old of releaseNames.slice(-2)) {
       const countsMin = {
         examples: 35,
         types: 500,
+        methods: 900,
         programs: 10,
         options: 250,
         cron: 100,
@@ -44,5 +45,15 @@ test.skipIf(lacksRelease("8616dc7d"))(
     expect(breaks).toEqual(
       expect.arrayContaining(known.map((pattern) => expect.stringMatching(pattern))),
     );
+  },
+);
+
+test.skipIf(lacksRelease("33629a68"))(
+  "the comparison detects that a new overload breaks mocks and wrappers",
+  async () => {
+    const kinds = ["methods"];
+    const { breaks } = await compareReleases({ old: "33629a68", new: "ea85b51c", seeds, kinds });
+    expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a mock/));
+    expect(breaks).toContainEqual(expect.stringMatching(/^method Queue#cancel .* as a wrapper/));
   },
 );

@@ -171,10 +171,15 @@ export class Queue<Data = unknown, Result = unknown> {
    * works in batches and is not atomic. Jobs added during the call are not affected. Requires
    * feature level 5.
    */
-  cancel(
-    selector: JobSelector<"waiting" | "delayed" | "running">,
+  // `Unused` is always `never` in a call. The compiler erases type parameters when it compares a
+  // function with overloads, so a mock that implements only the form with an ID still compiles.
+  cancel<Unused extends never = never>(
+    selector: JobSelector<"waiting" | "delayed" | "running"> | Unused,
     options?: BulkOptions,
-  ): Promise<number>;
+  ): Promise<number | Unused>;
+  // Repeated, because `Parameters`, `ReturnType` and generic wrappers use the last overload.
+  /** Cancels one job, and returns whether there was such a job. */
+  cancel(id: string, options?: CallOptions): Promise<boolean>;
   cancel(target: string | JobSelector, options: BulkOptions = {}): Promise<boolean | number> {
     if (!isSelector(target)) return cancelJob(this.#host, this.#keys, target, options);
     return changeJobs(this.#oneStore, this.#keys, { call: "cancel", selector: target }, options);
