@@ -4,7 +4,7 @@
  */
 import { loadBackupCode } from "#embedded-backup";
 import { assert } from "./base/assert.ts";
-import type { NodeBackup } from "./embedded/backup/node-backup.ts";
+import type { BackupSettings, NodeBackup } from "./embedded/backup/node-backup.ts";
 import { DirectClients } from "./embedded/direct-route.ts";
 import { toBoatError, withOptionNames } from "./embedded/errors.ts";
 import { describeFailure } from "./embedded/failure.ts";
@@ -42,6 +42,10 @@ export type { LogEntry, OpenOptions } from "./embedded/options.ts";
  */
 export async function open(options: OpenOptions): Promise<Boat> {
   const settings = toSettings(options, "open");
+  const backupSettings =
+    options.backup === undefined
+      ? null
+      : await prepareBackup(options.backup, settings.data, options);
   const network = new ClientNetwork();
   const direct = new DirectClients();
   const { running, access, makesBackup } = await startNode(settings, options, { network, direct });
@@ -65,7 +69,7 @@ export async function open(options: OpenOptions): Promise<Boat> {
   let backup: NodeBackup | null = null;
   const stop = (): Promise<void> => running.stop(backup?.stop());
   try {
-    backup = await startBackup(node, settings.data, options);
+    backup = backupSettings && (await startBackup(node, backupSettings, options));
     running.admitOpeners();
     const backupStatus = backup?.status.bind(backup);
     const abandonBackup = backup?.abandon.bind(backup);
@@ -82,7 +86,7 @@ async function startNode(
   options: OpenOptions,
   clients: ClientWays,
 ): Promise<{ running: RunningNode; access: Access; makesBackup: () => boolean }> {
-  const backup = options.backup === undefined ? null : resolveLocation(options.backup);
+  const backup = describeBackup(options);
   const awaitsRestore = options.restoreIfEmpty === true;
   if (options.shared === true) {
     const running = new SharedNode({ settings, backup, awaitsRestore }, options, clients);
@@ -92,6 +96,16 @@ async function startNode(
   const { thread, result } = await NodeThread.start(task, options, clients.direct);
   assert(result.kind === "serving", "without `shared`, a folder that is held is an error");
   return { running: thread, access: result.access, makesBackup: () => true };
+}
+
+/**
+ * Identifies a backup among the processes that share a folder. Of the processes with the same
+ * backup, only one runs it. An encrypted backup counts as a different one, so that it is never left
+ * to a process that has no key.
+ */
+function describeBackup({ backup, backupKeyFile }: OpenOptions): string | null {
+  if (backup === undefined) return null;
+  return `${resolveLocation(backup)}${backupKeyFile === undefined ? "" : " (encrypted)"}`;
 }
 
 /**
@@ -121,14 +135,13 @@ function reportFailure(
   return error;
 }
 
-async function startBackup(
-  node: EmbeddedNode,
+/** Runs before the node starts, so that an unusable key file leaves the data folder untouched. */
+async function prepareBackup(
+  location: string,
   folder: string,
   options: OpenOptions,
-): Promise<NodeBackup | null> {
-  const { backup: location, backupKeepMs = null, restoreIfEmpty = false, signal } = options;
-  if (location === undefined) return null;
-  const { NodeBackup } = await loadBackupCode();
+): Promise<BackupSettings> {
+  const { backupKeepMs = null, restoreIfEmpty = false, signal } = options;
   // The application's log function runs in a microtask, so an exception it throws does not stop the
   // backup.
   const log = (entry: LogEntry): void =>
@@ -143,9 +156,22 @@ async function startBackup(
     signal,
     log,
   };
+  if (options.backupKeyFile === undefined) return settings;
+  const { loadKey } = await loadBackupCode();
+  const key = await loadKey(options.backupKeyFile, options.backupRecipients, settings);
+  if ("kind" in key) throw toBoatError(key, options.data);
+  return { ...settings, key };
+}
+
+async function startBackup(
+  node: EmbeddedNode,
+  settings: BackupSettings,
+  options: OpenOptions,
+): Promise<NodeBackup> {
+  const { NodeBackup } = await loadBackupCode();
   const started = await NodeBackup.start(node, settings);
   if (started instanceof NodeBackup) return started;
-  throwIfAborted(signal);
+  throwIfAborted(options.signal);
   throw toBoatError(started, options.data);
 }
 

@@ -66,6 +66,7 @@ const packages: Record<string, readonly string[]> = {
   protobufjs: ["gateway"],
   msgpackr: ["protocol"],
   aws4fetch: ["backup"],
+  "age-encryption": ["backup"],
   croner: ["library"],
   "@opentelemetry": ["adapters"],
 };

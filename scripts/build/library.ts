@@ -53,7 +53,17 @@ const adapted: Readonly<Record<string, string>> = {
 };
 
 /** Third-party packages whose code is bundled into the library. */
-const bundled = ["@noble/ciphers", "@noble/hashes", "aws4fetch", "croner", "msgpackr"];
+const bundled = [
+  "@noble/ciphers",
+  "@noble/curves",
+  "@noble/hashes",
+  "@noble/post-quantum",
+  "@scure/base",
+  "age-encryption",
+  "aws4fetch",
+  "croner",
+  "msgpackr",
+];
 
 /** The condition that selects the Node.js, Deno and Bun modules in package.json's `imports`. */
 const conditions = ["rusty-boat-package"];
@@ -68,6 +78,9 @@ const workerModule = "embedded-worker.cjs";
  * The backup code, which src/embedded/backup/load-packaged.ts loads if the `backup` option is set.
  */
 const backupModule = "embedded-backup.cjs";
+
+/** The age library, which src/backup/encryption/load-packaged-age.ts loads if a backup has a key. */
+const ageModule = "embedded-age.cjs";
 
 /**
  * The embedded node's worker code for Bun, which runs without transpiling. Its file name contains a
@@ -108,7 +121,8 @@ try {
   writeDocuments();
   write(workerModule, `module.exports = ${await workerLiteral()};\n`);
   write(bunWorkerFile, bunWorker);
-  write(backupModule, await bundleBackup());
+  write(backupModule, await bundleLazyModule("embedded/backup/node-backup"));
+  write(ageModule, await bundleLazyModule("backup/encryption/age"));
   for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
   write("launcher.js", await bundle("launcher", { target: "node" }));
   const plugins = [browserRuntime()];
@@ -142,11 +156,11 @@ function bundleWorker(target: "node" | "bun"): Promise<string> {
   });
 }
 
-async function bundleBackup(): Promise<string> {
+async function bundleLazyModule(path: string): Promise<string> {
   const options = { target: "node", format: "cjs", banner: '"use strict";' } as const;
   const minify = { syntax: true, identifiers: true, whitespace: true };
   return withBuiltins(
-    await bundle("embedded/backup/node-backup", { ...options, conditions, minify }),
+    await bundle(path, { ...options, conditions, minify, external: [`*/${ageModule}`] }),
   );
 }
 

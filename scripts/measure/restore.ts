@@ -4,6 +4,7 @@
  */
 import { rmSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { createKeyFile } from "../../src/backup/encryption/key-file.ts";
 import { temporaryFolder } from "../shared/cluster.ts";
 import { integer, parseCommandLine, text, toggle } from "../shared/command-line.ts";
 import {
@@ -77,9 +78,12 @@ await buildExecutable();
 const released = flags.released ?? (await buildRelease("f6f3598a")).executable;
 const loadAverage = watchLoad();
 const folder = temporaryFolder();
-const [input, exported, backup] = ["input", "export", "backup"].map((name) =>
-  join(folder, name),
-) as [string, string, string];
+const input = join(folder, "input");
+const exported = join(folder, "export");
+const backup = join(folder, "backup");
+const keyFile = join(folder, "key");
+const encrypted = [join(folder, "encrypted"), "--backup-key-file", keyFile];
+await createKeyFile(keyFile, new Date().toISOString());
 
 async function inCluster(program: string, use: (cluster: Cluster) => Promise<void>): Promise<void> {
   let data: string;
@@ -97,7 +101,10 @@ await writeInput(input);
 await inCluster(executable, async (cluster) => {
   await measure("import", cluster, ["client", "import", input]);
   await measure("export", cluster, ["client", "export"], exported);
-  await measure("backup", cluster, ["cluster", "backup", backup]);
+  for (let turn = 1; turn <= flags.turns; turn++) {
+    await measure("backup", cluster, ["cluster", "backup", backup]);
+    await measure("encrypted backup", cluster, ["cluster", "backup", ...encrypted]);
+  }
   const load = { clients: 16, valueBytes: 64 << 10, keys: 16, mix: "put" } as const;
   await figuresOf(cluster.generator(load, { ops: 16 }));
   const writers = cluster.generator(load, { seconds: 3600 });
@@ -110,6 +117,9 @@ for (let turn = 1; turn <= flags.turns; turn++) {
   );
   await inCluster(executable, (cluster) =>
     measure("restore", cluster, ["cluster", "restore", backup]),
+  );
+  await inCluster(executable, (cluster) =>
+    measure("encrypted restore", cluster, ["cluster", "restore", ...encrypted]),
   );
 }
 

@@ -14,6 +14,9 @@
  * store ID, optionally followed by `-from-PARENT` or `-upgraded` (see `FileOwner`). OWNER is
  * omitted if the store has no ID.
  *
+ * An encrypted file has the additional suffix `.age` (encryption/cipher.ts). Decrypting it and
+ * removing the suffix gives exactly the file that an unencrypted backup would have written.
+ *
  * BACKUP FILE, version 1. A sequence of blocks that uses the same framing and chained checksums as
  * a snapshot (storage/snapshot.ts).
  *
@@ -77,15 +80,34 @@ export type BackupFileId = {
   readonly timeMs: number;
   /** The store that the file belongs to. Defaults to `unnamedOwner`. */
   readonly owner?: FileOwner;
+  readonly isEncrypted?: boolean;
 };
+
+const encryptedSuffix = ".age";
+
+export const isEncryptedName = (name: string): boolean => name.endsWith(encryptedSuffix);
+
+/** Returns the name that a file has after decryption, which is the name in its header. */
+export const plainName = (name: string): string =>
+  isEncryptedName(name) ? name.slice(0, -encryptedSuffix.length) : name;
+
+/**
+ * The name of the guard file, which an encrypted backup adds to its target. Releases without
+ * encryption ignore encrypted files, so they would mistake the target for an empty one, and start a new store or an
+ * unencrypted backup. To them, the guard file looks like the unreadable backup of another store, so
+ * they stop with an error. This release ignores the file.
+ */
+export const guardFileName = "000000000000002.19700101T000000.000Z.ffffffffffff.full";
 
 export const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
-export function backupFileName({ kind, from, to, timeMs, owner }: BackupFileId): string {
+export function backupFileName(id: BackupFileId): string {
+  const { kind, from, to, timeMs, owner, isEncrypted } = id;
+  const suffix = isEncrypted ? encryptedSuffix : "";
   const revisions = (kind === "changes" ? [from, to] : [to]).map((one) =>
     `${one}`.padStart(15, "0"),
   );
-  return `${revisions.join("-")}.${formatTime(timeMs).replaceAll(/[-:]/g, "")}${formatOwner(owner)}.${kind}`;
+  return `${revisions.join("-")}.${formatTime(timeMs).replaceAll(/[-:]/g, "")}${formatOwner(owner)}.${kind}${suffix}`;
 }
 
 function formatOwner({ id, parent, isUpgraded }: FileOwner = unnamedOwner): string {
@@ -110,7 +132,7 @@ const namePattern =
 /** Parses a backup file name. Returns null if the name is not valid. */
 export function parseBackupFileName(name: string): BackupFileId | null {
   const [, first, last = first, year, month, hour, minute, second, owner, kind] =
-    namePattern.exec(name) ?? [];
+    namePattern.exec(plainName(name)) ?? [];
   const from = Number(first);
   const to = Number(last);
   const timeMs = Date.parse(`${year}-${month}-${hour}:${minute}:${second}`);
@@ -121,6 +143,7 @@ export function parseBackupFileName(name: string): BackupFileId | null {
     to,
     timeMs,
     owner: parseOwner(owner),
+    ...(isEncryptedName(name) && { isEncrypted: true }),
   };
   return backupFileName(id) === name ? id : null;
 }
@@ -136,7 +159,8 @@ export type PageTimes = { readonly notBeforeMs: number; readonly notAfterMs: num
 export type EncodedPage = PageTimes & { readonly bytes: Uint8Array };
 
 export type BackupBlock =
-  | ({ readonly kind: "header" } & BackupHeader)
+  /** `fingerprint` identifies the recipients of an encrypted file (see `BackupKey`). */
+  | ({ readonly kind: "header"; readonly fingerprint?: string | null } & BackupHeader)
   | ({ readonly kind: "page" } & PageTimes & ChangePage)
   | { readonly kind: "part"; readonly bytes: Uint8Array };
 

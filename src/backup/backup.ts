@@ -10,6 +10,7 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { addMs, nextRevision, noRevision, noStore, type Revision } from "../base/ids.ts";
 import { errorTable } from "../client/failure.ts";
 import { systemClock } from "../platform/system.ts";
+import { BackupKeyError } from "./encryption/errors.ts";
 import { type BackupTarget, TargetError } from "./target.ts";
 import type { BackupEvent, Work } from "./writing/events.ts";
 import { NewStoreError, OlderStoreError, OtherStoreError } from "./writing/ownership.ts";
@@ -127,7 +128,7 @@ export class Backup {
       await backup.fetch(target);
       await backup.store(target);
     } while (backup.fetched < current);
-    if (backup.isCovered) return;
+    if (backup.isCovered && !backup.hasOldRecipients) return;
     await this.#freeSpace(backup);
     await backup.writeFull(target);
   }
@@ -156,6 +157,8 @@ export class Backup {
       const backup = await this.#start(hasFollowed);
       this.#context.report({ kind: "following", from: nextRevision(backup.fetched) });
       const end = await this.#runLoops(backup);
+      // Another process has begun to encrypt the backup, so write no more unencrypted files.
+      if (end instanceof BackupKeyError) throw end;
       const isReplaced = end instanceof StoreChangedError || end instanceof OtherStoreError;
       // If the store was replaced, the changes that the backup has fetched but not yet saved can
       // never be fetched again. Keep trying to write them to the backup target.
@@ -359,6 +362,7 @@ export const isClusterUnavailable = ({ details }: OperatorError): boolean =>
  */
 function isRetryable(error: OperatorError, work: Work): boolean {
   if (error instanceof OtherStoreError || error instanceof StoreChangedError) return false;
+  if (error instanceof BackupKeyError) return false;
   if (work !== "start" || error instanceof RestoreMarkError || error instanceof NewStoreError)
     return true;
   if (error instanceof TargetError) return !error.isRefused;

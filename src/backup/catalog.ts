@@ -8,6 +8,7 @@ import {
   type BackupFileId,
   type FileOwner,
   formatTime,
+  guardFileName,
   parseBackupFileName,
   unnamedOwner,
 } from "./backup-file.ts";
@@ -19,7 +20,7 @@ export type BackupFile = BackupFileId & StoredFile;
 export const parseFiles = (stored: readonly (StoredFile | BackupFile)[]): BackupFile[] =>
   stored.flatMap((file) => {
     if ("kind" in file) return file;
-    const id = parseBackupFileName(file.name);
+    const id = file.name === guardFileName ? null : parseBackupFileName(file.name);
     return id === null ? [] : { ...file, ...id };
   });
 

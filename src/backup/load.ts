@@ -12,6 +12,7 @@ import {
   formatTime,
 } from "./backup-file.ts";
 import { type BackupFile, Catalog, formatSpan, type Span } from "./catalog.ts";
+import { BackupKeyError } from "./encryption/errors.ts";
 import type { KeyCopy } from "./key-copy.ts";
 import { type OpenFile, readAhead } from "./read-ahead.ts";
 import type { RestorePoint } from "./restore-point.ts";
@@ -35,7 +36,10 @@ export type Loaded = {
   readonly timeMs: number;
   /** The highest revision in the backup. */
   readonly lastRevision: Revision;
-  /** A warning that explains why the keys may be older than the requested time, or null. */
+  /**
+   * A warning that the keys may be older than the requested time, or that they come from unencrypted
+   * files although a key was given. Null if there is nothing to warn about.
+   */
   readonly warning: string | null;
 };
 
@@ -73,16 +77,34 @@ export async function loadBackup(
       // reason. Retries therefore reuse the revision that the first attempt chose.
       found ??= await findRevision(target, catalog, options.moment);
       const loaded = await loadRevision(target, catalog, { ...options, revision: found.revision });
+      const warnings = [found.warning, unencryptedWarning(target, catalog, found.revision)];
       return {
         ...loaded,
         store: catalog.owner.id,
         lastRevision: catalog.newest!.to,
-        warning: found.warning,
+        warning: warnings.filter((warning) => warning !== null).join("; ") || null,
       };
     } catch (error) {
       if (!isVanished(error) || attempt === attemptsMax) throw error;
     }
   }
+}
+
+/**
+ * Warns if a restore with a key uses an unencrypted file. The file may predate the encryption, but
+ * anyone who can write to the target could also have put it there.
+ */
+function unencryptedWarning(
+  target: BackupTarget,
+  catalog: Catalog,
+  revision: Revision,
+): string | null {
+  if (target.key === undefined) return null;
+  const full = catalog.fulls.findLast(({ to }) => to <= revision)!;
+  const changes = full.to < revision ? changesBetween(catalog, full.to, revision) : [];
+  const plain = [full, ...changes, ...catalog.access.slice(-1)].find((file) => !file.isEncrypted);
+  if (plain === undefined) return null;
+  return `${target.pathOf(plain.name)} is not encrypted, so anyone with write access to the target could have written it`;
 }
 
 /**
@@ -296,12 +318,20 @@ export type Verified = {
   readonly problems: readonly OperatorError[];
 };
 
+const isUnreadable = (error: unknown): error is OperatorError =>
+  error instanceof DamagedBackupError || error instanceof BackupKeyError;
+
 export async function verifyBackup(target: BackupTarget, options: ReadOptions): Promise<Verified> {
   const catalog = await listBackup(target);
   const totalBytes = catalog.files.reduce((sum, { bytes }) => sum + bytes, 0);
   const problems: OperatorError[] = [];
   const headers: BackupHeader[] = [];
   const damaged = new Set<string>();
+  const addProblem = (error: OperatorError): void => {
+    // A missing key affects many files in the same way, so it is reported once.
+    const isKeyError = (problem: OperatorError): boolean => problem instanceof BackupKeyError;
+    if (!isKeyError(error) || !problems.some(isKeyError)) problems.push(error);
+  };
   let done = 0;
   for (const { file, blocks } of readAhead(target, catalog.files)) {
     try {
@@ -314,16 +344,16 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
         options.onProgress?.(done + bytes, totalBytes);
       }
     } catch (error) {
-      if (error instanceof DamagedBackupError) {
-        problems.push(error);
+      if (isUnreadable(error)) {
+        addProblem(error);
         damaged.add(file.name);
       } else if (!isVanished(error)) throw error;
     }
     done += file.bytes;
   }
   await loadAccess(target).catch((error) => {
-    if (!(error instanceof DamagedBackupError)) throw error;
-    problems.push(error);
+    if (!isUnreadable(error)) throw error;
+    addProblem(error);
   });
   // List the files again, because a running backup may have changed them in the meantime.
   const current = await target.list();

@@ -2,6 +2,9 @@
  * The interface of a storage backend for backup files. A backend must make a file visible under its
  * name only once the file is complete.
  */
+import { concat } from "../base/bytes.ts";
+
+export type Chunks = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 
 export type StoredFile = { readonly name: string; readonly bytes: number };
 
@@ -21,7 +24,7 @@ export type Storage = {
   prepare(): Promise<void>;
   list(attempts: Attempts): Promise<readonly StoredFile[]>;
   read(file: StoredFile, attempts: Attempts): AsyncIterable<Uint8Array>;
-  write(name: string, blocks: Iterable<Uint8Array>, attempts: Attempts): Promise<void>;
+  write(name: string, blocks: Chunks, attempts: Attempts): Promise<void>;
   remove(name: string, attempts: Attempts): Promise<void>;
   /**
    * Removes partial files left behind by killed writers. Only files whose final name satisfies
@@ -29,6 +32,21 @@ export type Storage = {
    */
   removeUnfinished?(isOwn: (name: string) => boolean): Promise<void>;
 };
+
+/** Joins small chunks, so that each result except the last has at least `bytesMin` bytes. */
+export async function* joinChunks(chunks: Chunks, bytesMin: number): AsyncGenerator<Uint8Array> {
+  let parts: Uint8Array[] = [];
+  let length = 0;
+  for await (const chunk of chunks) {
+    parts.push(chunk);
+    length += chunk.length;
+    if (length < bytesMin) continue;
+    yield concat(parts);
+    parts = [];
+    length = 0;
+  }
+  if (length > 0) yield concat(parts);
+}
 
 /** An error caused by wrong settings or missing permissions, so retrying will not help. */
 export class RefusedError extends Error {

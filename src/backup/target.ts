@@ -1,19 +1,38 @@
 /**
  * A backup target: the folder or S3 bucket that holds a backup. A file appears under its final name
- * only after the whole file has been written.
+ * only after the whole file has been written. If the target has a key, it encrypts and decrypts the
+ * files whose names end in `.age`.
  */
 import { randomUUID } from "node:crypto";
 import { open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
+import { assert } from "../base/assert.ts";
+import { encodeUtf8 } from "../base/bytes.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { noStore, type StoreId } from "../base/ids.ts";
-import { joinItems } from "../machine/blocks.ts";
 import { systemDriveFlush } from "../platform/drive-flush.ts";
 import { createFolders, inheritOwner } from "../platform/file-owner.ts";
-import { type BackupBlock, decodeBackupFile, parseBackupFileName } from "./backup-file.ts";
+import {
+  type BackupBlock,
+  decodeBackupFile,
+  guardFileName,
+  isEncryptedName,
+  parseBackupFileName,
+  plainName,
+} from "./backup-file.ts";
 import { Catalog } from "./catalog.ts";
+import { decrypt, encrypt } from "./encryption/cipher.ts";
+import { missingKeyError } from "./encryption/errors.ts";
+import type { BackupKey } from "./encryption/key-file.ts";
 import { BucketStorage } from "./s3/bucket-storage.ts";
-import { type Attempts, RefusedError, type Storage, type StoredFile } from "./storage.ts";
+import {
+  type Attempts,
+  type Chunks,
+  joinChunks,
+  RefusedError,
+  type Storage,
+  type StoredFile,
+} from "./storage.ts";
 import { catalogsOf, chooseCatalog, type StoreChoice } from "./stores.ts";
 
 export class TargetError extends OperatorError {
@@ -48,6 +67,7 @@ export class TargetError extends OperatorError {
 }
 
 type TargetView = {
+  readonly key?: BackupKey | undefined;
   /** Restricts `list` to the files of this store. */
   readonly store?: StoreId;
   /** Cancels S3 requests and their retries. */
@@ -56,10 +76,14 @@ type TargetView = {
   readonly onRetry?: (error: TargetError) => void;
 };
 
+const guardText = "This backup is encrypted. This file keeps older releases of rusty-boat away.\n";
+
 export class BackupTarget {
   readonly location: string;
   readonly #storage: Storage;
   readonly #view: TargetView;
+  /** Whether the guard file exists, as of the last listing. Shared by all views of the target. */
+  #guard = { exists: false };
 
   /** `location` is a folder path or `s3://BUCKET/PREFIX`. */
   constructor(location: string, storage: Storage = storageAt(location), view: TargetView = {}) {
@@ -68,9 +92,15 @@ export class BackupTarget {
     this.#view = view;
   }
 
-  /** Returns a view of the same target with a different store filter or retry options. */
+  /** Returns a view of the same target with a different key, store filter or retry options. */
   with(view: TargetView): BackupTarget {
-    return new BackupTarget(this.location, this.#storage, { ...this.#view, ...view });
+    const target = new BackupTarget(this.location, this.#storage, { ...this.#view, ...view });
+    target.#guard = this.#guard;
+    return target;
+  }
+
+  get key(): BackupKey | undefined {
+    return this.#view.key;
   }
 
   pathOf(name: string): string {
@@ -81,10 +111,21 @@ export class BackupTarget {
     return this.#call("write to", this.location, () => this.#storage.prepare());
   }
 
-  /** Lists the target and returns one catalog per store, oldest store first. */
+  /**
+   * Lists the target and returns one catalog per store, oldest store first. Throws `BackupKeyError`
+   * if there are encrypted files and the target has no key. Every reader and writer lists the target
+   * first, so none of them can overlook these files.
+   */
   async stores(): Promise<readonly Catalog[]> {
     const list = (attempts: Attempts) => this.#storage.list(attempts);
-    return catalogsOf(await this.#call("list", this.location, list));
+    const files = await this.#call("list", this.location, list);
+    if (
+      this.key === undefined &&
+      files.some(({ name }) => isEncryptedName(name) && isBackupFile(name))
+    )
+      throw missingKeyError(this.location);
+    this.#guard.exists = files.some(({ name }) => name === guardFileName);
+    return catalogsOf(files);
   }
 
   /**
@@ -106,10 +147,8 @@ export class BackupTarget {
     const { name } = file;
     const path = this.pathOf(name);
     try {
-      yield* decodeBackupFile(this.#storage.read(file, this.#attempts("read", path)), {
-        path,
-        name,
-      });
+      const chunks = this.#storage.read(file, this.#attempts("read", path));
+      yield* decodeStoredFile(chunks, { path, name: plainName(name) }, this.key);
     } catch (error) {
       throw error instanceof OperatorError ? error : new TargetError("read", path, error);
     }
@@ -121,11 +160,11 @@ export class BackupTarget {
    */
   async write(name: string, blocks: Iterable<Uint8Array>): Promise<StoredFile> {
     const failures: unknown[] = [];
-    let bytes = 0;
+    const sizes = { plain: 0, encrypted: 0 };
     function* observed(): Generator<Uint8Array> {
       try {
         for (const block of blocks) {
-          bytes += block.length;
+          sizes.plain += block.length;
           yield block;
         }
       } catch (error) {
@@ -133,11 +172,41 @@ export class BackupTarget {
         throw error;
       }
     }
-    const write = (attempts: Attempts) => this.#storage.write(name, observed(), attempts);
-    await this.#call("write", this.pathOf(name), write).catch((error) => {
+    async function* encrypted(key: BackupKey): AsyncGenerator<Uint8Array> {
+      for await (const chunk of encrypt(key, observed())) {
+        sizes.encrypted += chunk.length;
+        yield chunk;
+      }
+    }
+    const { key } = this;
+    assert(
+      isEncryptedName(name) === (key !== undefined),
+      "the name shows whether the file is encrypted",
+    );
+    if (key !== undefined) await this.#writeGuard(key, name);
+    await this.#put(name, key === undefined ? observed() : encrypted(key)).catch((error) => {
       throw failures[0] ?? error;
     });
-    return { name, bytes };
+    return { name, bytes: key === undefined ? sizes.plain : sizes.encrypted };
+  }
+
+  /**
+   * Writes the guard file if it is missing. It is also rewritten before each full copy, so that it
+   * follows a change of keys, unless the target forbids overwriting.
+   */
+  async #writeGuard(key: BackupKey, nextName: string): Promise<void> {
+    const { exists } = this.#guard;
+    if (exists && parseBackupFileName(nextName)?.kind !== "full")
+      return;
+    await this.#put(guardFileName, encrypt(key, [encodeUtf8(guardText)])).catch((error) => {
+      if (!exists) throw error;
+    });
+    this.#guard.exists = true;
+  }
+
+  #put(name: string, chunks: Chunks): Promise<void> {
+    const write = (attempts: Attempts) => this.#storage.write(name, chunks, attempts);
+    return this.#call("write", this.pathOf(name), write);
   }
 
   remove(name: string): Promise<void> {
@@ -166,6 +235,23 @@ export class BackupTarget {
     const { signal, onRetry } = this.#view;
     return { signal, onRetry: (error) => onRetry?.(new TargetError(action, path, error)) };
   }
+}
+
+/** Like `decodeBackupFile`, but first decrypts the file if its path shows that it is encrypted. */
+export async function* decodeStoredFile(
+  chunks: Chunks,
+  file: { readonly path: string; readonly name?: string },
+  key: BackupKey | undefined,
+): AsyncGenerator<BackupBlock> {
+  const { path } = file;
+  if (!isEncryptedName(path)) return yield* decodeBackupFile(chunks, file);
+  if (key === undefined) throw missingKeyError(path);
+  let fingerprint: string | null = null;
+  const onHeader = (found: string | null): void => {
+    fingerprint = found;
+  };
+  for await (const block of decodeBackupFile(decrypt(key, chunks, { path, onHeader }), file))
+    yield block.kind === "header" ? { ...block, fingerprint } : block;
 }
 
 /**
@@ -239,7 +325,7 @@ export const folderStorage = (folder: string): Storage => ({
     try {
       await using file = await open(temporary, "wx", 0o600);
       inheritOwner(temporary);
-      for (const part of joinItems(blocks, readBytes)) await file.appendFile(part);
+      for await (const part of joinChunks(blocks, readBytes)) await file.appendFile(part);
       await file.sync();
       await rename(temporary, join(folder, name));
     } catch (error) {

@@ -9,12 +9,17 @@
  */
 const keyText =
   /((?:peer|operator|client|reader):|(?:named|child):[\w.-]{1,64}:[0-9a-f]{32}:)(?:[0-9a-f]+:)?[0-9a-f]{48,}/gi;
+/** Matches the private keys of encrypted backups. */
+const ageKey = /(AGE-SECRET-KEY-)[0-9A-Z-]{20,}/gi;
 const privateKey =
   /(-----BEGIN [A-Z ]*PRIVATE KEY-----)[\s\S]*?(?:-----END [A-Z ]*PRIVATE KEY-----|$)/g;
 
 /** Redacts secret keys in a message. The prefix that identifies the type of key stays visible. */
 export const hideKeys = (text: string): string =>
-  text.replace(keyText, "$1<hidden>").replace(privateKey, "$1<hidden>");
+  text
+    .replace(keyText, "$1<hidden>")
+    .replace(ageKey, "$1<hidden>")
+    .replace(privateKey, "$1<hidden>");
 
 /**
  * Matches control characters other than tab and line feed, and bidirectional marks that can reorder

@@ -24,6 +24,8 @@ const optionsByFlag: Readonly<Record<string, string>> = {
   election: "electionMs",
   heartbeat: "heartbeatMs",
   keep: "backupKeepMs",
+  "backup-key-file": "backupKeyFile",
+  "backup-recipient": "backupRecipients",
 };
 
 /**

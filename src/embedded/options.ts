@@ -106,6 +106,17 @@ export type OpenOptions = {
    */
   readonly backupKeepMs?: number;
   /**
+   * Encrypts the backup with the first key in this file, which `rusty-boat cluster backup-key` or
+   * `age-keygen` creates. Further keys in the file decrypt older backup files. Keep a copy of the
+   * file on another machine, because the backup cannot be restored without it. Requires `backup`.
+   */
+  readonly backupKeyFile?: string;
+  /**
+   * Additional public keys (`age1…`) to encrypt the backup for, such as an offline recovery key.
+   * Requires `backupKeyFile`.
+   */
+  readonly backupRecipients?: readonly string[];
+  /**
    * Restores from `backup` on startup if the store is empty. If a backup exists, the store contains
    * the backup's data by the time `open` resolves. Requires `backup`. Defaults to false.
    *
@@ -163,6 +174,11 @@ const ownRules = {
     "a number of at least 1000",
     (value: unknown) => typeof value === "number" && value >= 1000,
   ],
+  backupKeyFile: ["a path", isPath],
+  backupRecipients: [
+    "an array of public keys",
+    (value: unknown) => Array.isArray(value) && value.every((item) => typeof item === "string"),
+  ],
   shared: ["true or false", (value: unknown) => typeof value === "boolean"],
   restoreIfEmpty: ["true or false", (value: unknown) => typeof value === "boolean"],
 } as const;
@@ -188,9 +204,11 @@ export function toSettings(options: OpenOptions, call: string): Settings {
     if ((value === undefined && name !== "data") || isValid(value)) continue;
     throw invalid(`\`${name}\` must be ${expected}, not ${describeValue(value)}`);
   }
-  for (const name of ["restoreIfEmpty", "backupKeepMs"] as const)
+  for (const name of ["restoreIfEmpty", "backupKeepMs", "backupKeyFile"] as const)
     if (options[name] && options.backup === undefined)
       throw invalid(`\`${name}\` needs \`backup\``);
+  if (options.backupRecipients?.length && options.backupKeyFile === undefined)
+    throw invalid("`backupRecipients` needs `backupKeyFile`");
   const { data, secretFile } = options;
   return {
     ...Object.fromEntries(settingNames.map((name) => [name, toCopyable(options[name])])),

@@ -97,6 +97,9 @@ export type ErrorCode =
   | "wrong-secret"
   // The remaining codes come from an embedded node.
   | "backup-damaged"
+  | "backup-key-invalid"
+  | "backup-key-missing"
+  | "backup-key-wrong"
   | "backup-of-other-store"
   | "backup-target-failed"
   | "backup-too-new"

@@ -70,7 +70,7 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
       yield files.get(name)!;
     },
     async write(name, blocks) {
-      const bytes = concat([...blocks]);
+      const bytes = concat(await Array.fromAsync(blocks));
       const used = [...available().values()].reduce((sum, { length }) => sum + length, 0);
       if (used + bytes.length > faults.room) throw systemError("ENOSPC");
       files.set(name, bytes);
@@ -98,7 +98,10 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     assert(result.kind === "committed" && result.reply.kind === "written", "the key is written");
     return result.reply.revision;
   };
-  function create({ keepMs = null as number | null, ...limits } = {} as Record<string, number>) {
+  function create(
+    { keepMs = null as number | null, ...limits } = {} as Record<string, number>,
+    to = target,
+  ) {
     const stopping = new AbortController();
     const source = new BackupSource({
       async read(operation) {
@@ -120,7 +123,7 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     });
     const backup = new Backup({
       source,
-      target,
+      target: to,
       keepMs,
       report(event) {
         events.push(event.kind);
@@ -130,8 +133,8 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     });
     return { backup, stopping };
   }
-  function follow(options: Record<string, number> = {}) {
-    const { backup, stopping } = create(options);
+  function follow(options: Record<string, number> = {}, to = target) {
+    const { backup, stopping } = create(options, to);
     const ended = backup.follow().catch((error) => error);
     const stop = (): Promise<unknown> => {
       stopping.abort();

@@ -19,6 +19,6 @@ export const memoryTarget = (
       if (!files.has(name)) throw Object.assign(new Error("missing"), { code: "ENOENT" });
       yield files.get(name)!;
     },
-    write: (name, blocks) => reach().then(() => void files.set(name, concat([...blocks]))),
+    write: (name, blocks) => reach().then(() => void files.set(name, concat(await Array.fromAsync(blocks)))),
     remove: (name) => reach().then(() => void files.delete(name)),
   });

@@ -1,7 +1,7 @@
 /** Stores backup files as S3 objects. */
 import { emptyBytes, encodeUtf8 } from "../../base/bytes.ts";
 import { errorCode } from "../../base/error.ts";
-import type { Attempts, Storage, StoredFile } from "../storage.ts";
+import type { Attempts, Chunks, Storage, StoredFile } from "../storage.ts";
 import { findBucket } from "./bucket.ts";
 import { Credentials } from "./credentials.ts";
 import {
@@ -75,10 +75,19 @@ export class BucketStorage implements Storage {
     }
   }
 
-  async write(name: string, blocks: Iterable<Uint8Array>, attempts: Attempts): Promise<void> {
+  async write(name: string, blocks: Chunks, attempts: Attempts): Promise<void> {
+    const parts = equalParts(blocks, this.#limits.partBytes);
+    // Close the source of the blocks even if the upload fails halfway.
+    await this.#upload(name, parts, attempts).finally(() => parts.return(undefined));
+  }
+
+  async #upload(
+    name: string,
+    parts: AsyncIterator<Uint8Array, undefined>,
+    attempts: Attempts,
+  ): Promise<void> {
     const { partBytes } = this.#limits;
-    const parts = equalParts(blocks, partBytes);
-    const first = parts.next().value ?? emptyBytes;
+    const first = (await parts.next()).value ?? emptyBytes;
     if (first.length < partBytes)
       return this.#requests.send({ method: "PUT", name, body: first }, attempts, ignore);
     const start = { method: "POST", name, query: { uploads: "" } } as const;
@@ -86,7 +95,7 @@ export class BucketStorage implements Storage {
     try {
       const etags: string[] = [];
       let bytes = 0;
-      for (let body: Uint8Array | undefined = first; body; body = parts.next().value) {
+      for (let body: Uint8Array | undefined = first; body; body = (await parts.next()).value) {
         const query = { partNumber: `${etags.length + 1}`, uploadId };
         etags.push(
           await this.#requests.send({ method: "PUT", name, query, body }, attempts, etagOf),
@@ -138,13 +147,13 @@ export class BucketStorage implements Storage {
  * Regroups the blocks into parts of exactly `partBytes`, except for the last part. Some servers
  * require equal part sizes.
  */
-function* equalParts(
-  blocks: Iterable<Uint8Array>,
+async function* equalParts(
+  blocks: Chunks,
   partBytes: number,
-): Generator<Uint8Array, undefined> {
+): AsyncGenerator<Uint8Array, undefined> {
   let pieces: Uint8Array[] = [];
   let length: number = 0;
-  for (const block of blocks) {
+  for await (const block of blocks) {
     for (let at = 0; at < block.length; ) {
       const piece = block.subarray(at, at + partBytes - length);
       pieces.push(piece);

@@ -29,6 +29,15 @@ export type BackupEvent =
   | { readonly kind: "beside"; readonly store: string; readonly others: readonly string[] }
   /** The backup's credentials do not allow it to read the users and named keys. */
   | { readonly kind: "access-unreadable" }
+  /**
+   * The backup is now encrypted, or has different recipients than before. `unencryptedFiles` counts
+   * the earlier files that remain readable without a key.
+   */
+  | {
+      readonly kind: "new-recipients";
+      readonly recipients: readonly string[];
+      readonly unencryptedFiles: number;
+    }
   | { readonly kind: "removed"; readonly files: number }
   /**
    * A task failed and will be retried. Consecutive failures with the same error code are reported
@@ -47,8 +56,10 @@ const recoveries: Record<Work, string> = {
   access: "users and named keys are being saved again",
 };
 
-export const isWarning = ({ kind }: BackupEvent): boolean =>
-  kind === "access-unreadable" || kind === "gap" || kind === "lost" || kind === "failed";
+export const isWarning = (event: BackupEvent): boolean =>
+  event.kind === "new-recipients"
+    ? event.unencryptedFiles > 0
+    : ["access-unreadable", "gap", "lost", "failed"].includes(event.kind);
 
 const counted = (count: number, noun: string): string =>
   `${count} ${noun}${count === 1 ? "" : "s"}`;
@@ -67,6 +78,11 @@ export function formatEvent(event: BackupEvent): string {
       return `this is store ${event.store}; the target also contains files from store ${event.others.join(", ")}`;
     case "access-unreadable":
       return "etcd users and named keys are not being saved, because that requires an operator key; if the cluster has any, a restore will lose them";
+    case "new-recipients": {
+      const change = `taking a new full copy that is encrypted for ${event.recipients.join(", ")}`;
+      if (event.unencryptedFiles === 0) return change;
+      return `${change}; the target still has ${counted(event.unencryptedFiles, "unencrypted file")}, which you can delete afterwards or leave to --keep`;
+    }
     case "removed":
       return `removed ${counted(event.files, "file")} that --keep no longer needs`;
     case "failed":

@@ -21,8 +21,11 @@ import {
   encodeBackupFile,
   type FileOwner,
   type PageTimes,
+  plainName,
 } from "../backup-file.ts";
 import { type BackupFile, Catalog } from "../catalog.ts";
+import { BackupKeyError } from "../encryption/errors.ts";
+import { checkKey, hasOtherRecipients } from "../encryption/key-check.ts";
 import {
   AccessReader,
   readAccessFile,
@@ -152,6 +155,11 @@ export class StoreBackup {
   #observedAt: number;
   #leadMs = 0;
   #wasMarked = false;
+  /**
+   * True if restoring the latest state needs a file that is not encrypted for the current
+   * recipients. Until the next full copy, a new key or recovery key could then restore nothing.
+   */
+  #hasOldRecipients = false;
   readonly #accessReader: AccessReader;
   /**
    * The backup files that hold users and named keys. This list is updated whenever the files are
@@ -206,9 +214,33 @@ export class StoreBackup {
     await target.prepare();
     const catalogs = await target.stores();
     const found = await findOwnFiles({ source, target, identity, cluster }, catalogs);
+    await checkKey(target, found.catalog.newest === undefined ? catalogs : [found.catalog]);
     const backup = new StoreBackup(context, { identity, cluster }, found, start);
     backup.#setOthers(catalogs.filter((catalog) => catalog !== found.catalog));
+    await backup.#checkRecipients(target);
     return backup;
+  }
+
+  /**
+   * Checks the recipients of the first and the last file that a restore needs. `verify` also checks
+   * the files in between.
+   */
+  async #checkRecipients(target: BackupTarget): Promise<void> {
+    const needed = this.neededFiles();
+    for (const file of new Set([...needed.slice(0, 1), ...needed.slice(-1)]))
+      if (await hasOtherRecipients(target, file)) return this.#onOldRecipients(target);
+  }
+
+  #onOldRecipients({ key }: BackupTarget): void {
+    if (key === undefined || this.#hasOldRecipients) return;
+    this.#hasOldRecipients = true;
+    const files = [this.catalog, ...this.#others].flatMap((catalog) => catalog.files);
+    const unencryptedFiles = files.filter(({ isEncrypted }) => !isEncrypted).length;
+    this.#context.report({ kind: "new-recipients", recipients: key.recipients, unencryptedFiles });
+  }
+
+  get hasOldRecipients(): boolean {
+    return this.#hasOldRecipients;
   }
 
   #setOthers(catalogs: readonly Catalog[]): void {
@@ -369,9 +401,13 @@ export class StoreBackup {
     pages: Iterable<EncodedPage>,
     access?: Uint8Array,
   ): ReturnType<BackupTarget["write"]> {
-    const name = backupFileName({ ...file, owner: this.#owner });
+    const name = backupFileName({
+      ...file,
+      owner: this.#owner,
+      isEncrypted: target.key !== undefined,
+    });
     const header = {
-      name,
+      name: plainName(name),
       cluster: this.#store.cluster,
       previous: file.previous,
       leadMs: this.#leadMs,
@@ -412,18 +448,23 @@ export class StoreBackup {
     const timeMs = Math.max(Math.floor(unixMs()), (newest?.timeMs ?? 0) + 1);
     const id = { kind: "access", from: to, to, timeMs } as const;
     const written = await this.#write(target, { ...id, previous: noRevision }, [], bytes);
-    this.#accessFiles = [{ ...id, ...written }];
+    this.#accessFiles = [{ ...id, ...written, isEncrypted: target.key !== undefined }];
     this.#savedAccess = { name: written.name, access };
     // It is harmless if the target forbids removing the old files, because only the newest one is
     // used.
     for (const { name } of files) await target.remove(name).catch(() => undefined);
   }
 
-  /** Returns the contents of an access file, or undefined if the file is corrupt or missing. */
+  /**
+   * Returns the contents of an access file, or undefined if the file is corrupt, missing, or not
+   * encrypted for the current recipients.
+   */
   async #readAccess(target: BackupTarget, file: BackupFile): Promise<SavedAccess | undefined> {
     try {
-      if (this.#savedAccess?.name !== file.name)
+      if (this.#savedAccess?.name !== file.name) {
+        if (await hasOtherRecipients(target, file)) return undefined;
         this.#savedAccess = { name: file.name, access: await readAccessFile(target, file) };
+      }
       return this.#savedAccess.access;
     } catch (error) {
       if (error instanceof DamagedBackupError || (error instanceof TargetError && error.isMissing))
@@ -468,8 +509,13 @@ export class StoreBackup {
     const { source, report } = this.#context;
     for (const file of this.neededFiles().filter(({ name }) => names.has(name))) {
       try {
-        for await (const _ of target.read(file)) source.throwIfAborted();
+        for await (const block of target.read(file)) {
+          source.throwIfAborted();
+          if (block.kind === "header" && block.fingerprint !== target.key?.fingerprint)
+            return this.#onOldRecipients(target);
+        }
       } catch (error) {
+        if (error instanceof BackupKeyError) return this.#onOldRecipients(target);
         // Skip a missing file. The next time the target's files are listed, we will find out
         // whether the backup still needs it.
         if (error instanceof TargetError && error.isMissing) continue;
@@ -498,12 +544,13 @@ export class StoreBackup {
   /**
    * Whether it is time for a new full copy. A new copy makes restores faster and allows files older
    * than `keepMs` to be removed. A copy is also due after an upgrade has given the store an ID, so
-   * that the backup records the ID.
+   * that the backup records the ID, and after the recipients of the encryption have changed.
    */
   get isFullDue(): boolean {
     const { limits, keepMs, unixMs } = this.#context;
     const [full, ...later] = this.neededFiles();
     if (full === undefined || !this.isCovered || this.#owner.isUpgraded) return true;
+    if (this.#hasOldRecipients) return true;
     const bytes = later.reduce((sum, file) => sum + file.bytes, 0);
     const isOld = unixMs() - full.timeMs > Math.min(limits.fullMs, keepMs ?? limits.fullMs);
     return bytes > Math.max(limits.changeBytesMin, full.bytes) || (isOld && later.length > 0);
@@ -537,6 +584,7 @@ export class StoreBackup {
     const file = await this.#write(target, { ...id, previous: noRevision }, pages());
     this.#files.onWritten(file);
     this.#owner = { ...this.#owner, isUpgraded: false };
+    this.#hasOldRecipients = false;
     report({ kind: "full", path: target.pathOf(file.name), revision, ...written });
     return revision;
   }

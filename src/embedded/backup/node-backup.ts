@@ -9,6 +9,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Backup, isClusterUnavailable } from "../../backup/backup.ts";
 import { Destination, type DestinationOptions } from "../../backup/destination.ts";
+import {
+  type BackupKey,
+  keyFileWarnings,
+  readBackupKey,
+} from "../../backup/encryption/key-file.ts";
 import { BackupTarget } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
@@ -49,10 +54,27 @@ export type BackupSettings = {
   readonly folder: string;
   readonly location: string;
   readonly keepMs: number | null;
+  readonly key?: BackupKey | undefined;
   readonly restoresIfEmpty: boolean;
   readonly signal: AbortSignal | undefined;
   readonly log: (entry: LogEntry) => void;
 };
+
+/** Reads the `backupKeyFile`, and logs a warning if the file is kept in an unsafe place. */
+export async function loadKey(
+  path: string,
+  recipients: readonly string[] | undefined,
+  { folder, location, log }: Pick<BackupSettings, "folder" | "location" | "log">,
+): Promise<BackupKey | Failure> {
+  try {
+    const key = await readBackupKey(path, recipients);
+    for (const warning of keyFileWarnings(path, { target: location, data: folder }))
+      log({ level: "warn", message: `backup: ${warning}` });
+    return key;
+  } catch (error) {
+    return describeFailure(error);
+  }
+}
 
 type Run = { readonly backup: Backup; readonly stop: () => Promise<void> };
 
@@ -110,7 +132,7 @@ export class NodeBackup {
   private constructor(node: OwnNode, settings: BackupSettings) {
     this.#node = node;
     this.#settings = settings;
-    this.#target = new BackupTarget(settings.location);
+    this.#target = new BackupTarget(settings.location, undefined, { key: settings.key });
     this.#checked = new CheckedStores(settings);
   }
 

@@ -11,6 +11,8 @@ import { isClusterUnavailable } from "../../backup/backup.ts";
 import { formatTime } from "../../backup/backup-file.ts";
 import type { Catalog } from "../../backup/catalog.ts";
 import { Destination } from "../../backup/destination.ts";
+import { BackupKeyError } from "../../backup/encryption/errors.ts";
+import { checkKey } from "../../backup/encryption/key-check.ts";
 import { restoreBackup } from "../../backup/restore/restore.ts";
 import { storeWord } from "../../backup/stores.ts";
 import { type BackupTarget, TargetError } from "../../backup/target.ts";
@@ -226,6 +228,8 @@ class Examiner {
    * - The target's folder does not exist, which is normal before the first backup.
    * - The target is down, and the node's store passed the `restoreIfEmpty` check on an earlier
    *   start. An outage of the target then does not keep the application from starting.
+   *
+   * A missing or wrong key is never treated as an outage.
    */
   async #listSaved({ id }: StoreIdentity, isUsed: boolean): Promise<readonly Catalog[]> {
     if (this.#listing?.store === id) return this.#listing.saved;
@@ -237,10 +241,12 @@ class Examiner {
     const view = isOptional ? target.with({ signal: giveUp.signal, onRetry: abort }) : target;
     try {
       const saved = (await view.stores()).filter(({ isBlank }) => !isBlank);
+      await checkKey(view, saved);
       this.#listing = { store: id, saved };
       return saved;
     } catch (error) {
       signal.throwIfAborted();
+      if (error instanceof BackupKeyError) throw error;
       if (isOptional || (error instanceof TargetError && error.isMissing)) return [];
       throw error;
     } finally {

@@ -5,6 +5,7 @@
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
 import { createApplication, packLibrary } from "../../../scripts/shared/application.ts";
+import { createKeyFile } from "../../../src/backup/encryption/key-file.ts";
 import { jitVariables } from "../../harness/real-cluster.ts";
 import { s3Error, startS3 } from "../../harness/s3-mock.ts";
 import { lacksProgram } from "../../harness/skip.ts";
@@ -21,13 +22,14 @@ const runtimes = [
  * With KILL set, it kills itself as soon as the backup contains its writes.
  */
 const application = `const { open } = require("rusty-boat/embedded");
-  const { DATA: data, BACKUP: backup, KILL, LARGE } = process.env;
-  open({ data, backup, restoreIfEmpty: backup !== undefined, timeoutMs: 60000, log() {} }).then(async (boat) => {
+  const { DATA: data, BACKUP: backup, KEY: backupKeyFile, KILL, LARGE } = process.env;
+  open({ data, backup, backupKeyFile, restoreIfEmpty: backup !== undefined, timeoutMs: 60000, log() {} }).then(async (boat) => {
     const starts = await boat.increment("starts");
     if (starts === 1) for (let at = 0; at < 9; at++) await boat.put("large/" + at, "x".repeat(LARGE ? 1000000 : 1));
     const { revision } = await boat.put("lease", "1", { ttlMs: 3600000 });
     const isLoaded = Object.keys(require.cache).some((path) => path.includes("embedded-backup"));
-    console.log(starts, await boat.count(), isLoaded ? "loaded" : "not loaded");
+    const hasAge = Object.keys(require.cache).some((path) => path.includes("embedded-age"));
+    console.log(starts, await boat.count(), (isLoaded ? "loaded" : "not loaded") + (hasAge ? " with age" : ""));
     while (KILL && (await boat.status()).backup.revision < revision);
     if (KILL) process.kill(process.pid, "SIGKILL");
     await boat.dispose();
@@ -35,6 +37,7 @@ const application = `const { open } = require("rusty-boat/embedded");
 
 beforeAll(async () => {
   folder = await createApplication(await packLibrary(), { "app.cjs": application });
+  for (const name of ["key", "other-key"]) await createKeyFile(join(folder, name), "");
 });
 
 let disks = 0;
@@ -63,6 +66,28 @@ for (const { name, program } of runtimes) {
     s3.faults.list = [];
     expect(await run(program!, variables)).toBe("3 11 loaded");
   });
+
+  test.skipIf(program === null)(
+    `an encrypted backup in S3 is restored only with its key, on ${name}`,
+    async () => {
+      using s3 = startS3();
+      const variables = { ...s3.variables, BACKUP: "s3://bucket/app", LARGE: "1" };
+      expect(await run(program!, { ...variables, KEY: "key", KILL: "1" })).toBe(
+        "1 11 loaded with age",
+      );
+      const objects = new Map(s3.objects);
+      expect([...objects.values()].filter((bytes) => bytes.includes("large/"))).toEqual([]);
+      expect(await run(program!, variables)).toBe("BoatError backup-key-missing");
+      expect(await run(program!, { ...variables, KEY: "other-key" })).toBe(
+        "BoatError backup-key-wrong",
+      );
+      expect(await run(program!, { ...variables, KEY: "no-key" })).toBe(
+        "BoatError backup-key-invalid",
+      );
+      expect([...s3.objects.keys()]).toEqual([...objects.keys()]);
+      expect(await run(program!, { ...variables, KEY: "key" })).toBe("2 11 loaded with age");
+    },
+  );
 
   test.skipIf(program === null)(
     `an application loads the backup code only if it uses a backup, on ${name}`,

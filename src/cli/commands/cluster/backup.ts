@@ -5,6 +5,7 @@
 
 import { Backup } from "../../../backup/backup.ts";
 import { formatTime } from "../../../backup/backup-file.ts";
+import { keyFileWarnings, readBackupKey } from "../../../backup/encryption/key-file.ts";
 import { isTargetLocation } from "../../../backup/location.ts";
 import { parseStoreWord } from "../../../backup/stores.ts";
 import { BackupTarget } from "../../../backup/target.ts";
@@ -21,8 +22,11 @@ import {
   address,
   argument,
   durationIn,
+  filePath,
   flag,
   option,
+  repeated,
+  text,
   type ValueType,
 } from "../../args/flag-values.ts";
 import { usageError } from "../../args/usage-errors.ts";
@@ -54,6 +58,9 @@ export const storeType: ValueType<StoreId> = {
   example: "5f0c2a9e41d7",
 };
 
+/** The `--backup-key-file` flag of the commands that read a backup. */
+export const decryptionKeyArg = option("The key file, if the backup is encrypted", filePath());
+
 /**
  * How long `--follow` may keep running after a signal, to finish storing the changes that it has
  * already read.
@@ -67,6 +74,14 @@ const backupArgs = {
     "Remove files that are not needed to restore any time within this period (default: keep all)",
     durationIn({ min: 1000, max: 36_500 * dayMs, example: 7 * dayMs }),
   ),
+  "backup-key-file": option(
+    "Encrypt the backup with the key in this file, from `cluster backup-key` or `age-keygen`",
+    filePath(),
+  ),
+  "backup-recipient": option(
+    "Also encrypt for these public keys, such as a recovery key",
+    repeated(text("age1…,…")),
+  ),
   metrics: option("With --follow: serve /metrics for Prometheus at this address", address),
   ...clientArgs,
 } as const;
@@ -79,15 +94,17 @@ export const backupCommand = command({
     "rusty-boat cluster backup backups": "one full copy",
     "rusty-boat cluster backup s3://company/boat --follow --keep 7d":
       "keep every point in the last week restorable",
+    "rusty-boat cluster backup backups --backup-key-file backup.key": "an encrypted copy",
   },
   async run(call) {
     const { context, args } = call;
     if (args.metrics !== undefined && args.follow !== true) throw metricsWithoutFollowError();
+    const target = await targetWithKey(call);
     for (let isFirst = true, isConnected = false; !isConnected; isFirst = false) {
       try {
         await withConnection(call, (scope) => {
           isConnected = true;
-          return runBackup(scope, args);
+          return runBackup(scope, { ...args, target });
         });
       } catch (error) {
         // With `--follow`, the command keeps trying to connect to an unreachable cluster, because
@@ -103,6 +120,22 @@ export const backupCommand = command({
     }
   },
 });
+
+async function targetWithKey({
+  args,
+  context,
+}: Pick<CommandInput<typeof backupArgs>, "args"> & {
+  readonly context: CommandContext;
+}): Promise<BackupTarget> {
+  const { target, "backup-key-file": path, "backup-recipient": lists = [] } = args;
+  if (path === undefined && lists.length > 0) throw recipientWithoutKeyError();
+  if (path === undefined) return target;
+  const recipients = lists.flatMap((list) => list.split(",").map((word) => word.trim()));
+  const key = await readBackupKey(path, recipients);
+  for (const warning of keyFileWarnings(path, { target: target.location }))
+    await context.messages.printLine(`warning: ${warning}`);
+  return target.with({ key });
+}
 
 async function runBackup(
   scope: OperationScope,
@@ -184,6 +217,14 @@ function serveMetrics(listen: Address, backup: Backup): Bun.Server<undefined> {
     });
   }
 }
+
+const recipientWithoutKeyError = (): OperatorError =>
+  usageError({
+    code: "bad-value",
+    message: "--backup-recipient needs --backup-key-file",
+    reason: "the backup process reads its own files to verify them",
+    suggestions: ["create a key file with `rusty-boat cluster backup-key FILE`, and pass it too"],
+  });
 
 const metricsWithoutFollowError = (): OperatorError =>
   usageError({

@@ -44,6 +44,7 @@ export const clusterCommand = group({
     },
     "back up and recover": {
       backup: async () => (await import("./backup.ts")).backupCommand,
+      "backup-key": async () => (await import("./backup-key.ts")).backupKeyCommand,
       restore: async () => (await import("./restore.ts")).restoreCommand,
       recover: async () => (await import("./recover.ts")).recoverCommand,
     },

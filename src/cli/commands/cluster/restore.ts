@@ -5,6 +5,8 @@
 import { formatTime, parseBackupFileName } from "../../../backup/backup-file.ts";
 import { formatSpan } from "../../../backup/catalog.ts";
 import type { Difference } from "../../../backup/difference.ts";
+import { BackupKeyError } from "../../../backup/encryption/errors.ts";
+import { readBackupKey } from "../../../backup/encryption/key-file.ts";
 import { verifyBackup } from "../../../backup/load.ts";
 import { formatAccess } from "../../../backup/restore/access.ts";
 import { abandonRestore, restoreBackup } from "../../../backup/restore/restore.ts";
@@ -25,7 +27,7 @@ import { createProgress, formatShare } from "../../output/progress.ts";
 import { destinationOf } from "../client/backup-source.ts";
 import { clientArgs, type OperationScope, withConnection } from "../client/context.ts";
 import { atRevision } from "../client/read-commands.ts";
-import { storeType, targetType } from "./backup.ts";
+import { decryptionKeyArg, storeType, targetType } from "./backup.ts";
 
 /**
  * Parses the value of `--at` into a restore point. The value can be a revision, a time, or the name
@@ -81,6 +83,7 @@ const restoreArgs = {
     "Read and check all files, and print the restorable ranges; does not need a cluster",
   ),
   abandon: flag("Abandon an unfinished restore and keep the keys it has written; reads no files"),
+  "backup-key-file": decryptionKeyArg,
   ...clientArgs,
 } as const;
 
@@ -97,13 +100,14 @@ export const restoreCommand = command({
     for (const other of ["--at", "--prefix", "--overwrite", "--dry-run"] as const)
       pickExclusive(call, ["--verify", "--abandon", other]);
     if (call.args.abandon === true) return withConnection(call, abandon);
-    const { at, store } = call.args;
+    const { at, store, "backup-key-file": keyFile } = call.args;
+    const key = keyFile === undefined ? undefined : await readBackupKey(keyFile);
     const moment = parseRestorePoint(at);
     if (moment.kind === "time")
       await call.context.messages.printLine(
         `--at ${shellQuote(at!)} is ${formatWithAge(moment.timeMs)}`,
       );
-    const target = await chooseStore(call.args.target, { store, moment });
+    const target = await chooseStore(call.args.target.with({ key }), { store, moment });
     if (call.args.verify === true) return verify(target, call.context);
     return withConnection(call, (scope) => restore(scope, { ...call.args, target }, moment));
   },
@@ -119,6 +123,7 @@ async function restore(
   moment: RestorePoint,
 ): Promise<void> {
   const { messages, output } = scope.context;
+  const { key } = args.target;
   const isDryRun = args["dry-run"] === true;
   const startedAt = performance.now();
   const progress = createProgress(messages);
@@ -134,6 +139,7 @@ async function restore(
     choiceFlags: [
       ...(args.at === undefined ? [] : ["--at", shellQuote(args.at)]),
       ...(args.store === undefined ? [] : ["--store", storeWord(args.store)]),
+      ...(key === undefined ? [] : ["--backup-key-file", shellQuote(key.path)]),
     ],
     prefix: args.prefix,
     overwrites: args.overwrite,
@@ -181,7 +187,10 @@ async function verify(target: BackupTarget, { output, messages }: CommandContext
   await output.print({
     text: () =>
       [
-        ...problems.map(({ message }) => `${red("damaged")}  ${message}`),
+        ...problems.map(
+          (problem) =>
+            `${red(problem instanceof BackupKeyError ? "wrong key" : "damaged")}  ${problem.message}`,
+        ),
         ...(problems.length === 0
           ? [`${green("ok")}  ${pluralize(files, "file")}, ${formatBytes(bytes)}`]
           : []),

@@ -3,9 +3,15 @@
  * followed by the key versions in each page.
  */
 import { basename, dirname } from "node:path";
-import { type BackupBlock, decodeBackupFile, formatTime } from "../../../backup/backup-file.ts";
+import { type BackupBlock, formatTime, guardFileName } from "../../../backup/backup-file.ts";
+import type { BackupKey } from "../../../backup/encryption/key-file.ts";
 import { catalogsOf, chooseCatalog } from "../../../backup/stores.ts";
-import { folderStorage, readFileChunks, TargetError } from "../../../backup/target.ts";
+import {
+  decodeStoredFile,
+  folderStorage,
+  readFileChunks,
+  TargetError,
+} from "../../../backup/target.ts";
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type StoreId } from "../../../base/ids.ts";
@@ -15,7 +21,8 @@ import type { CommandContext, CommandExit } from "../../command.ts";
 import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";
 import type { InspectPlan } from "./plan.ts";
 
-export const isBackupPath = (path: string): boolean => /\.(full|changes|access)$/.test(path);
+export const isBackupPath = (path: string): boolean =>
+  /\.(full|changes|access)(\.age)?$/.test(path);
 
 /**
  * Selects the backup files that belong to a single store. Mixing the files of several stores would
@@ -40,6 +47,7 @@ export async function pathsOfStore(
   const chosen = chooseCatalog(catalogs, { location: folders.join(", "), store });
   for (const other of catalogs.filter((one) => one !== chosen))
     for (const { name } of other.files) names.delete(name);
+  if (names.size > 1) names.delete(guardFileName);
   return paths.filter((path) => names.has(basename(path)));
 }
 
@@ -47,13 +55,14 @@ export async function inspectBackups(
   plan: InspectPlan,
   paths: readonly string[],
   { output }: CommandContext,
+  backupKey?: BackupKey,
 ): Promise<CommandExit> {
   const { key = null, ...others } = plan.kind === "list" ? plan.options : {};
   const hasOtherFilter = Object.values(others).some((value) => value !== null);
   if (!["list", "summary", "verify"].includes(plan.kind) || hasOtherFilter) throw flagError();
   for (const path of paths) {
     let versions = 0;
-    for await (const block of readBlocks(path)) {
+    for await (const block of readBlocks(path, backupKey)) {
       if (block.kind === "header") {
         if (plan.kind === "verify" || key !== null) continue;
         const { name, previous } = block;
@@ -95,9 +104,9 @@ export async function inspectBackups(
   return exitCodes.ok;
 }
 
-async function* readBlocks(path: string): AsyncGenerator<BackupBlock> {
+async function* readBlocks(path: string, key: BackupKey | undefined): AsyncGenerator<BackupBlock> {
   try {
-    yield* decodeBackupFile(readFileChunks(path), { path });
+    yield* decodeStoredFile(readFileChunks(path), { path }, key);
   } catch (error) {
     throw error instanceof OperatorError ? error : new TargetError("read", path, error);
   }

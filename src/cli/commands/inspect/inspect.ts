@@ -3,6 +3,7 @@
  * may be running or stopped.
  */
 
+import { readBackupKey } from "../../../backup/encryption/key-file.ts";
 import { must, unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { idLimits } from "../../../base/ids.ts";
@@ -23,7 +24,7 @@ import {
   type CommandInput,
   command,
 } from "../../command.ts";
-import { storeType } from "../cluster/backup.ts";
+import { decryptionKeyArg, storeType } from "../cluster/backup.ts";
 import { inspectBackups, isBackupPath, pathsOfStore } from "./backup.ts";
 import { diffLogs } from "./diff.ts";
 import { mixedFileKindsError, oneFileOnlyError, readFailedError } from "./errors.ts";
@@ -75,6 +76,7 @@ const inspectArgs = {
   ),
   diff: option("Compare with another node's log. Exit 1 if they conflict", filePath("other")),
   store: option("When reading backup files, read only the files of this store", storeType),
+  "backup-key-file": decryptionKeyArg,
   follow: flag("Print new records as they are written", { alias: "f" }),
 } as const;
 
@@ -104,8 +106,11 @@ export const inspectCommand = command({
     const secondFile = rest[1];
     if (secondFile !== undefined && !["list", "summary", "verify"].includes(plan.kind))
       throw oneFileOnlyError(plan.kind === "state" ? "--at" : `--${plan.kind}`, secondFile);
-    if (rest.some(isBackupPath))
-      return inspectBackups(plan, await pathsOfStore(rest, call.args.store), context);
+    if (rest.some(isBackupPath)) {
+      const { store, "backup-key-file": keyFile } = call.args;
+      const key = keyFile === undefined ? undefined : await readBackupKey(keyFile);
+      return inspectBackups(plan, await pathsOfStore(rest, store), context, key);
+    }
     const snapshots = rest.filter(isSnapshotPath);
     if (snapshots.length > 0 && snapshots.length < rest.length) throw mixedFileKindsError();
     try {

@@ -1,0 +1,194 @@
+/**
+ * Tests encrypted backups with real processes: the commands against a mock S3 server on loopback,
+ * the `age` program, and the executables and libraries of earlier releases.
+ */
+import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { basename, join } from "node:path";
+import { buildRelease, releaseNames } from "../../../scripts/shared/releases.ts";
+import { open } from "../../../src/embedded.ts";
+import { freePorts } from "../../harness/ports.ts";
+import {
+  buildExecutable,
+  eventually,
+  executable,
+  jitVariables,
+  RealCluster,
+  temporaryFolder,
+} from "../../harness/real-cluster.ts";
+import { startS3 } from "../../harness/s3-mock.ts";
+import { lacksProgram, lacksRelease } from "../../harness/skip.ts";
+
+const folder = temporaryFolder();
+const s3 = startS3();
+let source: RealCluster;
+
+const startCluster = async (size: number) =>
+  RealCluster.up({ size, basePort: await freePorts(), flags: ["--http=off"] });
+
+/** Child processes inherit no variables, so they cannot pick up other credentials or endpoints. */
+function start(words: string[]) {
+  const env = { ...jitVariables, ...s3.variables, AWS_EC2_METADATA_DISABLED: "true" };
+  const child = Bun.spawn(words, { cwd: folder, env, stdout: "pipe", stderr: "pipe" });
+  const texts = Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+  return { child, result: texts.then(([stdout, stderr, exit]) => ({ exit, stdout, stderr })) };
+}
+
+const command = (line: string, cluster?: RealCluster, program = executable) =>
+  start([
+    program,
+    ...line.split(" "),
+    ...(cluster ? ["--data", cluster.folder, "--timeout", "60s"] : []),
+  ]);
+
+async function run(line: string, cluster?: RealCluster, program = executable): Promise<string> {
+  const { exit, stdout, stderr } = await command(line, cluster, program).result;
+  expect([line, exit, stderr]).toEqual([line, 0, expect.any(String)]);
+  return stdout.trim();
+}
+
+const contentsOf = (target: string) =>
+  Object.fromEntries(
+    readdirSync(join(folder, target)).map((name) => [
+      name,
+      Bun.hash(readFileSync(join(folder, target, name))),
+    ]),
+  );
+
+beforeAll(async () => {
+  await buildExecutable();
+  source = await startCluster(3);
+  await run("cluster backup-key key");
+  await run("client put color blue", source);
+});
+
+afterAll(async () => {
+  s3[Symbol.dispose]();
+  await source.destroy();
+});
+
+test.skipIf(lacksProgram("age"))(
+  "a lost cluster is restored from S3 with a recovery key, and `age` reads every file",
+  async () => {
+    await run("-o recovery", undefined, Bun.which("age-keygen")!);
+    const recipient = await run("-y recovery", undefined, Bun.which("age-keygen")!);
+    const bucket = "s3://bucket/cluster";
+    const backup = command(
+      `cluster backup ${bucket} --follow --backup-key-file key --backup-recipient ${recipient}`,
+      source,
+    );
+    onTestFinished(() => backup.child.kill("SIGKILL"));
+    const hasFile = (ending: string) =>
+      [...s3.objects.keys()].some((name) => name.endsWith(ending)) || null;
+    await eventually("there is a full copy", () => hasFile(".full.age"), 60_000);
+    await run("client put color green", source);
+    await eventually("the change is saved", () => hasFile(".changes.age"), 60_000);
+    backup.child.kill("SIGKILL");
+
+    const fresh = await startCluster(1);
+    onTestFinished(() => fresh.destroy());
+    const refused = await command(`cluster restore ${bucket} --json`, fresh).result;
+    expect([refused.exit, refused.stdout + refused.stderr]).toEqual([
+      2,
+      expect.stringContaining("backup-key-missing"),
+    ]);
+    await run(`cluster restore ${bucket} --backup-key-file recovery`, fresh);
+    expect(await run("client get color", fresh)).toBe("green");
+    const full = [...s3.objects.keys()].find((name) => name.endsWith(".full.age"))!;
+    await run(`cluster restore ${bucket} --backup-key-file key --prefix color --at ${full}`, fresh);
+    expect(await run("client get color", fresh)).toBe("blue");
+
+    for (const name of ["downloaded", "decrypted"]) mkdirSync(join(folder, name));
+    const names = [...s3.objects.keys()].map((key) => basename(key));
+    for (const name of names) {
+      writeFileSync(join(folder, "downloaded", name), s3.objects.get(`cluster/${name}`)!);
+      const output = name.endsWith(".age") ? `decrypted/${basename(name, ".age")}` : "guard";
+      await run(`-d -i key -o ${output} downloaded/${name}`, undefined, Bun.which("age")!);
+    }
+    expect(await run("cluster restore decrypted --verify")).toContain("can restore revisions");
+    const paths = names.map((name) => `downloaded/${name}`).join(" ");
+    expect(await run(`inspect ${paths} --key color --backup-key-file key`)).toMatch(
+      /blue.*\n.*green/,
+    );
+  },
+);
+
+// Backups were introduced by the third release, and store IDs by the fourth.
+for (const name of releaseNames.slice(2)) {
+  test.skipIf(lacksRelease(name))(
+    `release ${name} does not damage an encrypted backup`,
+    async () => {
+      const { executable: released, library } = await buildRelease(name);
+      const target = `backup-${name}`;
+      for (const _ of [1, 2]) await run(`cluster backup ${target} --backup-key-file key`, source);
+      const before = contentsOf(target);
+      const restore = await command(`cluster restore ${target} --overwrite`, source, released)
+        .result;
+      expect(restore.exit).not.toBe(0);
+      const backup = await command(`cluster backup ${target} --keep 1s`, source, released).result;
+      if (name === releaseNames[2]) return expect(contentsOf(target)).toMatchObject(before);
+      expect(backup.exit).toBe(1);
+      const program = `require(${JSON.stringify(join(library!, "embedded.cjs"))})
+      .open({ data: "data-${name}", backup: "${target}", restoreIfEmpty: true, log() {} })
+      .then((boat) => boat.dispose(), (error) => console.log(error.code))`;
+      expect((await start([process.execPath, "-e", program]).result).stdout).toBe(
+        "backup-damaged\n",
+      );
+      expect(contentsOf(target)).toEqual(before);
+    },
+  );
+}
+
+test("`open` checks the key before it creates a data folder, and also if the store needs no restore", async () => {
+  const options = {
+    data: join(folder, "data"),
+    backup: join(folder, "embedded"),
+    restoreIfEmpty: true,
+    log() {},
+  };
+  const codeOf = (more) =>
+    open({ ...options, ...more }).then(
+      (boat) => boat.dispose(),
+      (error) => error.code,
+    );
+  expect(await codeOf({ backupKeyFile: join(folder, "no-key") })).toBe("backup-key-invalid");
+  expect(await codeOf({ backupRecipients: ["age1"] })).toBe("invalid-argument");
+  expect(existsSync(options.data)).toBe(false);
+  const backupKeyFile = join(folder, "key");
+  const boat = await open({ ...options, backupKeyFile });
+  await boat.put("color", "red");
+  await boat.dispose();
+  expect(await codeOf({ backupKeyFile })).toBeUndefined();
+  await run("cluster backup-key other-key");
+  const before = contentsOf("embedded");
+  expect(await codeOf({})).toBe("backup-key-missing");
+  expect(await codeOf({ backupKeyFile: join(folder, "other-key") })).toBe("backup-key-wrong");
+
+  const keyless = await open({ ...options, restoreIfEmpty: false });
+  await keyless.put("color", "black");
+  const error = await eventually(
+    "the backup has failed",
+    async () => (await keyless.status()).backup!.error,
+  );
+  await keyless.dispose();
+  expect(error).toContain("is encrypted");
+  expect(contentsOf("embedded")).toEqual(before);
+});
+
+test("in a shared folder, an encrypted backup is not left to a process without the key", async () => {
+  const options = {
+    data: join(folder, "shared"),
+    backup: join(folder, "shared-backup"),
+    shared: true,
+    log() {},
+  };
+  await using owner = await open(options);
+  await owner.put("color", "red");
+  await using _guest = await open({ ...options, backupKeyFile: join(folder, "key") });
+  const error = await eventually(
+    "the owner's backup stops",
+    async () => (await owner.status()).backup!.error,
+    60_000,
+  );
+  expect(error).toContain("is encrypted");
+});

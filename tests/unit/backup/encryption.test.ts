@@ -1,0 +1,282 @@
+/** Tests key files, the age streams, and encrypted backups of a simulated node. */
+import { afterAll, afterEach, expect, test } from "bun:test";
+import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { guardFileName } from "../../../src/backup/backup-file.ts";
+import { decrypt, encrypt } from "../../../src/backup/encryption/cipher.ts";
+import {
+  createKeyFile,
+  keyFileWarnings,
+  readBackupKey,
+} from "../../../src/backup/encryption/key-file.ts";
+import { loadAccess, verifyBackup } from "../../../src/backup/load.ts";
+import { atRevision, closeWorlds, createWorld, until } from "../../harness/backup-world.ts";
+import { posixTest } from "../../harness/skip.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-keys-"));
+afterEach(closeWorlds);
+afterAll(() => rmSync(folder, { recursive: true }));
+
+const pathOf = (name) => join(folder, name);
+const textOf = (name) => readFileSync(pathOf(name), "utf8");
+function fileWith(text) {
+  writeFileSync(pathOf("written"), text, { mode: 0o600 });
+  return pathOf("written");
+}
+
+const publicA = await createKeyFile(pathOf("a"), "today");
+const publicB = await createKeyFile(pathOf("b"), "today");
+const a = await readBackupKey(pathOf("a"));
+const b = await readBackupKey(pathOf("b"));
+const bThenA = await readBackupKey(fileWith(textOf("b") + textOf("a")));
+const aWithRecovery = await readBackupKey(pathOf("a"), [publicB]);
+
+const failureOf = (promise) =>
+  promise.then(
+    () => null,
+    (error) => error.details ?? error,
+  );
+const codeOf = async (promise) => (await failureOf(promise))?.code;
+const bytesOf = async (chunks) => Buffer.concat(await Array.fromAsync(chunks));
+
+test("new files are encrypted for the first key in the file and for the added recipients", async () => {
+  expect(bThenA.recipients).toEqual([publicB]);
+  expect(aWithRecovery.recipients).toEqual([publicA, publicB]);
+  const reordered = await readBackupKey(pathOf("b"), [publicA, publicB]);
+  expect(reordered.fingerprint).toBe(aWithRecovery.fingerprint);
+  const fromWindows = Buffer.from(`\ufeff${textOf("a").replaceAll("\n", " \r\n")}`, "utf16le");
+  expect((await readBackupKey(fileWith(fromWindows))).recipients).toEqual([publicA]);
+});
+
+test("a bad key file or recipient is explained without quoting a private key", async () => {
+  const [secret] = a.identities;
+  const cases = [
+    [() => readBackupKey(fileWith("# nothing\n")), "it contains no key"],
+    [() => readBackupKey(fileWith(`${secret}\n${publicB}`)), "line 2 is a public key"],
+    [() => readBackupKey(fileWith(secret.slice(0, -1))), "line 1 is not a valid key"],
+    [() => readBackupKey(fileWith("age-encryption.org/v1\n")), "itself encrypted"],
+    [() => readBackupKey(fileWith("#".repeat(2 << 20))), "too large"],
+    [() => readBackupKey(pathOf("none")), "ENOENT"],
+    [() => readBackupKey(secret), "a key was passed instead of a file name"],
+    [() => readBackupKey(pathOf("a"), [secret]), "not a valid public key"],
+    [() => readBackupKey(pathOf("a"), [publicB.slice(0, -1)]), "not a valid public key"],
+  ];
+  for (const [read, reason] of cases) {
+    const failure = await failureOf(read());
+    expect(failure).toMatchObject({
+      code: "backup-key-invalid",
+      reason: expect.stringContaining(reason),
+    });
+    expect(JSON.stringify(failure)).not.toContain(secret.slice(20, 40));
+  }
+});
+
+posixTest(
+  "a new key file is private and never replaces a file, and an unsafe place is reported",
+  async () => {
+    expect(statSync(pathOf("a")).mode & 0o777).toBe(0o600);
+    const before = textOf("a");
+    expect((await failureOf(createKeyFile(pathOf("a"), ""))).reason).toContain("already exists");
+    expect(textOf("a")).toBe(before);
+    const warningsOf = (places) =>
+      keyFileWarnings(pathOf("b"), { target: "s3://b", ...places }).join();
+    expect(warningsOf({ target: pathOf("b").slice(0, -3), data: "elsewhere" })).toBe("");
+    expect(warningsOf({ target: folder })).toContain("is in the backup folder");
+    expect(warningsOf({ data: folder })).toContain("is in the data folder");
+    chmodSync(pathOf("b"), 0o604);
+    expect(warningsOf({})).toContain("chmod 600");
+  },
+);
+
+test("every flipped byte and every truncation is reported as damage, not as a wrong key", async () => {
+  const sealed = await bytesOf(encrypt(a, [Buffer.from("text")]));
+  const open = (bytes) => bytesOf(decrypt(a, [bytes], { path: "f" }));
+  expect(`${await open(sealed)}`).toBe("text");
+  for (let at = 0; at < sealed.length; at += 3) {
+    const flipped = Buffer.from(sealed);
+    flipped[at] ^= 1;
+    expect([at, await codeOf(open(flipped))]).toEqual([at, "backup-damaged"]);
+    expect([at, await codeOf(open(sealed.subarray(0, at)))]).toEqual([at, "backup-damaged"]);
+  }
+});
+
+test("the streams read little ahead, yield to the event loop, and close their source", async () => {
+  const megabyte = new Uint8Array(1 << 20).fill(65);
+  const source = { chunks: 0, isClosed: false };
+  function* endless(first = megabyte) {
+    Object.assign(source, { chunks: 0, isClosed: false });
+    try {
+      for (yield first; ; source.chunks++) yield megabyte;
+    } finally {
+      source.isClosed = true;
+    }
+  }
+  let turns = 0;
+  let timer = setImmediate(function count() {
+    turns += 1;
+    timer = setImmediate(count);
+  });
+  const sealed = await bytesOf(encrypt(a, [megabyte, megabyte]));
+  clearImmediate(timer);
+  expect(turns).toBeGreaterThanOrEqual(8);
+  for (const stream of [
+    () => encrypt(a, endless()),
+    () => decrypt(a, endless(sealed), { path: "f" }),
+  ]) {
+    for await (const _ of stream()) break;
+    expect(source).toEqual({ chunks: 0, isClosed: true });
+  }
+  expect((await failureOf(bytesOf(decrypt(a, endless(), { path: "f" })))).reason).toContain(
+    "the header does not end",
+  );
+});
+
+test("an error of the source is passed on, and is not mistaken for damage", async () => {
+  const sealed = await bytesOf(encrypt(a, [new Uint8Array(100_000)]));
+  const failure = new Error("the connection broke");
+  function* broken(length) {
+    yield sealed.subarray(0, length);
+    throw failure;
+  }
+  expect(await failureOf(bytesOf(encrypt(a, broken(10))))).toBe(failure);
+  for (const length of [10, 90_000])
+    expect(await failureOf(bytesOf(decrypt(a, broken(length), { path: "f" })))).toBe(failure);
+});
+
+/** A world in which each step names its key. */
+async function keyedWorld() {
+  const world = await createWorld();
+  const keyed = (key) => world.target.with({ key });
+  return {
+    ...world,
+    keyed,
+    run: (step, key, options = {}) => world.create(options, keyed(key)).backup[step](),
+    restore: (key, moment = undefined) => world.load(moment, keyed(key)),
+  };
+}
+
+test("an encrypted backup contains no plain text, and restores each point in time", async () => {
+  const { follow, keyed, restore, files, names, events } = await keyedWorld();
+  const { save, stop } = follow({ partsMax: 2 }, keyed(a));
+  const first = await save("secret-key", "secret-1");
+  for (const number of [2, 3, 4, 5]) await save("secret-key", `secret-${number}`);
+  await stop();
+  expect([...files.keys()].filter((name) => !name.endsWith(".age"))).toEqual([guardFileName]);
+  for (const bytes of files.values())
+    expect(Buffer.from(bytes).toString("latin1")).toMatch(
+      /^age-encryption\.org\/v1\n(?!.*(secret|RUSTBACK))/s,
+    );
+  expect(await restore(a, atRevision(first + 1))).toBe("secret-key=secret-2");
+  expect(await restore(a)).toBe("secret-key=secret-5");
+  expect([names(".full.age").length, events.includes("lost")]).toEqual([1, false]);
+});
+
+test("with a missing or wrong key, nothing is written, deleted or restored", async () => {
+  const { put, run, restore, files } = await keyedWorld();
+  await put("k", "1");
+  await run("once", a);
+  await put("k", "2");
+  await run("once", a);
+  await put("k", "3");
+  const before = new Map(files);
+  for (const [key, code] of [
+    [undefined, "backup-key-missing"],
+    [b, "backup-key-wrong"],
+  ]) {
+    for (const step of ["once", "catchUp", "follow"])
+      expect([step, await codeOf(run(step, key, { keepMs: 0 }))]).toEqual([step, code]);
+    expect(await codeOf(restore(key))).toBe(code);
+  }
+  expect(files).toEqual(before);
+});
+
+test("a damaged newest file neither hides a wrong key nor stops a backup with the right key", async () => {
+  const { put, run, restore, files, names } = await keyedWorld();
+  await put("k", "1");
+  await run("once", a);
+  await put("k", "2");
+  await run("catchUp", a);
+  files.get(names(".changes.age")[0])[40] ^= 1;
+  expect(await codeOf(run("once", b))).toBe("backup-key-wrong");
+  await run("once", a);
+  expect(await restore(a)).toBe("k=2");
+});
+
+test("a running unencrypted backup stops once another process encrypts the target", async () => {
+  const { follow, run } = await keyedWorld();
+  const { save, ended } = follow();
+  await save("k", "1");
+  await run("once", a);
+  expect((await ended).details.code).toBe("backup-key-missing");
+});
+
+test("an unencrypted backup continues with a key, and its files are kept until they are obsolete", async () => {
+  const { put, run, restore, files, names, reports } = await keyedWorld();
+  const first = await put("k", "1");
+  await run("once", undefined);
+  await put("k", "2");
+  await run("catchUp", a);
+  expect(reports.join()).toContain(
+    `encrypted for ${publicA}; the target still has 1 unencrypted file`,
+  );
+  expect([names(".access").length, names(".access.age").length]).toEqual([0, 1]);
+  expect(await restore(a)).toBe("k=2");
+  expect(await restore(a, atRevision(first))).toBe("k=1 (warning)");
+  await run("once", a, { keepMs: -1000 });
+  expect([...files.keys()].filter((name) => !name.endsWith(".age"))).toEqual([guardFileName]);
+});
+
+for (const [change, key] of [
+  ["a new first key", bThenA],
+  ["a new recipient", aWithRecovery],
+]) {
+  test(`after ${change}, that key alone restores the latest state, and old points remain`, async () => {
+    const { put, run, restore, keyed, names, files } = await keyedWorld();
+    const first = await put("k", "1");
+    await run("once", a);
+    await put("k", "2");
+    await run("catchUp", a);
+    expect(names(".full.age")).toHaveLength(1);
+    await run("catchUp", key);
+    await run("catchUp", key);
+    expect(names(".full.age")).toHaveLength(2);
+    expect(await restore(b)).toBe("k=2");
+    expect(await loadAccess(keyed(b))).not.toBeNull();
+    expect(
+      await codeOf(bytesOf(decrypt(b, [files.get(guardFileName)], { path: "f" }))),
+    ).toBeUndefined();
+    expect(await restore(key, atRevision(first))).toBe("k=1");
+    const { problems, spans } = await verifyBackup(keyed(b), {});
+    expect(problems.map(({ details }) => details.code)).toEqual(["backup-key-wrong"]);
+    expect(spans).toMatchObject([{ from: first + 1, to: first + 1 }]);
+  });
+}
+
+for (const [kind, between] of [
+  ["a retired key", b],
+  ["other recipients", aWithRecovery],
+]) {
+  test(`a file for ${kind} in the middle of the needed files leads to a new full copy`, async () => {
+    const { put, run, restore, follow, keyed, names, files } = await keyedWorld();
+    await put("k", "1");
+    await run("once", a);
+    for (const value of ["2", "3"]) {
+      await put("k", value);
+      await run("catchUp", a);
+    }
+    const [name] = names(".changes.age");
+    files.set(name, await bytesOf(encrypt(between, decrypt(a, [files.get(name)], { path: name }))));
+    follow({}, keyed(a));
+    await until("there is a second full copy", () => names(".full.age").length === 2);
+    expect(await restore(a)).toBe("k=3");
+  });
+}
+
+test("the guard file is written again after the target has been emptied", async () => {
+  const { follow, keyed, files, names } = await keyedWorld();
+  await follow({}, keyed(a)).save("k", "1");
+  files.clear();
+  await until("there is a new full copy", () => names(".full.age").length === 1);
+  expect(files.has(guardFileName)).toBe(true);
+});
