@@ -196,8 +196,7 @@ export class BackupTarget {
    */
   async #writeGuard(key: BackupKey, nextName: string): Promise<void> {
     const { exists } = this.#guard;
-    if (exists && parseBackupFileName(nextName)?.kind !== "full")
-      return;
+    if (exists && parseBackupFileName(nextName)?.kind !== "full") return;
     await this.#put(guardFileName, encrypt(key, [encodeUtf8(guardText)])).catch((error) => {
       if (!exists) throw error;
     });
