@@ -64,10 +64,27 @@ export function chooseCatalog(catalogs: readonly Catalog[], choice: StoreChoice)
     if (chosen === undefined) throw unknownStoreError(location, store, catalogs);
     return chosen;
   }
-  const withKeys = catalogs.filter(({ isBlank }) => !isBlank);
+  const withKeys = restorableStores(catalogs);
   const candidates = moment === undefined ? withKeys : storesWith(moment, withKeys);
   if (candidates.length <= 1) return candidates[0] ?? catalogs.at(-1) ?? new Catalog([]);
   throw severalStoresError(location, candidates, "choose one with --store ID");
+}
+
+/**
+ * Returns the stores that a restore may choose by itself. Stores that never had keys are left out.
+ *
+ * The guard file does not stop release 0.2.0, which can add unencrypted files without a store ID to
+ * an encrypted target. These files are left out too, so that they do not make restores ambiguous.
+ */
+function restorableStores(catalogs: readonly Catalog[]): readonly Catalog[] {
+  const withKeys = catalogs.filter(({ isBlank }) => !isBlank);
+  const isEncrypted = ({ fulls }: Catalog): boolean => fulls.some((full) => full.isEncrypted);
+  if (!withKeys.some(isEncrypted)) return withKeys;
+  const isStray = (catalog: Catalog): boolean =>
+    catalog.owner.id === noStore &&
+    !isEncrypted(catalog) &&
+    !withKeys.some(({ owner }) => isParentOf(owner, catalog));
+  return withKeys.filter((catalog) => !isStray(catalog));
 }
 
 /**
@@ -155,7 +172,7 @@ export function unreplacedStores(withKeys: readonly Catalog[]): readonly Catalog
  * if there are several candidates.
  */
 export function lastSuccessor(catalogs: readonly Catalog[], location: string): Catalog | null {
-  const last = unreplacedStores(catalogs.filter(({ isBlank }) => !isBlank));
+  const last = unreplacedStores(restorableStores(catalogs));
   if (last.length <= 1) return last[0] ?? null;
   const advice =
     "move the other stores' files out of the target; each file name contains its store id";

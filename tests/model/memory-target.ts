@@ -19,6 +19,9 @@ export const memoryTarget = (
       if (!files.has(name)) throw Object.assign(new Error("missing"), { code: "ENOENT" });
       yield files.get(name)!;
     },
-    write: (name, blocks) => reach().then(() => void files.set(name, concat(await Array.fromAsync(blocks)))),
+    async write(name, blocks) {
+      await reach();
+      files.set(name, concat(await Array.fromAsync(blocks)));
+    },
     remove: (name) => reach().then(() => void files.delete(name)),
   });

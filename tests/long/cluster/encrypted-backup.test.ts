@@ -126,6 +126,9 @@ for (const name of releaseNames.slice(2)) {
         .result;
       expect(restore.exit).not.toBe(0);
       const backup = await command(`cluster backup ${target} --keep 1s`, source, released).result;
+      expect(await run(`cluster restore ${target} --verify --backup-key-file key`)).toMatch(
+        /^ok {2}2 files/,
+      );
       if (name === releaseNames[2]) return expect(contentsOf(target)).toMatchObject(before);
       expect(backup.exit).toBe(1);
       const program = `require(${JSON.stringify(join(library!, "embedded.cjs"))})

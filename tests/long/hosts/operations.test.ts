@@ -67,6 +67,7 @@ const steps = [
   "guides/upgrading.md#Replace the executable",
   "guides/upgrading.md#Raise the feature level",
   "guides/backup.md#Backup",
+  "guides/backup.md#Encrypt the backup",
   "guides/backup.md#Get a deleted key back",
   "guides/backup.md#Restore a lost cluster",
   "guides/access.md#A new secret on several machines",
