@@ -46,6 +46,7 @@ export type NodeEventCode =
 
 const warningCodes = [
   "quota-near",
+  "job-data-dropped",
   "disk-full",
   "writes-slowed",
   "clock-jumped",

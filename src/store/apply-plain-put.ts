@@ -3,11 +3,11 @@
  * same as on the general path.
  */
 
-import type { Millis } from "../base/ids.ts";
+import type { Millis, Revision } from "../base/ids.ts";
 import { nextRevision } from "../base/ids.ts";
 import { cacheReply, lookupRequest } from "../machine/sessions.ts";
 import type { Actor } from "./access/access-table.ts";
-import { refuseGrowth, refuseWrites } from "./keys/quota.ts";
+import { fitsQuotas, shortageOfWrites } from "./keys/quota.ts";
 import { limitHistory } from "./keys/retention.ts";
 import { detachKey } from "./leases/leases.ts";
 import { noLease, type Reply } from "./operations/command.ts";
@@ -15,6 +15,7 @@ import { itemBytes } from "./operations/limits.ts";
 import { decodePutKey, decodePutValue, type EncodedPut } from "./operations/plain-put.ts";
 import { queuesPrefix } from "./operations/queue-keys.ts";
 import { coversKeyBytes } from "./operations/rights.ts";
+import { makeSpace } from "./queues/make-space.ts";
 import type { Store } from "./store.ts";
 import { markTime } from "./time/revision-times.ts";
 
@@ -61,7 +62,8 @@ export function applyPlainPut(
   limitHistory(store);
   const lookup = lookupRequest(store.sessions, put, time);
   if (lookup.kind === "reply") return lookup.reply;
-  const reply = refusePlainPut(store, put) ?? writePlainPut(store, put);
+  const revision = nextRevision(store.keys.revision);
+  const reply = refusePlainPut(store, put, revision) ?? writePlainPut(store, put, revision);
   cacheReply(store.sessions, lookup, put.sequence, reply);
   return reply;
 }
@@ -71,17 +73,17 @@ export function applyPlainPut(
  * key lookup, a quick check first treats the key as new. If the quick check fails, a full check
  * also counts the space freed by overwriting the old value.
  */
-function refusePlainPut(store: Store, put: EncodedPut): Reply | null {
+function refusePlainPut(store: Store, put: EncodedPut, revision: Revision): Reply | null {
   const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);
-  if (refuseGrowth(store, bytes) === null) return null;
-  return refuseWrites(store, [[decodePutKey(put), { value: decodePutValue(put), lease: noLease }]]);
+  if (fitsQuotas(store, bytes)) return null;
+  const write = { value: decodePutValue(put), lease: noLease };
+  return makeSpace(store, shortageOfWrites(store, [[decodePutKey(put), write]]), revision);
 }
 
-function writePlainPut(store: Store, put: EncodedPut): Reply {
+function writePlainPut(store: Store, put: EncodedPut, revision: Revision): Reply {
   const { keys } = store;
   const { bytes, keyFrom, keyTo, valueFrom, valueTo } = put;
   const { size } = keys;
-  const revision = nextRevision(keys.revision);
   if (bytes[keyFrom] === queueInitial && bytes[keyFrom + queuesPrefix.length - 1] === slash)
     store.queues.beforeWrite(decodePutKey(put), decodePutValue(put));
   const previousLease = keys.putBytes(

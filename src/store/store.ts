@@ -51,7 +51,7 @@ import {
   viewAt,
 } from "./keys/keyspace.ts";
 import { measurePrefixes } from "./keys/prefix-sizes.ts";
-import { changeQuota, refuseGrowth } from "./keys/quota.ts";
+import { changeQuota, type StoreFull, shortageOfGrowth } from "./keys/quota.ts";
 import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
 import { convertLeases, listLeasesAndTtls } from "./leases/key-ttls.ts";
 import {
@@ -88,7 +88,8 @@ import { affectsSlots } from "./operations/queue-keys.ts";
 import { queueRulesAt } from "./operations/queue-rules.ts";
 import type { TimeCommand } from "./operations/time.ts";
 import type { UserAnswer } from "./operations/user-commands.ts";
-import { dropPayloads } from "./queues/payloads.ts";
+import { makeSpace } from "./queues/make-space.ts";
+import { dropPayloads, reportedKeyBytes } from "./queues/payloads.ts";
 import { answerQueueQuery, listTurns } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import {
@@ -161,6 +162,7 @@ export function setLevel(
 ): void {
   assert(level >= store.level, "the feature level never decreases");
   store.level = level;
+  store.queues.setLevel(level);
   store.levelLimits = limits;
   updateLimits(store);
 }
@@ -285,6 +287,8 @@ function applyRequest(
 function applyWrite(store: Store, context: EntryContext, operation: WriteOperation): Reply {
   const { revision } = context;
   const { keys } = store;
+  const refuseGrowth = (key: string, bytes: number): StoreFull | null =>
+    makeSpace(store, shortageOfGrowth(store, key, bytes), revision);
   switch (operation.kind) {
     case "put":
       return applyConditionalPut(store, context, operation);
@@ -311,7 +315,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         return { kind: "condition-failed", revision: stored.revision };
       }
       const { lease } = stored;
-      const full = refuseGrowth(store, value.length - stored.value.length);
+      const full = refuseGrowth(key, value.length - stored.value.length);
       if (full !== null) return full;
       putValue(store, key, value, { revision, lease });
       return { kind: "written", revision, lease };
@@ -331,7 +335,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       const lease =
         stored === undefined
           ? leaseForPut(store, context, { key, value, expiry })
-          : (refuseGrowth(store, value.length - stored.value.length) ?? stored.lease);
+          : (refuseGrowth(key, value.length - stored.value.length) ?? stored.lease);
       if (typeof lease !== "number") return lease;
       putValue(store, key, value, { revision, lease });
       return { ...result, revision };
@@ -485,7 +489,8 @@ export function readStore(
     if (query.kind === "users")
       return usersReply(answerUserQuery(store.access.users, query.query, actor));
     if (query.kind !== "principals") return { kind: "access", answer: { kind: "missing" } };
-    return { kind: "access", answer: listPrincipals(store.access, query) };
+    const answer = listPrincipals(store.access, query, (quota) => reportedKeyBytes(store, quota));
+    return { kind: "access", answer };
   }
   if (operation.kind === "identity") return { kind: "identity", identity: store.identity };
   if (operation.kind === "time") {

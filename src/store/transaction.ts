@@ -23,7 +23,7 @@ import {
   putValue,
 } from "./keys/keyspace.ts";
 import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
-import { refuseAdmissions, refuseWrites, usedBytes } from "./keys/quota.ts";
+import { refuseAdmissions, shortageOfWrites, usedBytes } from "./keys/quota.ts";
 import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
@@ -60,7 +60,8 @@ import type { TimedReply, TimedStep } from "./operations/timed-command.ts";
 import { withExpiry } from "./operations/times.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
 import { updateQueues } from "./queues/level-4/group-index.ts";
-import { dropPayloadsOfAuthor } from "./queues/payloads.ts";
+import { planDrops } from "./queues/make-space.ts";
+import { dropData, dropPayloadsOfAuthor } from "./queues/payloads.ts";
 import type { QueueTable } from "./queues/queue-table.ts";
 import type { QueueView } from "./queues/queue-view.ts";
 import { sweep } from "./queues/sweep.ts";
@@ -110,13 +111,14 @@ export function applyTransaction(
     if (lease !== undefined && !hasRoomForKeys(store.leases, lease, keys))
       return { kind: "lease-limit", of: "keys" };
   }
-  const full = view.hasPut
-    ? (refuseAdmissions(store, view.admissions) ?? refuseWrites(store, view.writes))
-    : null;
-  if (full !== null) return full;
+  const full = view.hasPut ? refuseAdmissions(store, view.admissions) : null;
+  const drops = full ?? planDrops(store, view.hasPut ? shortageOfWrites(store, view.writes) : null);
+  if (drops.kind === "store-full") return drops;
   if (view.hasLease && !leases.prepare(attached)) return { kind: "lease-limit", of: "leases" };
   dropPayloadsOfAuthor(store, view);
+  const revision = view.writeRevision;
   commit(store, view);
+  dropData(store, drops.keys, revision);
   return reply;
 }
 

@@ -519,6 +519,26 @@ test("a restore that exceeds the quota writes nothing, and one that just fits su
   }
 });
 
+test("a restore that only fits without some data of completed jobs succeeds, with a warning", async () => {
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+  for (let at = 10; at < 30; at++) {
+    const job = { id: `${at}`, failures: 0, end: { finishedAt: at }, data: "d".repeat(1000) };
+    await old.put(`queue/q/:id/${at}`, JSON.stringify(job));
+  }
+  await old.backUp(target);
+  const memoryBytes = usedBytes(old.store()) - 2500;
+  site.server.capacity = { memoryBytes, diskBytes: 1 << 30, historyBytes: 1 << 20 };
+  await site.cluster.advance("3s");
+  const warnings: string[] = [];
+  await site.restore(target, { onWarning: (text) => void warnings.push(text) });
+  expect(warnings).toEqual([
+    expect.stringContaining("the oldest completed jobs lose about 2.4 KiB"),
+  ]);
+  expect(site.content().map((line) => line.includes('"data"'))).toEqual(
+    Array.from({ length: 20 }, (_, at) => at >= 3),
+  );
+});
+
 // Users and named keys
 
 const hash = (letter: string): string => `$2b$04$${letter.repeat(53)}`;

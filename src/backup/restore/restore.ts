@@ -33,6 +33,7 @@ import {
   noLease,
 } from "../../store/operations/command.ts";
 import type { StoreIdentity } from "../../store/operations/identity.ts";
+import { droppableBytesOf } from "../../store/operations/job-record.ts";
 import { chooseSuccessor } from "../../store/operations/jump.ts";
 import { itemBytes, leaseBytes, ttlBytes } from "../../store/operations/limits.ts";
 import { isTurnKey, queuesPrefix } from "../../store/operations/queue-keys.ts";
@@ -43,7 +44,7 @@ import { savedLeaseOf } from "../export-format.ts";
 import { UnknownTtls } from "../key-copy.ts";
 import { isQueueKey, type KeyChange, LiveKeys } from "../live-keys.ts";
 import { type Loaded, loadAccess, loadBackup } from "../load.ts";
-import { enforcesQuota, tryBecomeSuccessor, tryMark } from "../older-levels.ts";
+import { dropsJobData, enforcesQuota, tryBecomeSuccessor, tryMark } from "../older-levels.ts";
 import type { RestorePoint } from "../restore-point.ts";
 import { storeWord } from "../stores.ts";
 import type { BackupTarget } from "../target.ts";
@@ -339,6 +340,12 @@ class Restore {
     const neededBytes = Math.max(0, space.usedBytes - replaced.bytes) + saved.bytes;
     // A store that is over its quota still accepts writes that do not increase its size.
     if (neededBytes <= space.quotaBytes || saved.bytes <= replaced.bytes) return;
+    if (dropsJobData(statuses) && neededBytes - saved.droppableBytes <= space.quotaBytes) {
+      const size = formatBytes(neededBytes - space.quotaBytes);
+      return this.#warn(
+        `to fit into the quota, the oldest completed jobs lose about ${size} of their data`,
+      );
+    }
     const reason = `the store would take ${formatBytes(neededBytes)}, but the nodes' ${space.resource} allows only ${formatBytes(space.quotaBytes)}`;
     if (this.#options.dryRun !== undefined || !enforcesQuota(statuses))
       return this.#warn(`the restore does not fit: ${reason}`);
@@ -589,6 +596,8 @@ type Work = {
 
 /** Adds up the size of keys and their leases the same way as the quota does. */
 class Size {
+  /** The part of `bytes` that is data of completed jobs, which a full store can drop. */
+  droppableBytes = 0;
   #keyBytes = 0;
   readonly #leases = new Set<LeaseId>();
   readonly #becomeTtls: boolean;
@@ -609,6 +618,7 @@ class Size {
   add(items: readonly KeyVersion[]): void {
     for (const { key, value, lease, expiresAt } of items) {
       this.#keyBytes += itemBytes(key.length, value!.length);
+      this.droppableBytes += droppableBytesOf(key, value!);
       if (lease === noLease) continue;
       if (expiresAt !== undefined || this.#becomeTtls) this.#keyBytes += ttlBytes;
       else this.#leases.add(lease);

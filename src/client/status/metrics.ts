@@ -234,6 +234,12 @@ export const metrics: readonly Metric[] = [
     samples: ({ status }) => Number(clusterSpace([status])?.isNearlyFull === true),
   },
   {
+    names: ["rusty_boat_job_data_dropped_total"],
+    type: "counter",
+    help: "Completed jobs whose data was dropped to make space for other writes.",
+    samples: ({ status: { space } }) => (space === null ? [] : (space.droppedJobs ?? 0)),
+  },
+  {
     names: ["rusty_boat_capacity_bytes"],
     type: "gauge",
     help: "Largest store that this node can hold. The quota is set by the node with the least memory and by the disks of a majority.",

@@ -131,6 +131,8 @@ export type NodeSpace = {
   readonly quota: StateCapacity | null;
   /** The largest store that this node's memory and disk can hold. */
   readonly capacity: StateCapacity;
+  /** The number of completed jobs whose data the node has dropped. Absent if there are none. */
+  readonly droppedJobs?: number;
 };
 
 /**
@@ -243,7 +245,9 @@ function spaceOf(space: Sexp): NodeSpace | null {
   const usedBytes = getIntegerField(space, "used");
   const capacity = roomOf("capacity");
   if (usedBytes === null || capacity === null) return null;
-  return { usedBytes, quota: roomOf("quota"), capacity };
+  const droppedJobs = getIntegerField(space, "dropped-job-data");
+  const dropped = droppedJobs === null ? {} : { droppedJobs };
+  return { usedBytes, quota: roomOf("quota"), capacity, ...dropped };
 }
 
 function clientUrlsOf(value: Sexp): NodeStatus["clientUrls"] {

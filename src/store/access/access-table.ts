@@ -150,14 +150,15 @@ export function applyAccessChange(
 }
 
 export function listPrincipals(
-  { byName, sizes }: AccessTable,
+  { byName }: AccessTable,
   { after, withQuotas }: Extract<AccessQuery, { kind: "principals" }>,
+  usageOf: (quota: KeyQuota) => number,
 ): AccessAnswer {
   const names = [...byName.keys()].filter((name) => name > after).sort();
   const items = names.slice(0, accessLimits.pageLength).map((name): ListedPrincipal => {
     const { grants, key, quota } = byName.get(name)!;
     if (quota === null || withQuotas === undefined) return { name, grants, key };
-    const usedBytes = sizes.bytesIn(quota.intervals);
+    const usedBytes = usageOf(quota);
     return { name, grants, key, quota: { bytes: quota.bytes, usedBytes } };
   });
   return { kind: "principals", items, hasMore: names.length > items.length };

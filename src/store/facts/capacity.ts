@@ -14,9 +14,10 @@ import { type Capacity, diskBytesOfMajority, scarceResource } from "../../machin
 import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
-import { usedBytes } from "../keys/quota.ts";
 import { encodeCommand } from "../operations/encoding.ts";
+import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
+import { DropLog } from "./drop-log.ts";
 
 export const diskSilenceMsMax = 10_000;
 
@@ -35,6 +36,7 @@ export function capacityFact(
   host: FactHost<{ readonly store: Store }>,
   ownCapacity: () => Capacity | null,
 ): Fact<Extract<Announcement, { kind: "capacity" }>> {
+  const dropLog = new DropLog(host);
   return {
     kind: "capacity",
     levels: { announced: featureLevel(2), proposed: featureLevel(2) },
@@ -43,7 +45,10 @@ export function capacityFact(
       const capacity = ownCapacity();
       return capacity && { kind: "capacity", capacity };
     },
-    beginRound: () => true,
+    beginRound() {
+      dropLog.advance();
+      return true;
+    },
     command(heard, now) {
       const current = host.machine()?.store.quota ?? null;
       // Some members may not have reported their capacity since this process started. Any of those
@@ -83,8 +88,10 @@ export function capacityFact(
       const store = host.machine()?.store;
       if (capacity === null || store === undefined) return [];
       const quota = store.quota === null ? [] : [describeCapacity("quota", store.quota)];
-      const used = tagged("used", usedBytes(store));
-      return [tagged("space", used, ...quota, describeCapacity("capacity", capacity))];
+      const used = tagged("used", reportedStoreBytes(store));
+      const { jobs } = store.queues.droppable.dropped;
+      const dropped = jobs === 0 ? [] : [tagged("dropped-job-data", jobs)];
+      return [tagged("space", used, ...quota, describeCapacity("capacity", capacity), ...dropped)];
     },
   };
 }

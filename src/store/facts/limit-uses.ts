@@ -15,7 +15,6 @@ import {
   type TopUser,
 } from "../../machine/shared-limits.ts";
 import { measurePrefixes } from "../keys/prefix-sizes.ts";
-import { usedBytes } from "../keys/quota.ts";
 import { rateLimitIntervals } from "../keys/range-sizes.ts";
 import type { Lease } from "../leases/leases.ts";
 import { rateLimitPrefix, rateLimitShares, reserveLevel } from "../operations/limits.ts";
@@ -24,6 +23,7 @@ import { totalBytes } from "../operations/queue-operations.ts";
 import { explainUsage } from "../operations/queue-usage.ts";
 import { covers, type Intervals, prefixInterval } from "../operations/rights.ts";
 import { groupOf, LargestPrefixes } from "../operations/sizes.ts";
+import { reportedKeyBytes, reportedStoreBytes } from "../queues/payloads.ts";
 import { largestGroup, largestQueues } from "../queues/queries.ts";
 import type { Store } from "../store.ts";
 
@@ -138,7 +138,7 @@ export class StoreUses {
     const { quota, keys } = store;
     const room = quota ?? capacity;
     if (room === null) return [];
-    const used = usedBytes(store);
+    const used = reportedStoreBytes(store);
     const max = quotaBytesOf(room);
     const uses: MeasuredUse[] = [
       { limit: "bytes", used, max, findTop: () => this.#allKeys.advance(store) },
@@ -183,11 +183,11 @@ function nameOfOwner({ access }: Store, owner: string | undefined): string {
 }
 
 function fullestKeyQuota(store: Store): readonly MeasuredUse[] {
-  const { access, keys } = store;
+  const { access } = store;
   let fullest: MeasuredUse | null = null;
   for (const { name, quota } of access.byName.values()) {
     if (quota === null) continue;
-    const used = keys.sizes.bytesIn(quota.intervals);
+    const used = reportedKeyBytes(store, quota);
     const max = quota.bytes;
     const findTop = (): TopUser => {
       const queue = describeLargestQueue(store, quota.intervals);

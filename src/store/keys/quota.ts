@@ -85,44 +85,83 @@ export function changeQuota(store: SizedKeys, quota: Capacity): void {
   store.quota = quota;
 }
 
-/**
- * Returns a "store-full" reply if adding `growthBytes` to the store would exceed a quota. The
- * reserve does not count as available space. A write that does not grow the store is accepted even
- * if the store is over quota.
- */
-export const refuseGrowth = (store: SizedKeys, growthBytes: number): StoreFull | null =>
-  refuseByKeyQuota(store, growthBytes) ?? refuseByQuota(store, growthBytes);
+/** The number of bytes by which a write exceeds a quota, and the reply that refuses the write. */
+type Overrun = { readonly bytes: number; readonly reply: StoreFull };
 
-export function refuseLease(store: SizedKeys): StoreFull | null {
-  const full = refuseByQuota(store, leaseBytes);
-  return full === null || useReserve(store, "session", leaseBytes) ? null : full;
+/**
+ * The space that a write lacks under its named key's quota, under the store's quota, or under both.
+ * The write is refused unless queues/make-space.ts can free that space.
+ */
+export type Shortage = {
+  readonly ofKey: Overrun | null;
+  readonly ofStore: Overrun | null;
+  readonly growthBytes: number;
+  readonly writtenKeys: readonly string[];
+};
+
+/**
+ * Returns true if the store can grow by `growthBytes` within the quotas. The reserve does not count
+ * as available space. A write that does not grow the store fits even if the store is over quota.
+ */
+export const fitsQuotas = (store: SizedKeys, growthBytes: number): boolean =>
+  overrunOfKey(store, growthBytes) === null && overrunOfStore(store, growthBytes) === null;
+
+/** Checks the growth of an existing key's value, which may not use the reserve. */
+export function shortageOfGrowth(
+  store: SizedKeys,
+  key: string,
+  growthBytes: number,
+): Shortage | null {
+  const ofKey = overrunOfKey(store, growthBytes);
+  const ofStore = overrunOfStore(store, growthBytes);
+  return (ofKey ?? ofStore) && { ofKey, ofStore, growthBytes, writtenKeys: [key] };
 }
 
-function refuseByQuota(store: SizedKeys, growthBytes: number): StoreFull | null {
+export function shortageOfLease(store: SizedKeys): Shortage | null {
+  const growthBytes = leaseBytes;
+  const ofStore = afterReserve(store, overrunOfStore(store, growthBytes), "session");
+  return ofStore && { ofKey: null, ofStore, growthBytes, writtenKeys: [] };
+}
+
+function overrunOfStore(store: SizedKeys, growthBytes: number): Overrun | null {
   const { quota } = store;
   if (quota === null || growthBytes <= 0) return null;
   const quotaBytes = quotaBytesOf(quota);
-  if (usedBytes(store) + growthBytes <= quotaBytes) return null;
-  return { kind: "store-full", resource: scarceResource(quota), quotaBytes };
+  const bytes = usedBytes(store) + growthBytes - quotaBytes;
+  if (bytes <= 0) return null;
+  return { bytes, reply: { kind: "store-full", resource: scarceResource(quota), quotaBytes } };
 }
 
-function refuseByKeyQuota({ keys, keyQuota }: SizedKeys, growthBytes: number): StoreFull | null {
+function overrunOfKey({ keys, keyQuota }: SizedKeys, growthBytes: number): Overrun | null {
   if (keyQuota === null || growthBytes <= 0) return null;
-  if (keys.sizes.bytesIn(keyQuota.intervals) + growthBytes <= keyQuota.bytes) return null;
-  return { kind: "store-full", resource: "named-key", quotaBytes: keyQuota.bytes };
+  const quotaBytes = keyQuota.bytes;
+  const bytes = keys.sizes.bytesIn(keyQuota.intervals) + growthBytes - quotaBytes;
+  if (bytes <= 0) return null;
+  return { bytes, reply: { kind: "store-full", resource: "named-key", quotaBytes } };
 }
+
+const reduce = ({ bytes, reply }: Overrun, allowedBytes: number): Overrun | null =>
+  bytes <= allowedBytes ? null : { bytes: bytes - allowedBytes, reply };
 
 /**
- * Returns true if the store may use its reserve to grow by `growthBytes`. `use` is the kind of
- * write, which determines how much of the reserve may be filled.
+ * Returns the part of an overrun of the store's quota that the reserve does not cover. `use` is the
+ * kind of write, which determines how much of the reserve may be filled.
  */
-function useReserve(store: SizedKeys, use: ReserveUse | null, growthBytes: number): boolean {
+function afterReserve(
+  store: SizedKeys,
+  overrun: Overrun | null,
+  use: ReserveUse | null,
+): Overrun | null {
   const { quota, level } = store;
-  if (use === null || quota === null || level < reserveLevel) return false;
+  if (overrun === null || use === null || quota === null || level < reserveLevel) return overrun;
   const used = usedBytes(store);
-  const base = Math.max(quotaBytesOf(quota), Math.min(store.reserveBase ?? used, used));
+  const quotaBytes = quotaBytesOf(quota);
+  const base = Math.max(quotaBytes, Math.min(store.reserveBase ?? used, used));
   store.reserveBase = base;
-  return used + growthBytes <= base + reserveShares[use] * reserveBytesOf(quota.memoryBytes);
+  return reduce(
+    overrun,
+    base - quotaBytes + reserveShares[use] * reserveBytesOf(quota.memoryBytes),
+  );
 }
 
 type Excess = {
@@ -132,7 +171,7 @@ type Excess = {
 };
 
 /**
- * Returns true if the writes are allowed to exceed a named key's quota.
+ * Returns the part of an overrun of a named key's quota that the writes are not allowed.
  *
  * A named key has one reserve for its locks. At feature level 4 and above, the named key has a
  * second reserve for its jobs. Job results and errors may fill only half of the job reserve, so
@@ -142,17 +181,20 @@ type Excess = {
  * filled the queue beyond the workers' quota, and the workers must still be able to drain the
  * queue.
  */
-function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Excess): boolean {
+function afterKeyReserve(
+  store: SizedKeys,
+  overrun: Overrun | null,
+  { use, writes, growthBytes }: Excess,
+): Overrun | null {
   const { keys, keyQuota, level } = store;
-  if (keyQuota === null || (use !== "lock" && use !== "job")) return false;
+  if (overrun === null || keyQuota === null || (use !== "lock" && use !== "job")) return overrun;
   const reserveBytes = reserveBytesOf(keyQuota.bytes);
   const lockBytes = keys.sizes.bytesIn(intersect(keyQuota.intervals, lockIntervals));
-  if (use === "lock") return lockBytes + growthBytes <= reserveBytes;
-  if (!queueRulesAt(level).enforcesLimits) return true;
+  if (use === "lock") return lockBytes + growthBytes <= reserveBytes ? null : overrun;
+  if (!queueRulesAt(level).enforcesLimits) return null;
   const effect = effectOnJobs(writes, keys, level);
-  if (effect === "move") return true;
-  const excessBytes = keys.sizes.bytesIn(keyQuota.intervals) + growthBytes - keyQuota.bytes;
-  return excessBytes <= (effect === "control" ? reserveBytes : reserveBytes / 2);
+  if (effect === "move") return null;
+  return reduce(overrun, effect === "control" ? reserveBytes : reserveBytes / 2);
 }
 
 /**
@@ -162,19 +204,19 @@ function mayExceedKeyQuota(store: SizedKeys, { use, writes, growthBytes }: Exces
 function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   let bytes = 0;
   for (const [key, write] of writes) {
-    // Assume the worst case of two leases per key. The full check in `refuseWrites` counts at most
-    // one TTL or lease for the key's old version, and at most one more for the new version.
+    // Assume the worst case of two leases per key. The full check in `shortageOfWrites` counts at
+    // most one TTL or lease for the key's old version, and at most one more for the new version.
     bytes += 2 * Math.max(leaseBytes, ttlBytes);
     if (write !== null) bytes += itemBytes(key.length, write.value.length);
   }
-  return refuseGrowth(store, bytes) === null;
+  return fitsQuotas(store, bytes);
 }
 
 /**
- * Checks all writes of one log entry against the quotas, and returns a "store-full" reply if they
- * do not fit. Each key must occur only once in `writes`.
+ * Checks all writes of one log entry against the quotas, and returns null if they fit.
+ * Each key must occur only once in `writes`.
  */
-export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | null {
+export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage | null {
   if (fitsWithoutFreeing(store, writes)) return null;
   let keyGrowthBytes = 0;
   const addedKeys = new Map<LeaseId, number>();
@@ -200,17 +242,21 @@ export function refuseWrites(store: SizedKeys, writes: KeyWrites): StoreFull | n
     if (lease === undefined) growthBytes += leaseBytes;
     else if (lease.origin === "put" && lease.keys.size + count === 0) growthBytes -= leaseBytes;
   }
-  const keyFull = refuseByKeyQuota(store, keyGrowthBytes);
-  const full = refuseByQuota(store, growthBytes);
+  const keyFull = overrunOfKey(store, keyGrowthBytes);
+  const full = overrunOfStore(store, growthBytes);
   if (keyFull === null && full === null) return null;
   const use = reserveUseOf(writes, Math.max(growthBytes, keyGrowthBytes), {
     level: store.level,
     has: (key) => store.keys.has(key),
     isGranted: (id) => store.leases.byId.get(id)?.origin === "grant",
   });
-  if (keyFull !== null && !mayExceedKeyQuota(store, { use, writes, growthBytes: keyGrowthBytes }))
-    return keyFull;
-  return full === null || useReserve(store, use, growthBytes) ? null : full;
+  const ofKey = afterKeyReserve(store, keyFull, { use, writes, growthBytes: keyGrowthBytes });
+  // Using the reserve changes `reserveBase`, which a write that is certain to be refused must not.
+  const isRefused = ofKey !== null && queueRulesAt(store.level).dropsData !== "on-demand";
+  const ofStore = isRefused ? null : afterReserve(store, full, use);
+  if (ofKey === null && ofStore === null) return null;
+  const writtenKeys = Array.from(writes, ([key]) => key);
+  return { ofKey, ofStore, growthBytes: Math.max(growthBytes, keyGrowthBytes), writtenKeys };
 }
 
 /**

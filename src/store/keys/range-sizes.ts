@@ -4,6 +4,7 @@
  * and are not stored in snapshots.
  */
 import type { ByteRange } from "../../base/bytes.ts";
+import { droppableBytesOf } from "../operations/job-record.ts";
 import { itemBytes, lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";
 import { type Intervals, isAtLeast, prefixInterval } from "../operations/rights.ts";
 import type { Slices } from "./slices.ts";
@@ -16,6 +17,8 @@ type Segment = {
    * not in `#uncounted`.
    */
   bytes: number;
+  /** The part of `bytes` that is data of completed jobs, which the store can drop. */
+  droppableBytes: number;
   /**
    * `covers` is the number of tracked intervals that contain this segment. `bounds` is the number
    * that start or end at `from`.
@@ -37,7 +40,7 @@ export const lockIntervals: Intervals = lockPrefixes.toSorted().map(prefixInterv
 export const rateLimitIntervals: Intervals = [prefixInterval(rateLimitPrefix)];
 
 export class RangeSizes {
-  readonly #segments: Segment[] = [{ from: "", bytes: 0, covers: 0, bounds: 1 }];
+  readonly #segments: Segment[] = [{ from: "", bytes: 0, droppableBytes: 0, covers: 0, bounds: 1 }];
   readonly #uncounted = new Set<Segment>();
 
   /** Starts tracking the lock and rate limit ranges. The key table must be empty. */
@@ -63,10 +66,23 @@ export class RangeSizes {
    * intersection of tracked intervals.
    */
   bytesIn(intervals: Intervals): number {
+    return this.#sumIn(intervals, "bytes");
+  }
+
+  addDroppable(key: string, bytes: number): void {
+    this.#segments[this.#find(key)]!.droppableBytes += bytes;
+  }
+
+  /** Like `bytesIn`, but counts only the data that the store can drop. */
+  droppableBytesIn(intervals: Intervals): number {
+    return this.#sumIn(intervals, "droppableBytes");
+  }
+
+  #sumIn(intervals: Intervals, field: "bytes" | "droppableBytes"): number {
     let bytes = 0;
     for (const { from, to } of intervals)
       for (let at = this.#find(from), end = this.#find(to); at < end; at++)
-        bytes += this.#segments[at]!.bytes;
+        bytes += this.#segments[at]![field];
     return bytes;
   }
 
@@ -99,9 +115,12 @@ export class RangeSizes {
       const end = this.#segments[this.#find(segment.from) + 1]?.from ?? afterAllKeys;
       const remaining = keys.keysFrom(segment.from);
       segment.bytes = 0;
+      segment.droppableBytes = 0;
       slices.add(keys.countBetween(segment.from, end), () => {
         const key = remaining.next().value!;
-        segment.bytes += itemBytes(key.length, keys.peek(key)!.value.length);
+        const { value } = keys.peek(key)!;
+        segment.bytes += itemBytes(key.length, value.length);
+        segment.droppableBytes += droppableBytesOf(key, value);
       });
     }
     this.#uncounted.clear();
@@ -115,7 +134,7 @@ export class RangeSizes {
     let at = this.#find(from);
     const found = this.#segments[at]!;
     if (found.from !== from) {
-      const second = { from, bytes: 0, covers: found.covers, bounds: 0 };
+      const second = { from, bytes: 0, droppableBytes: 0, covers: found.covers, bounds: 0 };
       this.#segments.splice(++at, 0, second);
       if (found.covers > 0) this.#uncounted.add(found).add(second);
     }
@@ -127,6 +146,7 @@ export class RangeSizes {
     const segment = this.#segments[at]!;
     if (--segment.bounds > 0) return;
     this.#segments[at - 1]!.bytes += segment.bytes;
+    this.#segments[at - 1]!.droppableBytes += segment.droppableBytes;
     this.#segments.splice(at, 1);
   }
 

@@ -3,7 +3,7 @@
 import { assert } from "../../base/assert.ts";
 import type { FeatureLevel, LogIndex, Millis, Revision } from "../../base/ids.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
-import { refuseLease, refuseWrites } from "../keys/quota.ts";
+import { shortageOfLease, shortageOfWrites } from "../keys/quota.ts";
 import {
   type KeyExpiry,
   type LeaseId,
@@ -12,6 +12,7 @@ import {
   type Reply,
 } from "../operations/command.ts";
 import { isLockKey, reserveLevel } from "../operations/limits.ts";
+import { makeSpace } from "../queues/make-space.ts";
 import type { StoreClock } from "../time/clock.ts";
 import { realTime, wallClockTimeOf } from "../time/clock.ts";
 import { renewTtl, ttlFor } from "./key-ttls.ts";
@@ -60,7 +61,7 @@ export function applyLeaseCommand(
     const { ttlMs } = operation;
     if (hasLease(leases, operation.lease)) return { kind: "lease-exists", lease: operation.lease };
     if (!hasRoomForLease(leases)) return { kind: "lease-limit", of: "leases" };
-    const full = refuseLease(store);
+    const full = makeSpace(store, shortageOfLease(store), revision);
     if (full !== null) return full;
     const id = operation.lease === noLease ? unusedLeaseId(leases, index) : operation.lease;
     createLease(leases, { id, tag: operation.leaseTag, owner, origin: "grant", ttlMs, now: time });
@@ -121,7 +122,11 @@ export function leaseForPut(
   const { index, time, owner } = context;
   const { key, value, expiry } = put;
   const refuseWith = (lease: LeaseId, expiresAt?: number) =>
-    refuseWrites(store, [[key, { value, lease, expiresAt }]]);
+    makeSpace(
+      store,
+      shortageOfWrites(store, [[key, { value, lease, expiresAt }]]),
+      context.revision,
+    );
   if (expiry === null) return refuseWith(noLease) ?? noLease;
   const ttl = expiry.kind === "lease" ? null : ttlFor(key, expiry, context);
   if (ttl !== null) {

@@ -13,7 +13,7 @@ import {
   sliceForReading,
   toBinaryString,
 } from "../../base/bytes.ts";
-import { formatGroup, groupOfSchedule } from "./queue-keys.ts";
+import { formatGroup, groupOfSchedule, parseQueueKey } from "./queue-keys.ts";
 import { plainRank } from "./timed-command.ts";
 
 /**
@@ -106,6 +106,11 @@ export class RecordFields {
     this.#bytes = bytes;
   }
 
+  /** The size of the whole object in bytes. */
+  get length(): number {
+    return this.#bytes.length;
+  }
+
   #at(position: number): Field | null {
     const fields = this.#fields;
     if (position < fields.length) return fields[position]!;
@@ -181,6 +186,34 @@ export class RecordFields {
  * to an unfinished job.
  */
 export const isCompletedRecord = (value: Uint8Array): boolean => value[0] === openBrace;
+
+/**
+ * A completed job's data is only worth dropping if it is at least this large. Dropping less would
+ * not save enough space to justify the write.
+ */
+const payloadBytesMin = 256;
+/**
+ * Minimum total size of the fields that every completed job has (`id`, `failures`, `expiries` and
+ * `end`). A job record shorter than this size plus `payloadBytesMin` cannot hold enough data to be
+ * worth dropping. The store can therefore skip such a record without parsing it.
+ */
+const otherFieldsBytesMin = 64;
+
+/**
+ * Returns the number of bytes that dropping a completed job's data would free, or 0 if the data is
+ * not worth dropping.
+ */
+export function droppableBytesIn(record: RecordFields): number {
+  if (record.length < otherFieldsBytesMin + payloadBytesMin) return 0;
+  const dataBytes = record.lengthOf("data");
+  return dataBytes < payloadBytesMin ? 0 : dataBytes + ',"data":'.length;
+}
+
+/** Like `droppableBytesIn`, but accepts any key and value. */
+export const droppableBytesOf = (key: string, value: Uint8Array): number =>
+  isCompletedRecord(value) && parseQueueKey(key)?.kind === "id"
+    ? droppableBytesIn(new RecordFields(value))
+    : 0;
 
 /** The job record fields that determine which key a job is stored under while it waits. */
 export type JobPlacement = {

@@ -15,6 +15,10 @@
  * 5. The in-memory index of groups, "sweep", "queue-query", suspect jobs in "take", paused groups,
  *    `waitingPerGroup`, and queue totals. The data of completed jobs is dropped when space runs low
  *    (queues/).
+ * 6. The data of completed jobs is dropped only for a write that needs the space
+ *    (queues/make-space.ts).
+ *
+ * queue-rules.ts lists the rules for queues at each level.
  */
 
 import { must } from "../../base/assert.ts";

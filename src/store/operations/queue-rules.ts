@@ -21,8 +21,11 @@ export type QueueRules = {
    * keeps the queue's totals.
    */
   readonly groupIndex: "stored" | "in-memory";
-  /** When the store drops the data of completed jobs (queues/payloads.ts). */
-  readonly dropsData: "never" | "above-threshold";
+  /**
+   * When the store drops the data of completed jobs: while a quota is nearly used up
+   * (queues/payloads.ts), or only for a write that needs the space (queues/make-space.ts).
+   */
+  readonly dropsData: "never" | "above-threshold" | "on-demand";
   /** Matches the keys that hold jobs, and captures the path that names the job's state. */
   readonly jobPattern: RegExp;
   /** Matches the keys that control a queue's workers: pauses, signals, limits and rate windows. */
@@ -56,6 +59,8 @@ const fifthLevelRules: QueueRules = {
     /^queue\/.*?\/:(waiting\/!paused|paused\/.+|waiting_wake|signal(\/restored)?|limits|limit\/\d+)$/s,
 };
 
+const sixthLevelRules: QueueRules = { ...fifthLevelRules, dropsData: "on-demand" };
+
 /** The rules of each level, starting with level 1. */
 const rulesByLevel: readonly QueueRules[] = [
   firstLevelRules,
@@ -63,6 +68,7 @@ const rulesByLevel: readonly QueueRules[] = [
   thirdLevelRules,
   fourthLevelRules,
   fifthLevelRules,
+  sixthLevelRules,
 ];
 
 /** Returns a level's rules. A level that is not listed has the rules of the last listed level. */

@@ -1,15 +1,15 @@
 /**
- * Frees space by dropping the data of completed jobs (feature level 5). The jobs' IDs and results
- * are kept.
+ * Frees space by dropping the data of completed jobs. The jobs' IDs and results are kept.
  *
- * If the store's quota is nearly used up, the leader proposes "expire" entries until there is
- * enough space again. Each of these entries drops the data of some jobs. If a named access key's
- * quota is nearly used up, each transaction sent with that key does the same.
+ * This file also has the rule of feature level 5. If the store's quota is nearly used up, the leader
+ * proposes "expire" entries until there is enough space again. Each of these entries drops the data
+ * of some jobs. If a named access key's quota is nearly used up, each transaction sent with that key
+ * does the same. The rule of higher levels is in make-space.ts.
  */
 import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
 import { type Keyspace, putValue } from "../keys/keyspace.ts";
-import { usedBytes } from "../keys/quota.ts";
+import { type KeyQuota, usedBytes } from "../keys/quota.ts";
 import { RecordFields } from "../operations/job-record.ts";
 import { queuesPrefix } from "../operations/queue-keys.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
@@ -17,14 +17,70 @@ import { type Intervals, prefixInterval } from "../operations/rights.ts";
 import type { QueueView } from "./queue-view.ts";
 
 /**
- * The store starts dropping the data of completed jobs once usage exceeds this fraction of a quota.
+ * At feature level 5, the store starts dropping the data of completed jobs once usage exceeds this
+ * fraction of a quota.
  * The rest of the quota is headroom for writes that arrive while the data is being dropped.
  */
 const shortShare = 3 / 4;
 const pageJobsMax = 1000;
 
+/** Drops the data of the jobs with the given `id/ID` keys. */
+export function dropData(store: Keyspace, idKeys: readonly string[], revision: Revision): void {
+  if (idKeys.length === 0) return;
+  const { keys } = store;
+  keys.advanceTo(revision);
+  store.slices.add(idKeys.length, (at) => {
+    const key = idKeys[at]!;
+    const { value, lease } = keys.peek(key)!;
+    // The named key that needs the space may have no right to this job, so the history must not
+    // name it as the author.
+    const { author } = keys;
+    keys.author = 0;
+    putValue(store, key, withoutData(store, value), { revision, lease });
+    keys.author = author;
+  });
+}
+
+/** Returns a job's record without its data, and counts the job as dropped. */
+function withoutData({ queues }: Keyspace, value: Uint8Array): Uint8Array {
+  const rest = new RecordFields(value).with({ data: undefined });
+  queues.droppable.dropped.jobs += 1;
+  queues.droppable.dropped.bytes += value.length - rest.length;
+  return rest;
+}
+
+/**
+ * Returns the usage of a quota that operators and their alerts see. Data that the store can drop
+ * refuses no write, so it must not raise a warning. It is counted only up to three quarters of the
+ * quota, which is below every warning threshold.
+ */
+function reportedUsage(
+  level: number,
+  use: Readonly<Record<"bytes" | "droppableBytes" | "quotaBytes", number>>,
+): number {
+  const { bytes, droppableBytes, quotaBytes } = use;
+  if (queueRulesAt(level).dropsData !== "on-demand") return bytes;
+  return Math.max(bytes - droppableBytes, Math.min(bytes, Math.floor(shortShare * quotaBytes)));
+}
+
+export const reportedStoreBytes = (store: Keyspace): number =>
+  reportedUsage(store.level, {
+    bytes: usedBytes(store),
+    droppableBytes: store.queues.droppable.bytes,
+    quotaBytes: store.quota === null ? Number.POSITIVE_INFINITY : quotaBytesOf(store.quota),
+  });
+
+export const reportedKeyBytes = ({ keys, level }: Keyspace, quota: KeyQuota): number =>
+  reportedUsage(level, {
+    bytes: keys.sizes.bytesIn(quota.intervals),
+    droppableBytes: keys.sizes.droppableBytesIn(quota.intervals),
+    quotaBytes: quota.bytes,
+  });
+
+// The rule of feature level 5
+
 const hasPayloads = ({ level, queues }: Keyspace): boolean =>
-  queueRulesAt(level).dropsData === "above-threshold" && !queues.payloads.isEmpty;
+  queueRulesAt(level).dropsData === "above-threshold" && queues.droppable.bytes > 0;
 
 const excessBytes = (store: Keyspace): number =>
   store.quota === null ? 0 : usedBytes(store) - shortShare * quotaBytesOf(store.quota);
@@ -41,7 +97,7 @@ export const mustDropPayloads = (store: Keyspace): boolean =>
 export function dropPayloads(store: Keyspace, revision: Revision): void {
   if (!mustDropPayloads(store)) return;
   for (const { key, value, lease } of choose(store, [prefixInterval(queuesPrefix)], Infinity))
-    putValue(store, key, value, { revision, lease });
+    putValue(store, key, withoutData(store, value), { revision, lease });
 }
 
 /**
@@ -55,7 +111,7 @@ export function dropPayloadsOfAuthor(store: Keyspace, view: QueueView): void {
   const excess = keys.sizes.bytesIn(keyQuota.intervals) - shortShare * keyQuota.bytes;
   if (excess <= 0) return;
   for (const { key, value, lease } of choose(store, keyQuota.intervals, excess))
-    if (!view.writes.has(key)) view.put(key, value, lease);
+    if (!view.writes.has(key)) view.put(key, withoutData(store, value), lease);
 }
 
 function choose({ keys, queues }: Keyspace, intervals: Intervals, wantedBytes: number) {
@@ -65,14 +121,14 @@ function choose({ keys, queues }: Keyspace, intervals: Intervals, wantedBytes: n
   // including its result, and the result can be far larger than the data.
   let readBytes = 0;
   for (const { from, to } of intervals)
-    for (const key of queues.payloads.keysFrom(from)) {
+    for (const key of queues.droppable.byKey!.keysFrom(from)) {
       const isFull = readBytes >= keys.limits.listBytesMax || chosen.length === pageJobsMax;
       if (key >= to || freedBytes >= wantedBytes || isFull) break;
       const stored = keys.peek(key)!;
       const value = new RecordFields(stored.value).with({ data: undefined });
       freedBytes += stored.value.length - value.length;
       readBytes += key.length + stored.value.length;
-      chosen.push({ key, value, lease: stored.lease });
+      chosen.push({ key, value: stored.value.slice(), lease: stored.lease });
     }
   return chosen;
 }

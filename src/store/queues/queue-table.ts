@@ -1,12 +1,16 @@
 /**
  * The store's in-memory metadata about queues: the size of each queue, its group index
- * (job-index.ts), and the completed jobs whose data can be dropped (payloads.ts). The store updates
+ * (job-index.ts), and the completed jobs whose data can be dropped (droppable-jobs.ts). The store updates
  * this metadata on every key change at every feature level, so raising the level requires no
  * conversion.
  */
 import type { KeyTable } from "../keys/key-table.ts";
-import { OrderedKeys } from "../keys/ordered-keys.ts";
-import { finishedAtOf, isCompletedRecord, RecordFields } from "../operations/job-record.ts";
+import {
+  droppableBytesIn,
+  finishedAtOf,
+  isCompletedRecord,
+  RecordFields,
+} from "../operations/job-record.ts";
 import { itemBytes } from "../operations/limits.ts";
 import {
   formatGroup,
@@ -21,6 +25,8 @@ import {
   timedNameKey,
 } from "../operations/queue-keys.ts";
 import type { QueueUsage } from "../operations/queue-operations.ts";
+import { queueRulesAt } from "../operations/queue-rules.ts";
+import { DroppableJobs } from "./droppable-jobs.ts";
 import { JobIndex, type Turns } from "./job-index.ts";
 
 type Usage = { -readonly [Part in keyof QueueUsage]: number };
@@ -38,18 +44,6 @@ export type Queue = Usage & {
   /** The queue's job index, or null while it has no groups and no ranked jobs. */
   index: JobIndex | null;
 };
-
-/**
- * A completed job's data is only worth dropping if it is at least this large. Dropping less would
- * not save enough space to justify the write.
- */
-const payloadBytesMin = 256;
-/**
- * Minimum total size of the fields that every completed job has (`id`, `failures`, `expiries` and
- * `end`). A job record shorter than this size plus `payloadBytesMin` cannot hold enough data to be
- * worth dropping. The store can therefore skip such a record without parsing it.
- */
-const otherFieldsBytesMin = 64;
 
 /**
  * Maximum number of changed groups that may be waiting for `JobIndex.refresh`. If there are more,
@@ -75,8 +69,7 @@ export const oldIndexKinds = ["group", "place", "lastTurns", "turns"] as const;
 
 export class QueueTable {
   readonly byName = new Map<string, Queue>();
-  /** The `id/ID` keys of completed jobs whose data is large enough to be worth dropping. */
-  readonly payloads = new OrderedKeys();
+  readonly droppable: DroppableJobs;
   /**
    * Round-robin state read from a snapshot, held here until the snapshot's keys have been loaded
    * (turn-blocks.ts).
@@ -91,6 +84,12 @@ export class QueueTable {
 
   constructor(table: KeyTable) {
     this.#table = table;
+    this.droppable = new DroppableJobs(table.sizes);
+  }
+
+  /** Frees the metadata that only lower feature levels need. */
+  setLevel(level: number): void {
+    if (queueRulesAt(level).dropsData === "on-demand") this.droppable.byKey = null;
   }
 
   indexOf(queue: string): JobIndex | null {
@@ -122,7 +121,7 @@ export class QueueTable {
     const part = isCompleted ? "completed" : ((kind && usageParts[kind]) ?? "other");
     queue[part] += by * itemBytes(key.length, value.length);
     queue.keyCount += by;
-    if (isCompleted) this.#countPayload(key, value, by);
+    if (isCompleted) this.#countCompleted(key, value, by);
     else if (kind !== null) this.#updateIndex(queue, { kind, key, value }, by);
     if (queue.index?.groups.size === 0) queue.index = null;
     if (queue.keyCount > 0) return;
@@ -145,11 +144,10 @@ export class QueueTable {
     return queue;
   }
 
-  #countPayload(key: string, value: Uint8Array, by: number): void {
-    if (value.length < otherFieldsBytesMin + payloadBytesMin) return;
-    if (new RecordFields(value).lengthOf("data") < payloadBytesMin) return;
-    if (by > 0) this.payloads.add(key);
-    else this.payloads.remove(key);
+  #countCompleted(key: string, value: Uint8Array, by: 1 | -1): void {
+    const record = new RecordFields(value);
+    const bytes = droppableBytesIn(record);
+    if (bytes > 0) this.droppable.count({ key, record, bytes }, by);
   }
 
   #indexFor(queue: Queue): JobIndex {

@@ -54,8 +54,8 @@ test("a retry skips a job record that the store cannot edit without losing its d
   expect(queue.keysBelow(keys.all)).toEqual([`${keys.failed}a`]);
 });
 
-test("one step rewrites at most one page of completed jobs, however large their results are", () => {
-  const queue = new Queue();
+test("at level 5, one step rewrites at most one page of completed jobs, however large their results are", () => {
+  const queue = new Queue(5);
   const fields = { result: "r".repeat(200_000), data: "d".repeat(300) };
   for (const at of times(20, String)) queue.write(putJob(keys.id + at, fields));
   const { store } = queue;

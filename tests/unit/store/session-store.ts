@@ -13,6 +13,7 @@ import {
   type StoreCommand,
 } from "../../../src/store/operations/command.ts";
 import { encodeCommand } from "../../../src/store/operations/encoding.ts";
+import { prefixGrants } from "../../../src/store/operations/rights.ts";
 import type { Store } from "../../../src/store/store.ts";
 
 export const put = (key: string, bytes: number, options?: Parameters<typeof putOperation>[2]) =>
@@ -52,4 +53,28 @@ export class SessionStore {
     this.machine = must(loader.finish(), "the snapshot is valid");
     this.machine.setLevel(level);
   }
+}
+
+let keyCount = 0;
+
+/** Creates a named key with a quota, and returns a function that writes using that key. */
+export function createKey(bench: SessionStore, name: string, write: string[], quotaBytes: number) {
+  const id = (++keyCount).toString(16).padStart(32, "0");
+  const key = { id, secret: 1, createdAt: 0, expiresAt: null };
+  const grants = prefixGrants({ read: ["config/"], write });
+  bench.write({ kind: "access", change: { kind: "create-key", name, grants, key, quotaBytes } });
+  while (bench.store.slices.hasWork) bench.store.slices.advance();
+  const { serial } = bench.store.access.byName.get(name)!;
+  const author = { serial, name, child: null, isOnBehalf: false };
+  const { session } = bench.apply({ kind: "register", nonce: 1, author }) as { session: number };
+  let sequence = 0;
+  return (operation: Operation) =>
+    bench.apply({
+      kind: "request",
+      session,
+      sequence: ++sequence,
+      acknowledged: 1,
+      operation,
+      author,
+    });
 }

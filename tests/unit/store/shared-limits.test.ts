@@ -10,9 +10,8 @@ import { rateLimitIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
 import { levelOfOperation } from "../../../src/store/operations/levels.ts";
-import { prefixGrants } from "../../../src/store/operations/rights.ts";
 import { fc } from "../../harness/properties.ts";
-import { put, SessionStore } from "./session-store.ts";
+import { createKey, put, SessionStore } from "./session-store.ts";
 
 const kib = 1024;
 const reserveBytes = 256 * kib;
@@ -135,30 +134,6 @@ test("new rate limits may use a fifth of the quota and existing ones a quarter, 
   expect(taken()).toBeWithin(24_900, 25_001);
   expect(bench.write(put("k", 10_000)).kind).toBe("written");
 });
-
-let keyCount = 0;
-
-/** Creates a named key with a quota, and returns a function that writes using that key. */
-function createKey(bench: SessionStore, name: string, write: string[], quotaBytes: number) {
-  const id = (++keyCount).toString(16).padStart(32, "0");
-  const key = { id, secret: 1, createdAt: 0, expiresAt: null };
-  const grants = prefixGrants({ read: ["config/"], write });
-  bench.write({ kind: "access", change: { kind: "create-key", name, grants, key, quotaBytes } });
-  while (bench.store.slices.hasWork) bench.store.slices.advance();
-  const { serial } = bench.store.access.byName.get(name)!;
-  const author = { serial, name, child: null, isOnBehalf: false };
-  const { session } = bench.apply({ kind: "register", nonce: 1, author }) as { session: number };
-  let sequence = 0;
-  return (operation: Operation) =>
-    bench.apply({
-      kind: "request",
-      session,
-      sequence: ++sequence,
-      acknowledged: 1,
-      operation,
-      author,
-    });
-}
 
 test.each<[string, number, Operation]>([
   ["a plain put", 160 + 10 + 5, put("web/b", 5)],

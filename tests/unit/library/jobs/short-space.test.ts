@@ -3,6 +3,9 @@
  * filling a queue.
  */
 import { expect, test } from "bun:test";
+import { formatMetrics } from "../../../../src/client/status/metrics.ts";
+import type { SimServer } from "../../../../src/simulator/server.ts";
+import { usedBytes } from "../../../../src/store/keys/quota.ts";
 import { errorOf, times, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
 
@@ -11,9 +14,15 @@ useWarnings();
 const quotaBytes = 600_000;
 const data = "x".repeat(2000);
 
+let server: SimServer;
+
 async function underStoreQuota() {
   const capacity = { memoryBytes: quotaBytes, diskBytes: 1e12, historyBytes: 1 << 20 };
-  await t.restart({ prepare: (server) => void Object.assign(server, { capacity }) });
+  await t.restart({
+    prepare(one) {
+      server = Object.assign(one, { capacity });
+    },
+  });
   await t.cluster.advance("4s");
   return t.boat;
 }
@@ -53,6 +62,45 @@ test("other keys can reclaim the space used by completed jobs' data while the qu
   await worker.stop();
   for (let at = 0; at < 20; at++) await boat.put(`${at}`, "x".repeat(20_000));
   expect((await boat.queue("q").summary()).completed).toBe(120);
+});
+
+test("data is dropped only for a write that needs the space, with a log line and a counter but no quota warning", async () => {
+  const boat = await underStoreQuota();
+  const queue = boat.queue("q");
+  const worker = await queue.work(() => {});
+  for (let at = 0; at < 100; at++) {
+    await queue.add(data, { id: `${at}` });
+    await t.cluster.advance(10);
+  }
+  await worker.stop();
+  const withoutData = async () =>
+    (await Promise.all(times(100, (at) => queue.get(`${at}`))))
+      .filter((job) => job.data === undefined)
+      .map(({ id }) => Number(id));
+  const lines = () =>
+    server.events.filter(({ code }) => code === "quota-near" || code === "job-data-dropped");
+  const freeBytes = quotaBytes - usedBytes(server.replica.applier.machine.store);
+  await boat.put("a", "x".repeat(freeBytes - 1000));
+  await t.cluster.advance("10s");
+  expect([await withoutData(), lines()]).toEqual([[], []]);
+
+  await boat.put("b", "x".repeat(5000));
+  await t.cluster.advance("2s");
+  expect(await withoutData()).toEqual([0, 1, 2]);
+  await boat.put("c", "x".repeat(2000));
+  await t.cluster.advance("50s");
+  expect(lines().map(({ text }) => text)).toEqual([
+    expect.stringContaining("dropped the data of 3 completed jobs (5.9 KiB)"),
+  ]);
+  await t.cluster.advance("15s");
+  expect(lines()[1].text).toContain("dropped the data of 1 completed job (");
+  const activity = server.replica.activity({ id: 1, after: 0, entriesAfter: 0 });
+  const metrics = formatMetrics([{ at: 0, node: 1, address: "", activity, error: null }], {
+    hasNodeLabel: false,
+  });
+  expect(metrics.split("\n")).toEqual(
+    expect.arrayContaining(["rusty_boat_job_data_dropped_total 4", "rusty_boat_quota_warning 0"]),
+  );
 });
 
 test.each(quotas)(
