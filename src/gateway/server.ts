@@ -26,7 +26,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Server } from "bun";
-import { type Address, isLoopback } from "../base/address.ts";
+import { type Address, formatAddress, isLoopback } from "../base/address.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { errorMessage, OperatorError } from "../base/error.ts";
 import { toSafeMessage } from "../base/safe-message.ts";
@@ -124,7 +124,10 @@ export class Gateway {
    * loopback. On other addresses, true only with both TLS and a cluster secret.
    */
   readonly #isPrivate: boolean;
-  readonly #observer: ClusterObserver;
+  /** Observes all members, for `/status`. */
+  readonly #clusterObserver: ClusterObserver;
+  /** Observes the nodes that the health checks and metrics describe (see `ownNode`). */
+  readonly #healthObserver: ClusterObserver;
   readonly #relay: Relay;
   readonly #queueMetrics: QueueMetrics;
   readonly #page = readPage();
@@ -153,10 +156,11 @@ export class Gateway {
     this.#options = options;
     this.#isLocal = isLoopback(listen.host);
     this.#isPrivate = this.#isLocal || (tls !== null && options.hasSecret);
-    this.#observer = this.#observe(ownNode === null ? nodes : [ownNode], {
-      followsMembers: ownNode === null,
-      wantsEvents: false,
-    });
+    this.#clusterObserver = this.#observe(nodes, { followsMembers: true, wantsEvents: false });
+    this.#healthObserver =
+      ownNode === null
+        ? this.#clusterObserver
+        : this.#observe([ownNode], { followsMembers: false, wantsEvents: false });
     const { machine = realMachine } = options;
     this.#relay = new Relay({
       nodes,
@@ -234,8 +238,8 @@ export class Gateway {
     return (await this.#connection).members.known;
   }
 
-  async #observeMembers(): Promise<readonly FeedMessage[]> {
-    return this.#observer.observe(await this.#knownMembers());
+  async #poll(observer: ClusterObserver): Promise<readonly FeedMessage[]> {
+    return observer.observe(await this.#knownMembers());
   }
 
   get port(): number {
@@ -260,7 +264,7 @@ export class Gateway {
     while (isInUse() && performance.now() - startedAt < stopTiming.drainMs)
       await Bun.sleep(stopTiming.pollMs);
     for (const server of this.#servers) void server.stop(true);
-    this.#observer.close();
+    for (const observer of new Set([this.#clusterObserver, this.#healthObserver])) observer.close();
     const { cluster, members } = await this.#connection;
     members.close();
     cluster.client.close();
@@ -331,12 +335,12 @@ export class Gateway {
         return new Response(this.#page, { headers: pageHeaders });
       case "GET /livez":
       case "GET /readyz": {
-        const messages = await this.#observeMembers();
+        const messages = await this.#poll(this.#healthObserver);
         return healthResponse(pathname as "/livez", messages, searchParams.has("verbose"));
       }
       case "GET /metrics": {
         const [nodes, queues] = await Promise.all([
-          this.#observeMembers(),
+          this.#poll(this.#healthObserver),
           this.#queueMetrics.format(),
         ]);
         return new Response(formatMetrics(nodes) + queues, {
@@ -344,7 +348,9 @@ export class Gateway {
         });
       }
       case "GET /status":
-        return Response.json(statusJson(await this.#observeMembers()));
+        return Response.json(
+          statusJson(await this.#poll(this.#clusterObserver), this.#options.ownNode),
+        );
       case "GET /session": {
         const { controlsProcesses, token } = this.#options;
         const linkKey = token === null ? null : readerTokenOf(token);
@@ -502,12 +508,17 @@ const binary = { "content-type": "application/octet-stream" };
 const errorResponse = (status: number, error: string): Response =>
   Response.json({ error: toSafeMessage(error) }, { status });
 
-function statusJson(messages: readonly FeedMessage[]): object {
-  const nodes = messages.map((message) => {
-    const { node, address, error } = message;
-    const { matches = new Map(), ...fields } = statusOf(message) ?? {};
-    return { id: node, address, error, ...fields, matches: Object.fromEntries(matches) };
-  });
+/** The server's own node comes first in `nodes`, so that a script can find it there. */
+function statusJson(messages: readonly FeedMessage[], ownNode: NodeAddress | null): object {
+  const ownAddress = ownNode === null ? null : formatAddress(ownNode.address);
+  const rankOf = ({ address }: FeedMessage): number => (address === ownAddress ? 0 : 1);
+  const nodes = messages
+    .toSorted((a, b) => rankOf(a) - rankOf(b))
+    .map((message) => {
+      const { node, address, error } = message;
+      const { matches = new Map(), ...fields } = statusOf(message) ?? {};
+      return { id: node, address, error, ...fields, matches: Object.fromEntries(matches) };
+    });
   return { ...diagnoseCluster(messages), nodes };
 }
 

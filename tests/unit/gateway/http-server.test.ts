@@ -215,7 +215,7 @@ test("GET and HEAD return the same headers, which stop other sites from embeddin
   expect(await (await http.ask("GET /")).text()).toStartWith("<!doctype html>");
 });
 
-test("health, metrics and status describe only the gateway's own node if it has one", async () => {
+test("health and metrics describe only the gateway's own node if it has one, but status describes all", async () => {
   const stopped = { id: 2, address: { host: "127.0.0.1", port: 1 } };
   const nodes = [{ id: 1, address }, stopped];
   using own = startGateway({ nodes, ownNode: nodes[0] });
@@ -226,12 +226,20 @@ test("health, metrics and status describe only the gateway's own node if it has 
   );
   expect(await text(own, "GET /metrics")).toContain('etcd_server_has_leader{node="1"} 1');
   const described = { id: 1, address: `127.0.0.1:${address.port}`, error: null, role: "leader" };
-  expect(await own.seen("GET /status")).toMatchObject([200, { nodes: [described] }]);
+  expect(await own.seen("GET /status")).toMatchObject([200, { state: "well", nodes: [described] }]);
 
   using down = startGateway({ nodes, ownNode: stopped });
   expect(await down.status("GET /livez")).toBe(503);
-  expect((await down.seen("GET /status"))[1].nodes).toEqual([
-    { id: 2, address: "127.0.0.1:1", error: expect.any(String), matches: {} },
+  expect(await down.seen("GET /status")).toMatchObject([
+    200,
+    { state: "well", nodes: [described] },
+  ]);
+
+  const unknown = { ...stopped, id: null };
+  using unnamed = startGateway({ nodes: [unknown, nodes[0]], ownNode: unknown });
+  expect((await unnamed.seen("GET /status"))[1].nodes).toMatchObject([
+    { id: null, address: "127.0.0.1:1", error: expect.any(String), matches: {} },
+    described,
   ]);
 });
 
