@@ -3,6 +3,7 @@
 # The rules assume one scrape job for each cluster, with "rusty-boat" in its name, and one target
 # for each node. If one target reports all nodes (a gateway, or `metrics()` on a client from
 # `connect`), `up` says nothing about the nodes, and RustyBoatPeerSilent detects a failed one.
+# RustyBoatAllNodesSilent detects that all of them have failed.
 #
 # docs/guides/troubleshooting.md covers lost nodes, full stores and disks, and queue problems.
 groups:
@@ -23,6 +24,28 @@ groups:
         annotations:
           summary: "At least half of the nodes of {{ $labels.job }} cannot be scraped."
           description: Without a majority of the voters, the cluster accepts no writes.
+
+      # The last condition excludes the `--metrics` port of `cluster backup`, which reports no node.
+      - alert: RustyBoatNodeSilent
+        expr: >
+          up{job=~".*rusty-boat.*"} == 1
+          unless on (job, instance) rusty_boat_has_leader
+          unless on (job, instance) rusty_boat_backup_failures_total
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} can be scraped, but no node behind it responds."
+          description: Run `rusty-boat cluster doctor` to see whether the nodes are running.
+
+      - alert: RustyBoatAllNodesSilent
+        expr: >
+          count by (job) (up{job=~".*rusty-boat.*"} == 1 unless on (job, instance) rusty_boat_backup_failures_total)
+          unless on (job) rusty_boat_has_leader
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} responds."
+          description: The cluster is down, or the scraped server cannot reach it.
 
       - alert: RustyBoatPeerSilent
         expr: max by (job, from) (rusty_boat_peer_silence_seconds) > 30
@@ -125,3 +148,14 @@ groups:
         annotations:
           summary: "The backup on {{ $labels.instance }} is more than a minute behind."
           description: If the cluster is lost now, a restore will miss the latest writes.
+
+      # Fires if a backup that reported within the last week has stopped reporting.
+      - alert: RustyBoatBackupDown
+        expr: >
+          (count by (job) (last_over_time(rusty_boat_backup_lag_seconds[7d])) unless on (job) rusty_boat_backup_lag_seconds)
+          or count by (job) (up == 0 and on (job, instance) last_over_time(rusty_boat_backup_failures_total[7d]))
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A backup of {{ $labels.job }} has stopped reporting."
+          description: Restart the backup process. Until then, new writes are not backed up.

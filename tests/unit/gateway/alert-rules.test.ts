@@ -29,6 +29,21 @@ const cases = {
     ['up{node="2"}', "1x30", "0x30"],
     ['up{node="3"}', "1x30", "1x30"],
   ],
+  RustyBoatNodeSilent: [
+    ['up{instance="1"}', "1x30", "1x30"],
+    ['rusty_boat_has_leader{instance="1",node="1"}', "1x30", "1x9 stale"],
+    ['up{instance="2"}', "1x30", "1x30"],
+    ['rusty_boat_has_leader{instance="2",node="2"}', "1x30", "1x30"],
+    ['up{instance="backup"}', "1x30", "1x30"],
+    ['rusty_boat_backup_failures_total{instance="backup"}', "0x30", "0x30"],
+  ],
+  RustyBoatAllNodesSilent: [
+    ['up{instance="gateway"}', "1x30", "1x30"],
+    ['rusty_boat_has_leader{instance="gateway",node="1"}', "1x9 stale", "1x9 stale"],
+    ['rusty_boat_has_leader{instance="gateway",node="2"}', "1x30", "1x9 stale"],
+    ['up{job="rusty-boat-backup",instance="b"}', "1x30", "1x30"],
+    ['rusty_boat_backup_failures_total{job="rusty-boat-backup",instance="b"}', "0x30", "0x30"],
+  ],
   RustyBoatPeerSilent: [['rusty_boat_peer_silence_seconds{from="2"}', "1x30", "0+60x30"]],
   RustyBoatNoLeader: [["rusty_boat_has_leader{}", "1x30", "0x30"]],
   RustyBoatFrequentElections: [["rusty_boat_leader_changes_total{}", "9x30", "0+1x30"]],
@@ -54,7 +69,23 @@ const cases = {
   ],
   RustyBoatJobsFailing: [['rusty_boat_queue_failed_jobs_total{queue="q"}', "5x30", "5x20 6x10"]],
   RustyBoatBackupBehind: [["rusty_boat_backup_lag_seconds{}", "1x30", "90x30"]],
+  RustyBoatBackupDown: [
+    ['rusty_boat_backup_lag_seconds{job="backups",instance="old"}', "1x9 stale", "1x9 stale"],
+    ['rusty_boat_backup_lag_seconds{job="backups",instance="new"}', "_x10 1x20", "_x30"],
+  ],
 };
+
+/** Further faults, in the same form, for alerts that have more than one cause. */
+const moreCases = [
+  [
+    "RustyBoatBackupDown",
+    [
+      ['up{instance="a"}', "1x30", "1x9 0x20"],
+      ['rusty_boat_backup_failures_total{instance="a"}', "0x30", "0x9 stale"],
+      ['rusty_boat_backup_lag_seconds{instance="b"}', "1x30", "1x30"],
+    ],
+  ],
+];
 
 function promtool(...args) {
   const { exitCode, stdout, stderr } = Bun.spawnSync(["promtool", ...args]);
@@ -65,11 +96,12 @@ describe.skipIf(lacksProgram("promtool"))("promtool", () => {
   test("accepts the file", () => promtool("check", "rules", file));
 
   test("confirms that each alert fires for its fault, and not in a healthy cluster", () => {
-    const tests = rules.flatMap(({ alert }) =>
+    const inputs = [...rules.map(({ alert }) => [alert, cases[alert]]), ...moreCases];
+    const tests = inputs.flatMap(([alert, rows]) =>
       [false, true].map((isFaulty) => ({
         interval: "1m",
-        input_series: cases[alert].map(([series, healthy, faulty]) => ({
-          series: series.replace("{", '{job="rusty-boat",'),
+        input_series: rows.map(([series, healthy, faulty]) => ({
+          series: series.includes("job=") ? series : series.replace("{", '{job="rusty-boat",'),
           values: isFaulty ? faulty : healthy,
         })),
         promql_expr_test: [
