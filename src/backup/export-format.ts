@@ -16,9 +16,9 @@
  *     {"end":"rusty-boat","checksum":"1a2b3c4d","keys":2}
  * ```
  *
- * The first line also contains `"cluster"` if any keys have leases. `client export` adds
- * `"etcdAuth":true` if the etcd API requires a password, and `"leadMs"` if the store has a clock
- * offset because a clock was wrong (see source.ts).
+ * The first line also contains `"cluster"` if any keys have leases, `"etcdAuth":true` if the etcd
+ * API requires a password, and `"leadMs"` if the store has a clock offset because a clock was wrong
+ * (see source.ts).
  *
  * A file without the first and last lines is also valid. Keys can be in any order, and empty lines
  * and unknown fields are ignored. A value can also be a number, boolean, array or object, in which
@@ -115,8 +115,8 @@ export class ExportLines {
     prefix: string;
     revision: number;
     cluster: number | null;
-    hasAuth?: boolean;
-    leadMs?: number;
+    hasAuth: boolean;
+    leadMs: number;
   }): object {
     const { prefix, revision, cluster } = head;
     this.#checksum.addFirst(head);
@@ -124,7 +124,7 @@ export class ExportLines {
     return {
       ...line,
       ...(cluster === null ? {} : { cluster: formatClusterId(cluster) }),
-      ...(head.hasAuth === true ? { etcdAuth: true } : {}),
+      ...(head.hasAuth ? { etcdAuth: true } : {}),
       ...(head.leadMs ? { leadMs: head.leadMs } : {}),
     };
   }

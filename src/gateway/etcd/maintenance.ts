@@ -11,7 +11,7 @@ import type { NodeStatus } from "../../client/status/node-status.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
 import { listAllKeys, storeLimits } from "../../store/operations/command.ts";
 import { itemBytes } from "../../store/operations/limits.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { DeniedError, EtcdError, etcdError } from "./errors.ts";
 import type { MessageOf } from "./grpc/protobuf.ts";
 import type { SnapshotResponse, statusResponse } from "./messages.ts";
 import type { EtcdStore } from "./store.ts";
@@ -153,6 +153,11 @@ async function sendExport(
     throwIfAborted: () => signal.throwIfAborted(),
   });
   const cluster = store.header().clusterId;
+  const leadMs = await source.leadMs();
+  const hasAuth = await source.hasEtcdAuth().catch((error: unknown) => {
+    if (error instanceof DeniedError) return false;
+    throw error;
+  });
   const lines = new ExportLines();
   let totalBytes = 0;
   // The total size is not known in advance. `remainingBytes` is 1 until the last chunk, because
@@ -175,6 +180,8 @@ async function sendExport(
         prefix: "",
         revision: copy.revision,
         cluster: copy.ttls.size > 0 ? cluster : null,
+        hasAuth,
+        leadMs,
       };
       const first = exported === noRevision ? [lines.first(head)] : [];
       exported = copy.revision;

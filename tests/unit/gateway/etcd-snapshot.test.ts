@@ -5,6 +5,7 @@
 import { expect, test } from "bun:test";
 import { concat, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { DeniedError } from "../../../src/gateway/etcd/errors.ts";
 import {
   describeStatus,
   sendSnapshot,
@@ -120,4 +121,49 @@ test("a value that is larger than one response arrives intact", async () => {
   });
   expect(error).toBeNull();
   expect(decodeUtf8(file)).toContain(`"value":"${value}"`);
+});
+
+async function firstLineOf(store) {
+  const blobs = [];
+  const writer = { send: async ({ blob }) => void blobs.push(blob) };
+  await sendSnapshot(store, writer, { signal: new AbortController().signal });
+  return JSON.parse(decodeUtf8(concat(blobs)).split("\n")[0]);
+}
+
+test("a snapshot records the store's clock offset, so that an import does not delay its jobs", async () => {
+  const { cluster, store, servers, boat } = await simulatedEtcd();
+  servers[0].skewMs = 3_600_000;
+  await cluster.advance("30s");
+  await boat.put("a", "1");
+  servers[0].skewMs = 0;
+  await cluster.advance("30s");
+  await boat.put("a", "2");
+  expect((await firstLineOf(store)).leadMs / 3_600_000).toBeCloseTo(1, 1);
+  await cluster.close();
+});
+
+test.each([1, 2])("a snapshot can be saved at feature level %d", async (level) => {
+  const { cluster, store } = await simulatedEtcd(1, level);
+  expect(Object.keys(await firstLineOf(store))).toEqual([
+    "export",
+    "version",
+    "prefix",
+    "revision",
+  ]);
+  await cluster.close();
+});
+
+test("a snapshot records that authentication is enabled, so that an import can warn", async () => {
+  const { cluster, store } = await simulatedEtcd();
+  const request = store.request.bind(store);
+  const answer = { kind: "users", answer: { kind: "status", isEnabled: true } };
+  store.request = async (operation) =>
+    operation.kind === "access-read" ? { kind: "access", answer } : request(operation);
+  expect((await firstLineOf(store)).etcdAuth).toBe(true);
+  store.request = (operation) =>
+    operation.kind === "access-read"
+      ? Promise.reject(new DeniedError("permissionDenied"))
+      : request(operation);
+  expect(await firstLineOf(store)).not.toHaveProperty("etcdAuth");
+  await cluster.close();
 });
