@@ -141,6 +141,8 @@ export type CommandInput<T extends ArgsDef> = {
      * The flag or environment variable that set `data`, or null if `data` has its default value.
      */
     readonly dataSource: string | null;
+    /** Whether the user set `--timeout`, as opposed to the command's default. */
+    readonly isTimeoutSet: boolean;
   };
   readonly rest: readonly string[];
   readonly context: CommandContext;
@@ -165,7 +167,11 @@ export function command<const T extends ArgsDef>(
   const start = async (context: CommandContext): Promise<CommandExit> => {
     const { parsed, positionals } = context.line;
     const rest = positionals.slice(positionalNames(options.args).length);
-    const args = { ...parseValues(definitions, parsed), dataSource: dataSourceOf(context.line) };
+    const args = {
+      ...parseValues(definitions, parsed),
+      dataSource: dataSourceOf(context.line),
+      isTimeoutSet: context.line.flags.has("timeout"),
+    };
     const exit = await options.run({ args, rest, context });
     return exit ?? exitCodes.ok;
   };

@@ -4,7 +4,7 @@
  */
 
 import { formatAddress } from "../base/address.ts";
-import { idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
+import { addMs, idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
 import type { NodeAddress } from "../client/nodes.ts";
 import { formatReachability } from "../client/request.ts";
 import {
@@ -14,12 +14,16 @@ import {
 } from "../client/status/cluster-activity.ts";
 import { combineStatuses } from "../client/status/cluster-status.ts";
 import { parseNodeStatus } from "../client/status/node-status.ts";
+import { systemClock } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ClientMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";
-import { NodeClient } from "./node-client.ts";
+import { lookupMsMin, NodeClient } from "./node-client.ts";
 
 const nodesMax = 64;
+
+/** The error of a node whose host name could not be resolved in time. */
+export const unresolvedError = "the host name has no address";
 
 type ClusterObserverOptions = {
   /** The nodes to start with. They do not have to include every member. */
@@ -35,6 +39,11 @@ type ClusterObserverOptions = {
   readonly keys: RoleKeys;
   /** How long to wait for a response before reporting a node as silent. */
   readonly timeoutMs: number;
+  /**
+   * How long to wait for a node's host name to be resolved. Defaults to `timeoutMs`. The lookup
+   * continues after that, and a later poll uses its result.
+   */
+  readonly lookupMs?: number | undefined;
   /** Whether to also observe the members that the nodes report. Defaults to true. */
   readonly followsMembers?: boolean;
   /**
@@ -155,6 +164,8 @@ class ObservedNode {
   readonly #reader = new NodeActivityReader();
   #probesLeft = clockProbes;
   #client: NodeClient | null = null;
+  /** The attempt to open `#client` that is in progress. Resolves once it has ended or is overdue. */
+  #opening: Promise<void> | null = null;
   #pending: Promise<FeedMessage> | null = null;
   #isClosed = false;
 
@@ -184,15 +195,32 @@ class ObservedNode {
     return this.last;
   }
 
+  #open(): Promise<void> {
+    const { clusterId: cluster, keys, machine, timeoutMs, lookupMs = timeoutMs } = this.#options;
+    const opened = NodeClient.open(this.#address, { cluster, keys, machine }).then((client) => {
+      this.#client = client;
+      // `close` may have been called while the socket was still opening.
+      if (this.#isClosed) client?.close();
+    });
+    return new Promise((resolve, reject) => {
+      const deadline = addMs(systemClock.now(), Math.max(lookupMs, lookupMsMin));
+      const cancel = systemClock.scheduleAt(deadline, resolve);
+      const onEnded = (): void => {
+        cancel();
+        this.#opening = null;
+      };
+      opened.finally(onEnded).then(resolve, reject);
+    });
+  }
+
   async #request(): Promise<Partial<FeedMessage>> {
-    const { clusterId: cluster, keys, machine, timeoutMs, wantsEvents = false } = this.#options;
-    this.#client ??= await NodeClient.open(this.#address, { cluster, keys, machine });
-    if (this.#client === null) return { error: "the host name has no address" };
-    if (this.#isClosed) {
-      // `close` was called while the socket was still opening.
-      this.#client.close();
-      return { error: "closed" };
+    const { timeoutMs, wantsEvents = false } = this.#options;
+    if (this.#client === null) {
+      this.#opening ??= this.#open();
+      await this.#opening;
     }
+    if (this.#client === null) return { error: unresolvedError };
+    if (this.#isClosed) return { error: "closed" };
     const isProbe = wantsEvents && this.#probesLeft > 0;
     const wanted = wantsEvents && !isProbe ? this.#reader.request : nothingOlder;
     const sentAt = wallClock();

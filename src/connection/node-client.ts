@@ -44,6 +44,12 @@ type NodeAccess = Pick<ClientTarget, "cluster" | "keys" | "machine">;
 const datagramBytesMax = datagramBytesDefault.network;
 
 /**
+ * The minimum time allowed for resolving a node's host name. A caller may choose a very short
+ * timeout because its nodes are close, but the name server may not be.
+ */
+export const lookupMsMin = 1000;
+
+/**
  * A client for exactly one node. The kernel does not report which address refused a datagram. With
  * a separate client for each node, a refusal can still be attributed to the right node.
  */
@@ -60,11 +66,16 @@ export class NodeClient {
     this.#address = address;
   }
 
-  /** Opens a client for a node. Returns null if its host name cannot be resolved. */
-  static async open(node: Address, access: NodeAccess): Promise<NodeClient | null> {
+  /** Opens a client for a node. Returns null if its host name is not resolved within `lookupMs`. */
+  static async open(
+    node: Address,
+    access: NodeAccess,
+    lookupMs?: number,
+  ): Promise<NodeClient | null> {
     // When datagrams are relayed through a gateway, the gateway resolves the host names.
     const isRelayed = (access.machine ?? realMachine).openSocket !== realMachine.openSocket;
-    const address = isRelayed ? node : await resolveAddress(node);
+    const limitMs = lookupMs === undefined ? undefined : Math.max(lookupMs, lookupMsMin);
+    const address = isRelayed ? node : await resolveAddress(node, limitMs);
     if (address === null) return null;
     const nodes = [{ id: null, address }];
     return new NodeClient(await Client.open({ ...access, nodes, datagramBytesMax }), address);
@@ -96,6 +107,7 @@ export class NodeClient {
 type StatusQuery = Omit<NodeAccess, "cluster"> & {
   readonly nodes: readonly Address[];
   readonly timeoutMs: number;
+  readonly lookupMs?: number | undefined;
 };
 
 /**
@@ -124,11 +136,14 @@ export class StatusPoller {
     for (const client of this.#clients.values()) client.close();
   }
 
-  async #ask(address: Address, { keys, machine, timeoutMs }: StatusQuery): Promise<StatusResult> {
+  async #ask(
+    address: Address,
+    { keys, machine, timeoutMs, lookupMs }: StatusQuery,
+  ): Promise<StatusResult> {
     const name = formatAddress(address);
     const kept = this.#clients.get(name);
     this.#clients.delete(name);
-    const node = kept ?? (await NodeClient.open(address, { cluster: 0, keys, machine }));
+    const node = kept ?? (await NodeClient.open(address, { cluster: 0, keys, machine }, lookupMs));
     if (node === null) return { kind: "unresolved" };
     const response = await node.ask({ kind: "status" }, timeoutMs);
     const { reachability } = node;
@@ -151,6 +166,8 @@ type ClusterQuery = Omit<NodeAccess, "cluster"> & {
   readonly gateways?: readonly string[];
   /** The expected cluster ID, or 0 to accept any cluster. */
   readonly clusterId: number;
+  /** How long to wait for a node's host name to be resolved. By default, there is no limit. */
+  readonly lookupMs?: number | undefined;
 };
 
 /** Returns whether a node in the result of `queryCluster` rejected the caller's key. */
@@ -168,11 +185,11 @@ export async function queryCluster(
   timeoutMs: number,
   query: QueryStatus = queryStatus,
 ): Promise<ClusterStatus> {
-  const { clusterId, keys, nodes, machine } = await withNodes(cluster, timeoutMs);
+  const { clusterId, keys, nodes, machine, lookupMs } = await withNodes(cluster, timeoutMs);
   let reports: readonly NodeStatusReport[] = [];
   for (let targets = nodes; targets.length > 0; targets = unaskedMembers(reports)) {
     const addresses = targets.map((node) => node.address);
-    const results = await query({ nodes: addresses, keys, timeoutMs, machine });
+    const results = await query({ nodes: addresses, keys, timeoutMs, lookupMs, machine });
     const added = targets.map((node, at) => {
       const report = toNodeStatusReport(node, results[at], clusterId);
       if (results[at]?.kind === "silent") return { ...report, isSilent: true };
@@ -376,7 +393,11 @@ async function sendOnce(
   { expected, patience }: { readonly expected: ExpectedVersion; readonly patience: Patience },
 ): Promise<AdminOutcome | null> {
   const command = withExpectedVersion(action, expected);
-  const node = await NodeClient.open(to, { cluster: clusterId, keys, machine });
+  const node = await NodeClient.open(
+    to,
+    { cluster: clusterId, keys, machine },
+    patience.remainingMs,
+  );
   const response = await node?.ask({ kind: "admin", command }, patience.attemptMs);
   if (response === null && node?.reachability.kind === "silent") patience.onSilence();
   node?.close();

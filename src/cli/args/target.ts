@@ -60,6 +60,7 @@ export type TargetFlags = {
    * timeout also limits the wait for a gateway or for an application's embedded node.
    */
   readonly timeout?: number | undefined;
+  readonly isTimeoutSet?: boolean;
 } & {
   readonly [Name in keyof typeof targetArgs]?: string | undefined;
 };
@@ -67,6 +68,8 @@ export type TargetFlags = {
 export type Target = FoundCluster & {
   readonly keys: RoleKeys;
   readonly timeoutMs?: number | undefined;
+  /** How long a status query waits for a node's host name to be resolved. */
+  readonly lookupMs?: number | undefined;
   /**
    * The transport to use instead of UDP. It is set when the client connects through gateways, or
    * through the socket in an embedded node's data folder.
@@ -91,6 +94,12 @@ export const resolveTarget = (
 ): Promise<Target> => awaitFolder(() => findTarget(args, variables), args.timeout);
 
 type Variables = Readonly<Record<string, string | undefined>>;
+
+/** The default timeout of `status` is meant for a node's response, and is too short for DNS. */
+const defaultLookupMsMin = 5000;
+
+const lookupMsOf = ({ timeout, isTimeoutSet }: TargetFlags): number | undefined =>
+  timeout === undefined || isTimeoutSet === true ? timeout : Math.max(timeout, defaultLookupMsMin);
 
 async function findTarget(args: TargetFlags, variables: Variables): Promise<Target> {
   const dataFolder = resolve(args.data);
@@ -123,9 +132,10 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
         example: `${source}${source === "--nodes" ? " " : "="}127.0.0.1:7101`,
       }),
   });
+  const lookupMs = lookupMsOf(args);
   const embedded = found.isDefaultAddress ? await findFolderNode(dataFolder, args.timeout) : null;
   if (embedded === null) {
-    const target = { ...found, keys: keysIn(found.secretFile), timeoutMs: args.timeout };
+    const target = { ...found, keys: keysIn(found.secretFile), timeoutMs: args.timeout, lookupMs };
     return found.gateways.length === 0
       ? target
       : { ...target, machine: relayedMachine(found.gateways) };
@@ -136,6 +146,7 @@ async function findTarget(args: TargetFlags, variables: Variables): Promise<Targ
     ...found,
     secretFile,
     keys: keysIn(secretFile),
+    lookupMs,
     isDefaultAddress: false,
     nodes: embedded.nodes.map((node) => ({ ...node, pid: null })),
     clusterId: id === undefined ? embedded.cluster : found.clusterId,

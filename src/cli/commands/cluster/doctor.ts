@@ -21,7 +21,7 @@ import { mostUpToDate } from "../../../client/status/cluster-status.ts";
 import { type Diagnosis, diagnoseCluster } from "../../../client/status/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../client/status/health-checks.ts";
 import { clusterLimits } from "../../../client/status/limit-warnings.ts";
-import { ClusterObserver } from "../../../connection/cluster-observer.ts";
+import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
 import { nodesWithJournal } from "../../../devcluster/cluster-file.ts";
 import { combineLostCommits } from "../../../protocol/lost-commits.ts";
@@ -119,7 +119,9 @@ export const doctorCommand = command({
         clockJump,
       }),
     });
-    if (statuses.length === 0) throwIfDenied(await queryCluster(target, args.timeout));
+    const isAnyResolved = messages.some(({ error }) => error !== unresolvedError);
+    if (statuses.length === 0 && isAnyResolved)
+      throwIfDenied(await queryCluster(target, args.timeout));
     return exitCodeOf(diagnosis, messages);
   },
 });
