@@ -447,7 +447,10 @@ function takeLatch(host: Host, names: ReadonlySet<string>): Latch {
 async function run<T>(tx: Tx, work: () => Promise<T>): Promise<{ readonly result: T } | null> {
   try {
     const result = await work();
+    // The result of a cancellation that was not awaited may have started another cancellation.
+    while (tx.jobs.hasLookups) await tx.jobs.after(null);
     if (tx.refusal !== null) await tx.refusal;
+    tx.jobs.throwIfIgnored();
     return tx.outdated === null ? { result } : null;
   } catch (error) {
     if (tx.outdated !== null) return null;

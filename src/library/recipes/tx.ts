@@ -239,7 +239,7 @@ export class Tx {
       this.#checkRuns("cancel");
       return this.#pending.refusal ?? this.jobs.cancel(queue, id);
     } catch (error) {
-      return Promise.reject(error);
+      return this.hasEnded ? Promise.reject(error) : this.jobs.rejectCancel(error);
     }
   }
 

@@ -6,6 +6,7 @@ import { checkFields, checkValue } from "../../arguments.ts";
 import { markAbsolute } from "../../namespace.ts";
 import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../../transaction.ts";
 import { type Host, notify } from "../host.ts";
+import { ObservedRejection } from "../observed-rejection.ts";
 import { warnOnce } from "../warnings.ts";
 import { cancelSteps, signalStep } from "./job-changes.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
@@ -66,6 +67,10 @@ export class TxJobs {
   /** The pending `add` calls, keyed by each job's `id/ID` key. */
   readonly #added = new Map<string, Part[]>();
   readonly #cancelled = new Map<string, Promise<Cancellation>>();
+  /** The lookups of the `cancel` calls that `after` has not waited for yet. */
+  readonly #lookups: Promise<unknown>[] = [];
+  /** The results of the `cancel` calls that had invalid arguments. */
+  readonly #rejections: ObservedRejection[] = [];
 
   constructor(host: Host, transaction: Transaction) {
     this.#host = host;
@@ -111,6 +116,7 @@ export class TxJobs {
       earlier?.then((found): Cancellation => (found === "ended" ? found : "absent")) ??
       this.#cancelStored({ kind: "cancel", keys, id, steps: [] });
     this.#cancelled.set(idKey, stored);
+    this.#lookups.push(stored);
     // `cancel` returns true if it canceled a stored job, or a job added earlier in this
     // transaction. The second case applies only if no stored job has the same ID. An `add` with an
     // existing ID is skipped as a duplicate, so it leaves nothing to cancel.
@@ -121,6 +127,26 @@ export class TxJobs {
     // because the `after` method throws it too.
     result.catch(() => undefined);
     return result;
+  }
+
+  /**
+   * Returns the result of a `cancel` call whose arguments are invalid. Unless the callback handles
+   * the error, `throwIfIgnored` fails the transaction.
+   */
+  rejectCancel(error: unknown): Promise<never> {
+    const rejection = new ObservedRejection(error);
+    this.#rejections.push(rejection);
+    return rejection;
+  }
+
+  throwIfIgnored(): void {
+    const ignored = this.#rejections.find(({ isHandled }) => !isHandled);
+    if (ignored !== undefined) throw ignored.error;
+  }
+
+  /** Whether `cancel` has been called since `after` last waited for the cancellations. */
+  get hasLookups(): boolean {
+    return this.#lookups.length > 0;
   }
 
   async #cancelStored(part: Extract<Part, { kind: "cancel" }>): Promise<Cancellation> {
@@ -147,7 +173,7 @@ export class TxJobs {
    */
   async after<Result>(running: Result | Promise<Result>): Promise<Result> {
     const result = await running;
-    if (this.#cancelled.size > 0) await Promise.all(this.#cancelled.values());
+    while (this.hasLookups) await Promise.all(this.#lookups.splice(0));
     return result;
   }
 
