@@ -14,6 +14,7 @@ const src = join(root, "src");
 type Replacements = Readonly<Record<string, string>>;
 
 const defaults: Replacements = {
+  "node:async_hooks": "platform/browser/unavailable.ts",
   "node:crypto": "platform/browser/node-crypto.ts",
   "node:diagnostics_channel": "platform/browser/unavailable.ts",
   "node:dns/promises": "platform/browser/unavailable.ts",

@@ -22,6 +22,7 @@ import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
+import { NestedLocks } from "./nested-locks.ts";
 import type { ReleaseLimits } from "./recipes/disposal.ts";
 import { sleep } from "./recipes/host.ts";
 import { isTraced, traced } from "./tracing.ts";
@@ -53,12 +54,14 @@ export class Holdings {
   readonly #leases = new Set<Lease>();
   /** Lease requests that are still in flight. */
   readonly #grants = new Set<Promise<unknown>>();
+  readonly #nested: NestedLocks;
   #isDisposing = false;
   #releases: Promise<unknown> | null = null;
 
   constructor(calls: Calls) {
     this.#calls = calls;
     const { client, connection } = calls;
+    this.#nested = new NestedLocks(client.clock);
     this.#services = lockServicesOf({
       ...connection,
       clock: client.clock,
@@ -154,7 +157,9 @@ export class Holdings {
         onEnd: () => this.#locks.delete(lock),
       });
       this.#locks.add(lock);
-      return lock.acquire();
+      const acquiring = lock.acquire();
+      this.#nested.observe(name, limit, acquiring);
+      return acquiring;
     };
     let lock: Lock;
     try {
@@ -166,7 +171,7 @@ export class Holdings {
     if (work === undefined) return lock;
     // Start `work` in a later microtask. It may call `dispose`, and its promise must be registered
     // in `#works` by then.
-    const running = Promise.resolve(lock).then(work);
+    const running = Promise.resolve().then(() => this.#nested.run(name, () => work(lock)));
     this.#works.set(lock, running);
     let wasHeld = false;
     let result: T;

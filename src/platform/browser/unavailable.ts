@@ -21,6 +21,27 @@ export function tracingChannel() {
   return { start: channel, asyncEnd: channel, error: channel, tracePromise };
 }
 
+/** Stub for `node:async_hooks`. The store is available only until the callback first awaits. */
+export class AsyncLocalStorage<Store> {
+  #store: Store | undefined;
+
+  getStore(): Store | undefined {
+    return this.#store;
+  }
+
+  run<T>(store: Store, callback: () => T): T {
+    const outer = this.#store;
+    this.#store = store;
+    try {
+      return callback();
+    } finally {
+      this.#store = outer;
+    }
+  }
+
+  disable(): void {}
+}
+
 /** Stub for `hostname` in `node:os`. */
 export const hostname = (): string => "browser";
 export const networkInterfaces = (): Record<string, never> => ({});
