@@ -62,7 +62,7 @@ export const findSources = (root: string): string[] =>
  * the built executable, or they test tooling.
  */
 const findTests = (root: string): string[] =>
-  scan(root, "tests/{unit,contract,simulation}/**/*.test.ts").filter(
+  scan(root, "tests/{unit,contract,public,simulation}/**/*.test.ts").filter(
     (path) => !/\/(linearizability|measure|mutants)\/|\/specification\./.test(path),
   );
 

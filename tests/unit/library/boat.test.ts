@@ -1,7 +1,6 @@
 /** Tests the library's public calls on a simulated cluster. */
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
-import { getEventListeners } from "node:events";
 import {
   type Boat,
   type BoatError,
@@ -28,84 +27,6 @@ const errorOf = (call: Promise<unknown>): Promise<BoatError> =>
     () => expect.unreachable(),
     (error) => error,
   );
-
-describe("keys and values", () => {
-  test("text, bytes and JSON are read back unchanged", async () => {
-    const { revision } = await boat.put("text", "blau\nü");
-    await boat.put("bytes", new Uint8Array([0, 255]));
-    await boat.put("json", { list: [1, null] });
-    expect(await boat.get("text")).toMatchObject({ key: "text", revision });
-    expect((await boat.get("text"))?.text()).toBe("blau\nü");
-    expect((await boat.get("bytes"))?.bytes).toEqual(new Uint8Array([0, 255]));
-    expect((await boat.get("json"))?.json<unknown>()).toEqual({ list: [1, null] });
-    expect(await boat.get("missing")).toBeNull();
-  });
-
-  test("put copies bytes at call time, from a Buffer, an ArrayBuffer or a DataView", async () => {
-    const bytes = Buffer.from("abcd");
-    const views = [bytes, bytes.buffer.slice(bytes.byteOffset, bytes.byteOffset + 4)];
-    const writes = [...views, new DataView(bytes.buffer, bytes.byteOffset, 4)].map((value, at) =>
-      boat.put(`${at}`, value),
-    );
-    bytes.fill(0);
-    await Promise.all(writes);
-    expect((await boat.list()).map((entry) => entry.text())).toEqual(["abcd", "abcd", "abcd"]);
-  });
-
-  test("a failed condition throws an error that contains the current revision", async () => {
-    const { revision } = await boat.put("guarded", "1");
-    const taken = await errorOf(boat.put("guarded", "2", { ifAbsent: true }));
-    expect(taken).toMatchObject({ name: "ConditionFailedError", revision, applied: "no" });
-    await boat.put("guarded", "2", { ifRevision: revision });
-    await errorOf(boat.put("guarded", "3", { ifRevision: revision }));
-    expect((await boat.get("guarded"))?.text()).toBe("2");
-  });
-
-  test("a list that spans several pages is a consistent snapshot", async () => {
-    await Promise.all(Array.from({ length: 1200 }, (_, at) => boat.put(`many/${at}`, "")));
-    let isListing = true;
-    const write = async (): Promise<void> => {
-      for (let value = "1"; isListing; value += "1")
-        await boat.txn({ do: ["many/", "many/~"].map((put) => ({ put, value })) });
-    };
-    const writing = write();
-    for (let round = 0; round < 20; round++) {
-      const entries = await boat.list({ prefix: "many/" });
-      const [first, last] = [entries[0], entries.at(-1)].map((entry) => entry?.text());
-      expect(first).toBe(last!);
-    }
-    isListing = false;
-    await writing;
-    expect(await boat.delete({ prefix: "many/", from: "many/2", to: "many/3" })).toBe(111);
-    expect(await boat.list({ prefix: "many/" })).toHaveLength(1202 - 111);
-  });
-
-  test("earlier revisions can be read until they are compacted", async () => {
-    const { revision } = await boat.put("k", "1");
-    await boat.put("k", "2");
-    await boat.put("other", "");
-    expect((await boat.get("k", { at: revision }))?.text()).toBe("1");
-    expect(await boat.list({}, { at: revision })).toHaveLength(1);
-    await boat.compact(revision + 1);
-    expect((await boat.get("k", { at: revision + 1 }))?.text()).toBe("2");
-    const unavailable = { code: "revision-unavailable", applied: "no" };
-    expect(await errorOf(boat.get("k", { at: revision }))).toMatchObject(unavailable);
-    expect(await errorOf(boat.compact(1000))).toMatchObject(unavailable);
-  });
-
-  test("a transaction runs either its `do` steps or its `else` steps", async () => {
-    const claim = (value: string) =>
-      boat.txn({
-        if: [{ key: "owner", exists: false }],
-        do: [{ put: "owner", value }, { increment: "owners" }, { delete: "missing" }],
-        else: [{ get: "owner" }],
-      });
-    expect(await claim("a")).toMatchObject({ succeeded: true, results: [null, 1, false] });
-    const second = await claim("b");
-    expect(second.succeeded).toBe(false);
-    expect(second.results).toMatchObject([{ key: "owner" }]);
-  });
-});
 
 describe("a watch", () => {
   const collect = async (changes: AsyncIterable<Change>, count: number): Promise<string[]> => {
@@ -141,17 +62,6 @@ describe("a watch", () => {
     }
   });
 
-  test("ends when its signal is aborted or the client is closed", async () => {
-    const stop = new AbortController();
-    const aborted = collect(boat.watch({ signal: stop.signal }), 1);
-    const closed = collect(boat.watch(), 1);
-    await boat.get("k");
-    stop.abort();
-    expect(await aborted).toEqual([]);
-    boat.close();
-    expect(await closed).toEqual([]);
-  });
-
   test("ends even if it is aborted or closed before the first response", async () => {
     const stop = new AbortController();
     const watches = [boat.watch({ signal: stop.signal }), boat.watch()];
@@ -160,69 +70,9 @@ describe("a watch", () => {
     boat.close();
     expect(await Promise.all(ends)).toEqual([[], []]);
   });
-
-  test("reports nothing after an abort, even if more changes have already arrived", async () => {
-    const { revision: after } = await boat.put("k", "");
-    await boat.txn({ do: ["1", "2"].map((value) => ({ put: value, value })) });
-    const stop = new AbortController();
-    const seen: string[] = [];
-    for await (const { key } of boat.watch({ after, signal: stop.signal })) {
-      seen.push(key);
-      stop.abort();
-    }
-    expect(seen).toEqual(["1"]);
-  });
 });
 
 describe("a lock", () => {
-  test("is held by one client at a time, in fencing token order", async () => {
-    let holders = 0;
-    const tokens: number[] = [];
-    const work = async ({ token }: Held) => {
-      holders += 1;
-      expect(holders).toBe(1);
-      tokens.push(token);
-      await boat.get("anything");
-      holders -= 1;
-    };
-    const other = await cluster.connect();
-    await Promise.all([boat, other, boat, other].map((client) => client.lock("one", work)));
-    expect(tokens).toEqual([...tokens].sort((a, b) => a - b));
-    expect(new Set(tokens).size).toBe(4);
-  });
-
-  test("that is already held fails immediately with waitMs 0, and otherwise after waitMs", async () => {
-    await using _ = await boat.lock("taken");
-    expect(await errorOf(boat.lock("taken", { waitMs: 0 }))).toMatchObject({ applied: "no" });
-    const began = cluster.now;
-    expect(await errorOf(boat.lock("taken", { waitMs: 3000 }))).toMatchObject({
-      ...{ name: "TimeoutError", code: "not-acquired" },
-    });
-    expect(cluster.now - began).toBeWithin(3000, 3100);
-  });
-
-  test("is not acquired after the wait is aborted", async () => {
-    const lock = await boat.lock("taken");
-    const stop = new AbortController();
-    const waiting = errorOf(boat.lock("taken", { signal: stop.signal }));
-    await boat.get("k");
-    stop.abort("enough");
-    expect(await waiting).toMatchObject({ name: "AbortError", cause: "enough" });
-    await lock.release();
-    expect(await boat.lock("taken", () => "free")).toBe("free");
-  });
-
-  test("request stops waiting when the client is closed", async () => {
-    await using _ = await boat.lock("taken");
-    const other = await cluster.connect();
-    const { signal } = new AbortController();
-    const waiting = errorOf(other.lock("taken", { signal }));
-    await boat.get("k");
-    other.close();
-    expect(await waiting).toMatchObject({ code: "closed" });
-    expect(getEventListeners(signal, "abort")).toEqual([]);
-  });
-
   test("request ends within the timeout if the connection fails partway through", async () => {
     await boat.put("k", "");
     for (let ms = 6; ms <= 14; ms += 2) {
@@ -235,14 +85,6 @@ describe("a lock", () => {
       cluster.heal();
       await boat.put("k", "");
     }
-  });
-
-  test("is released when its callback throws", async () => {
-    const failing = boat.lock("failing", () => {
-      throw new RangeError("mine");
-    });
-    expect(await errorOf(failing)).toBeInstanceOf(RangeError);
-    expect(await boat.lock("failing", { waitMs: 0 }, () => "done")).toBe("done");
   });
 
   test("request fails with the same advice as other calls if no node responds", async () => {
@@ -323,36 +165,6 @@ describe("a semaphore", () => {
       expect(tokens.every((token, at) => queue.indexOf(token) < at + 3)).toBe(true);
     }
   });
-
-  test("frees a slot when any holder releases it or dies", async () => {
-    const other = await cluster.connect();
-    const first = await boat.semaphore("two", 2);
-    const second = await other.semaphore("two", 2);
-    expect(second.token).toBeGreaterThan(first.token);
-    expect(await errorOf(boat.semaphore("two", 2, { waitMs: 0 }))).toMatchObject({
-      ...{ name: "TimeoutError", code: "not-acquired", applied: "no" },
-    });
-    const next = boat.semaphore("two", 2);
-    await second.release();
-    const released = cluster.now;
-    await (await next).release();
-    expect(cluster.now - released).toBeLessThan(300);
-    const third = await other.semaphore("two", 2);
-    other.close();
-    expect(third.signal.aborted).toBe(true);
-    expect(await boat.semaphore("two", 2, () => "free")).toBe("free");
-  });
-
-  test("rejects an invalid limit", async () => {
-    for (const limit of [0, 1.5, Number.NaN])
-      expect(await errorOf(boat.semaphore("s", limit))).toMatchObject({ code: "invalid-limit" });
-  });
-});
-
-test("an elected candidate is reported as the leader only while its callback runs", async () => {
-  await boat.put("elect/job/comment", "not a candidate");
-  expect(await boat.elect("job", "worker-1", () => boat.leader("job"))).toBe("worker-1");
-  expect(await boat.leader("job")).toBeNull();
 });
 
 describe("a lease", () => {
@@ -426,14 +238,6 @@ describe("a failed call", () => {
     expect(await error.settle()).toEqual({ applied: false });
   });
 
-  test("can be settled after an abort", async () => {
-    const stop = new AbortController();
-    const call = errorOf(boat.put("k", "1", { signal: stop.signal }));
-    stop.abort();
-    expect(await (await call).settle()).toEqual({ applied: true });
-    expect((await boat.get("k"))?.text()).toBe("1");
-  });
-
   test("rejects when the client is closed, even while it waits for a watch to start", async () => {
     boat.watch();
     const write = errorOf(boat.put("k", "1"));
@@ -486,12 +290,6 @@ test("calls are published on a tracing channel with OpenTelemetry attribute name
   ]);
 });
 
-test("a byte order mark is preserved in keys and text(), but ignored by json()", async () => {
-  await boat.put("\ufeffid", "\ufeff1");
-  const [entry] = await boat.list();
-  expect([entry?.key, entry?.text(), entry?.json<number>()]).toEqual(["\ufeffid", "\ufeff1", 1]);
-});
-
 test("the outcome stays unknown if `settle` fails", async () => {
   await boat.put("session", "");
   const sent = errorOf(boat.increment("n"));
@@ -512,11 +310,6 @@ test("a free lock is not reported as held if waitMs elapses before the first res
 test("the test cluster can restart a node that is still running", async () => {
   cluster.restart(await cluster.leader());
   expect(await boat.increment("n")).toBe(1);
-});
-
-test("a negative timeout counts as already expired", async () => {
-  expect(await errorOf(boat.get("k", { timeoutMs: -1 }))).toMatchObject({ name: "TimeoutError" });
-  expect(await boat.lock("free", { waitMs: -1 }, () => "held")).toBe("held");
 });
 
 test("a put with keepLease updates an existing key without changing when it expires", async () => {

@@ -144,33 +144,6 @@ describe("dispose()", () => {
   });
 });
 
-test("isHeld fences off writes from a holder that has lost or released the lock", async () => {
-  const { boat, other } = await start();
-  const write = async ({ isHeld }: Held): Promise<boolean> =>
-    (await boat.txn({ if: [isHeld], do: [{ increment: "writes" }] })).succeeded;
-  const first = await boat.lock("größe");
-  expect(await write(first)).toBe(true);
-  await other.delete({ prefix: "lock/" });
-  const second = await other.lock("größe");
-  expect([await write(first), await write(second)]).toEqual([false, true]);
-  await second.release();
-  expect([await write(second), await boat.semaphore("s", 2, write)]).toEqual([false, true]);
-});
-
-test("options can be passed before or after the callback", async () => {
-  const { cluster, boat, other } = await start();
-  await Promise.all([other.lock("a"), other.semaphore("a", 1)]);
-  void outcome(other.elect("a", "other", aborted));
-  await cluster.advance("1s");
-  const [work, now] = [() => "ran", { waitMs: 0 }];
-  const calls = [
-    ...[boat.lock("a", work, now), boat.lock("a", now, work)],
-    ...[boat.semaphore("a", 1, work, now), boat.semaphore("a", 1, now, work)],
-    ...[boat.elect("a", "me", work, now), boat.elect("a", "me", now, work)],
-  ];
-  expect(await Promise.all(calls.map(outcome))).toEqual(calls.map(() => "not-acquired"));
-});
-
 const work = (): void => undefined;
 
 test.each<[call: string, field: string, args: unknown[]]>([

@@ -24,75 +24,6 @@ const firstChange = async (boat: Boat, prefix: string) => {
   for await (const change of boat.watch({ prefix, after: 1 })) return change.key;
 };
 
-test("a permission error names the key and the missing right, and history records the author", async () => {
-  const { operator, billing } = await setUp();
-  await operator.put("billing/a", "1");
-  await billing.put("billing/a", "2");
-  await billing.delete("billing/a");
-  const authors = (await billing.history("billing/a")).map(({ author }) => author);
-  expect(authors).toEqual(["billing", "billing", undefined]);
-  await expect(billing.put("config/a", "1")).rejects.toMatchObject(
-    refusal('the key "billing" is not allowed to write "config/a"'),
-  );
-  await expect(billing.list()).rejects.toMatchObject(refusal("not allowed to read all keys"));
-  await expect(billing.namedKeys()).rejects.toMatchObject(refusal("manage named keys"));
-  const rights = { write: ["billing/"], read: ["config/"], expiresAt: null };
-  expect(await billing.identity()).toEqual({ role: "named", name: "billing", ...rights });
-  expect(await operator.namedKeys()).toMatchObject([{ name: "billing", ...rights }]);
-  expect(await operator.identity()).toMatchObject({ role: "operator", name: null, write: [""] });
-});
-
-test("a prefix also grants access to locks, queues and rate limits under it, including through a namespace", async () => {
-  const { billing } = await setUp();
-  const calls = {
-    lock: (boat: Boat, name: string) => boat.lock(name, () => true),
-    semaphore: (boat: Boat, name: string) => boat.semaphore(name, 2, () => true),
-    elect: (boat: Boat, name: string) => boat.elect(name, "me", () => true),
-    queue: (boat: Boat, name: string) => boat.queue(name).add("job"),
-    rateLimit: (boat: Boat, name: string) => boat.rateLimit(name, { limit: 5, windowMs: 1000 }),
-  };
-  for (const [kind, call] of Object.entries(calls)) {
-    expect(await call(billing, "billing/x"), kind).toBeTruthy();
-    expect(await call(billing.namespace("billing/"), "y"), kind).toBeTruthy();
-    await expect(call(billing, "shop/x"), kind).rejects.toMatchObject({ code: "not-permitted" });
-  }
-});
-
-test("a forbidden watch fails without affecting other watches on the same subscription", async () => {
-  const { operator, billing } = await setUp();
-  for (const key of ["secret/a", "billing/a", "config/a"]) await operator.put(key, "1");
-  const results = await Promise.allSettled(
-    ["billing/", "secret/", "config/", ""].map((prefix) => firstChange(billing, prefix)),
-  );
-  expect(results).toMatchObject([
-    { value: "billing/a" },
-    { reason: refusal('not allowed to read the keys under "secret/"') },
-    { value: "config/a" },
-    { reason: refusal("not allowed to read all keys") },
-  ]);
-});
-
-test("revoking a key disables its child keys and their watches within a second, even if its name is reused", async () => {
-  const { cluster, operator, billing } = await setUp();
-  const secret = await billing.childKey({ read: "billing/7/", ttlMs: 60_000 });
-  const child = await cluster.connect({ secret });
-  const watch = child.watch({ prefix: "billing/7/" });
-  await watch.ready;
-  let ended: unknown = null;
-  watch[Symbol.asyncIterator]()
-    .next()
-    .catch((error) => (ended = error));
-  expect(await operator.revokeKey("billing")).toBe(true);
-  await cluster.advance("1s");
-  expect(ended).toMatchObject(refusal('the key "billing" was revoked'));
-  await operator.createKey("billing", { write: "" });
-  for (const boat of [billing, child]) {
-    await expect(boat.get("billing/7/a")).rejects.toMatchObject(refusal("was revoked"));
-    await expect(boat.put("billing/7/a", "1")).rejects.toMatchObject(refusal("was revoked"));
-    await expect(boat.count({ prefix: "billing/7/" })).rejects.toMatchObject(refusal("revoked"));
-  }
-});
-
 test("a child key has only its own rights, is created without a write, and expires", async () => {
   const { cluster, operator, billing } = await setUp();
   const commits = async () => (await operator.status()).nodes.map((node) => node.commit);
@@ -146,31 +77,6 @@ test("a quota applies to a named key and its children, but not to its locks or t
   expect(await web.lock("web/deploy", () => "held")).toBe("held");
   await billing.put("billing/a", "x".repeat(5000));
   expect((await operator.namedKeys())[1]).toMatchObject({ quotaBytes: 1000, usedBytes: 870 });
-});
-
-test("revoking a key ends its lock waits, held locks and leases", async () => {
-  const { cluster, operator, billing } = await setUp();
-  await operator.lock("billing/taken");
-  const waiting = billing.lock("billing/taken").catch((error) => error);
-  const [lock, lease] = [await billing.lock("billing/own"), await billing.lease({ ttlMs: 3000 })];
-  await operator.revokeKey("billing");
-  expect(await waiting).toMatchObject({ message: expect.stringContaining("was revoked") });
-  await cluster.advance("1s");
-  expect([lock.signal.aborted, lease.signal.aborted]).toEqual([true, true]);
-  await billing.dispose();
-});
-
-test("workers, mirrors and transactions need no rights outside the key's prefix", async () => {
-  const { cluster, billing } = await setUp();
-  const boat = billing.namespace("billing/");
-  const queue = boat.queue("mail");
-  await queue.add("job");
-  const mirror = await boat.mirror({ prefix: "" });
-  await queue.work((_job, { tx }) => tx.put("done", "1"));
-  await boat.transact(async (tx) => tx.put("copy", `${(await tx.get("missing")) === null}`));
-  await cluster.advance("2s");
-  expect(["done", "copy"].map((key) => mirror.get(key)?.text())).toEqual(["1", "true"]);
-  cluster.close();
 });
 
 test("a prefix that would accidentally cover all queues or locks is rejected", async () => {

@@ -26,49 +26,6 @@ async function take(watch: Watch, count: number): Promise<WatchedChange[]> {
 const keysOf = (changes: readonly WatchedChange[]) => changes.map(({ key }) => key);
 const putAll = (...keys: string[]) => other.txn({ do: keys.map((put) => ({ put, value: "1" })) });
 
-test("a watch can resume from the cursor of any change, even repeatedly within one transaction", async () => {
-  const keys = ["t/c", "t/a", "t/b", "t/z"];
-  let after: number | string = (await putAll("t/c", "x", "t/a", "t/b")).revision - 1;
-  await putAll("t/z");
-  for (const key of keys) {
-    const watch = boat.watch({ prefix: "t/", after });
-    const [change] = await take(watch, 1);
-    expect(change!.key).toBe(key);
-    after = change!.cursor;
-    await watch.return();
-  }
-});
-
-test("resuming from the cursor of a watch on other keys replays that transaction, so nothing is skipped", async () => {
-  const { revision } = await putAll("a/1", "b/1", "a/2", "b/2");
-  const [change] = await take(boat.watch({ prefix: "a/", after: revision - 1 }), 1);
-  const changes = await take(boat.watch({ prefix: "b/", after: change!.cursor }), 1);
-  expect(keysOf(changes)).toEqual(["b/1"]);
-});
-
-test("the cursor of a revision's last change is still valid after compacting up to that revision", async () => {
-  const { revision } = await putAll("a", "b");
-  const [, last] = await take(boat.watch({ after: revision - 1 }), 2);
-  await other.compact(revision);
-  await putAll("c");
-  expect(keysOf(await take(boat.watch({ after: last!.cursor }), 1))).toEqual(["c"]);
-});
-
-test("each batch contains one whole revision", async () => {
-  const watch = boat.watch({ prefix: "t/" });
-  await watch.ready;
-  const many = Array.from({ length: 500 }, (_, at) => `t/${"k".repeat(200)}${at}`);
-  const revisions = [(await putAll(...many)).revision, (await putAll("t/a", "x")).revision];
-  const seen = [];
-  for await (const { revision, changes } of watch.batches())
-    if (seen.push({ revision, keys: keysOf(changes) }) === 2) break;
-  expect(seen).toEqual([
-    { revision: revisions[0]!, keys: many },
-    { revision: revisions[1]!, keys: ["t/a"] },
-  ]);
-  expect(await watch.next()).toEqual({ done: true, value: undefined });
-});
-
 test("after `ready`, a watch misses no write from another client, even if its first datagrams were lost", async () => {
   await putAll("x");
   for (let round = 0; round < 10; round++) {
@@ -137,33 +94,6 @@ test.each([
     expect(watch.connected).toBe(false);
   }
   expect(cluster.now).toBe(began);
-});
-
-test("`return` ends a `batches` iterator that is waiting", async () => {
-  const watch = boat.watch();
-  await watch.ready;
-  const batches = watch.batches();
-  const pending = batches.next();
-  await batches.return();
-  expect((await pending).done).toBe(true);
-});
-
-test("a watch on a single key reports only that key, along with its previous entries", async () => {
-  const { revision: after } = await other.put("k", "0");
-  const watch = boat.watch({ key: "k", after, previous: true });
-  await other.put("k", "1");
-  await other.put("k2", "other");
-  await other.delete("k");
-  await other.put("k", "2");
-  const changes = await take(watch, 3);
-  expect(
-    changes.map(({ type, previous }) => [type, previous === null ? null : previous!.text()]),
-  ).toEqual([
-    ["put", "0"],
-    ["delete", "1"],
-    ["put", null],
-  ]);
-  expect(changes[0]!.previous!.revision).toBe(after);
 });
 
 test("an up-to-date watch survives the compaction of changes that have not been sent to it yet", async () => {

@@ -1,0 +1,73 @@
+/**
+ * Runs the tests in behavior/ in each setup. By default, it tests the source files in the two
+ * setups that start quickly. results.ts lists the variables that select other setups and builds.
+ */
+import { afterAll, describe, test } from "bun:test";
+import { appendFileSync } from "node:fs";
+import { findFiles } from "../harness/find-files.ts";
+import { executable, release } from "./build.ts";
+import { Context } from "./context.ts";
+import type { Result, SetupName } from "./results.ts";
+import { type Setup, setups } from "./setups.ts";
+import { type Behavior, behaviors } from "./suite.ts";
+
+for (const file of findFiles("behavior/*.ts", import.meta.dir).sort()) await import(`./${file}`);
+
+const { SUITE_SETUPS = "testCluster,embedded", SUITE_RESULTS } = process.env;
+
+/**
+ * How long a test may take. A test that is expected to fail gets less time, because it often fails
+ * by waiting for something that never happens.
+ */
+const limitsMs = { usual: 120_000, marked: 8000 } as const;
+
+async function runWithLimit({ body }: Behavior, context: Context): Promise<void> {
+  const running = body(context);
+  // A test declares its marks before its first `await`.
+  const isMarked = context.marks.some(({ releases }) => releases.some((one) => one === release));
+  const limitMs = isMarked ? limitsMs.marked : limitsMs.usual;
+  const { promise, reject } = Promise.withResolvers<never>();
+  const timer = setTimeout(reject, limitMs, new Error(`the test did not end in ${limitMs} ms`));
+  await Promise.race([running, promise]).finally(() => clearTimeout(timer));
+}
+
+function record(result: Result): void {
+  if (SUITE_RESULTS !== undefined) appendFileSync(SUITE_RESULTS, `${JSON.stringify(result)}\n`);
+}
+
+function declareTests(setupName: SetupName): void {
+  // Each test gets a new simulated cluster, which is cheap. All tests share one real setup.
+  const isShared = setupName !== "testCluster";
+  let shared: Promise<Setup> | undefined;
+  afterAll(async () => (await shared)?.stop());
+
+  const runTest = async (behavior: Behavior, prefix: string): Promise<void> => {
+    if (isShared) shared ??= setups[setupName]();
+    const setup = await (shared ?? setups[setupName]());
+    const context = new Context(setup, isShared ? prefix : "");
+    const result = { name: behavior.name, setup: setupName, marks: context.marks };
+    try {
+      await runWithLimit(behavior, context);
+      record({ ...result, error: null });
+    } catch (error) {
+      record({ ...result, error: Bun.stripANSI(`${error}`) });
+      throw error;
+    } finally {
+      await context.end();
+      if (!isShared) await setup.stop();
+    }
+  };
+
+  const selected = behaviors
+    .filter(({ setups, isLong }) => setups.includes(setupName) && (!isLong || executable !== null))
+    .sort((a, b) => Number(a.isAlone) - Number(b.isAlone));
+  for (const [at, behavior] of selected.entries()) {
+    const declare = isShared && !behavior.isAlone ? test.concurrent : test;
+    declare(behavior.name, () => runTest(behavior, `t${at}/`));
+  }
+}
+
+for (const name of SUITE_SETUPS.split(",")) {
+  if (!(name in setups)) throw new Error(`SUITE_SETUPS: there is no setup "${name}"`);
+  describe(name, () => declareTests(name as SetupName));
+}

@@ -1,0 +1,36 @@
+/**
+ * How another program runs the suite. Released copies of the suite are run in this way too, so
+ * these names and fields must not change.
+ *
+ * The program starts `bun test tests/public` with these environment variables:
+ *
+ * - SUITE_SETUPS: the setups to use, separated by commas.
+ * - SUITE_BUILD: the built tree to test.
+ * - SUITE_RELEASE: the name of that tree, if it is a release.
+ * - SUITE_RESULTS: a file to which the suite appends one `Result` per line, as JSON.
+ */
+
+export const setupNames = [
+  "testCluster",
+  "embedded",
+  "shared",
+  "grown",
+  "udp",
+  "websocket",
+] as const;
+export type SetupName = (typeof setupNames)[number];
+
+/** Explains why a test fails with some releases. */
+export type Mark = {
+  readonly kind: "new feature" | "wrong result";
+  readonly releases: readonly string[];
+  readonly reason: string;
+};
+
+export type Result = {
+  readonly name: string;
+  readonly setup: SetupName;
+  /** Why the test failed, or null if it passed. */
+  readonly error: string | null;
+  readonly marks: readonly Mark[];
+};
