@@ -18,6 +18,7 @@ await runSubcommand({
   },
   subcommands: {
     tests: "tiers of tests (also `npm test` and `npm run test:all`)",
+    skips: "the tests that were skipped, and whether the gate allows that",
     simulate: "simulated clusters with faults (also `bun run simulate`)",
     recipes: "transactions, queues, mirrors and rate limits on simulated clusters with faults",
     differential: "whether the programs of a release give the same results with a later one",

@@ -5,14 +5,17 @@
 import { test } from "bun:test";
 import { isEtcdBuilt } from "../../scripts/shared/go-programs.ts";
 import { hasRelease, type ReleaseName } from "../../scripts/shared/releases.ts";
+import { recordSkip } from "../../scripts/shared/skips.ts";
 
 /**
  * Returns true and prints a skip notice if `isPresent` is false. `requirement` completes the
  * sentence "some tests need …".
  */
 export function lacks(requirement: string, isPresent: boolean): boolean {
-  if (!isPresent) process.stderr.write(`skipped: some tests need ${requirement}\n`);
-  return !isPresent;
+  if (isPresent) return false;
+  process.stderr.write(`skipped: some tests need ${requirement}\n`);
+  recordSkip(requirement);
+  return true;
 }
 
 export const lacksProgram = (name: string): boolean =>
