@@ -70,6 +70,7 @@ export class Context {
     return Object.assign(root.namespace(this.prefix), {
       close: () => root.close(),
       dispose: (options: DisposeOptions) => root.dispose(options),
+      [Symbol.asyncDispose]: () => root[Symbol.asyncDispose](),
     });
   }
 

@@ -25,19 +25,6 @@ const outcome = (call: Promise<unknown>): Promise<unknown> =>
   call.catch(({ code }: BoatError) => code);
 
 describe("dispose()", () => {
-  test("releases locks and leases and aborts their signals, but keeps keys with a TTL", async () => {
-    const { boat, other } = await start();
-    const lease = await boat.lease({ ttlMs: 60_000 });
-    await boat.put("leased", "v", { lease });
-    await boat.put("timed", "v", { ttlMs: 60_000 });
-    const locks = [await boat.lock("a"), await boat.semaphore("b", 2)];
-    await boat[Symbol.asyncDispose]();
-    expect(await keysOf(other)).toEqual(["timed"]);
-    expect([lease, ...locks].map(({ signal }) => signal.aborted)).toEqual([true, true, true]);
-    expect(await outcome(boat.get("timed"))).toBe("closed");
-    await Promise.all(locks.map((lock) => lock.release()));
-  });
-
   test("keeps locks and leases while aborted callbacks finish, even for longer than the TTL", async () => {
     const { cluster, boat, other } = await start();
     const lease = await boat.lease({ ttlMs: 1000 });

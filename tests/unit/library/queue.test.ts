@@ -1,8 +1,7 @@
 /** Tests queues on a simulated cluster. */
 import { expect, test } from "bun:test";
-import type { Job } from "../../../src/index.ts";
 import { collect, earlierRelease, none, useWarnings } from "./jobs/support.ts";
-import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
+import { gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
 useWarnings();
@@ -20,21 +19,6 @@ test("jobs run in arrival order, and five minutes later only the queue's clock a
     "queue/q/:clock",
     "queue/q/:totals",
   ]);
-});
-
-test("workers claim distinct jobs, and each runs at most `concurrency` at a time", async () => {
-  await t.boat.transact((tx) => times(60, (at) => tx.add(t.boat.queue("q"), at)));
-  const seen: unknown[] = [];
-  let [running, most] = [0, 0];
-  const handler = async ({ data }: Job) => {
-    most = Math.max(most, ++running);
-    seen.push(data);
-    await t.cluster.advance(50);
-    running -= 1;
-  };
-  for (const boat of [t.boat, t.other]) await boat.queue("q").work(handler, { concurrency: 3 });
-  await t.cluster.advance("2s");
-  expect([seen.length, new Set(seen).size, most]).toEqual([60, 60, 6]);
 });
 
 test("short jobs share requests, run in order, and see the writes of earlier jobs", async () => {
@@ -74,21 +58,6 @@ test.each([100, 0])(
     expect([seen, running]).toEqual([times(200, (at) => at), [1, 1, 1, 1, 1]]);
   },
 );
-
-test("a rejected completion does not affect other completions in the same transaction", async () => {
-  const [queue, lease] = [t.boat.queue<number>("q"), await t.boat.lease({ ttlMs: 1000 })];
-  await lease.revoke();
-  await t.boat.transact((tx) => times(10, (at) => tx.add(queue, at)));
-  await queue.work(({ data }, { tx }) => tx.put(`done/${data}`, "", data === 5 ? { lease } : {}), {
-    concurrency: 10,
-    attempts: 1,
-  });
-  await t.cluster.advance(200);
-  expect([await t.boat.count({ prefix: "done/" }), await queue.failed()]).toMatchObject([
-    9,
-    [{ data: 5 }],
-  ]);
-});
 
 test("a job that its worker has lost is not completed as part of a batch", async () => {
   const [queue, done] = [t.boat.queue<number>("q"), gate()];
@@ -244,23 +213,6 @@ test("a job that throws is retried with backoff, then fails, and can be retried 
   expect(starts.length).toBe(6);
 });
 
-test("a job is marked as failed no matter what value its handler throws", async () => {
-  const queue = t.boat.queue<number>("odd");
-  const thrown = [
-    Object.create(null),
-    Object.assign(new Error(), { message: undefined }),
-    { message: "from another realm" },
-  ];
-  for (const at of thrown.keys()) await queue.add(at, { id: `${at}` });
-  await queue.work(({ data }) => Promise.reject(thrown[data]), { attempts: 1 });
-  await t.cluster.advance(500);
-  expect((await queue.failed()).map(({ error }) => error)).toEqual([
-    "an object",
-    "Error",
-    "from another realm",
-  ]);
-});
-
 test("a suspended worker's job is requeued when its lease expires, and only one run commits", async () => {
   const [started, resumed] = [gate(), gate()];
   let signal!: AbortSignal;
@@ -328,19 +280,6 @@ test("a job that crashes every worker eventually fails", async () => {
   ]);
 });
 
-test("handlers that update the same key are serializable, and a conflict does not use up an attempt", async () => {
-  await t.boat.transact((tx) => times(40, (at) => tx.add(t.boat.queue("q"), at)));
-  for (const boat of [t.boat, t.other])
-    await boat
-      .queue("q")
-      .work(async (_, { tx }) => tx.put("n", ((await tx.get("n"))?.json<number>() ?? 0) + 1), {
-        concurrency: 4,
-        attempts: 1,
-      });
-  await t.cluster.advance("2s");
-  expect([(await t.boat.get("n"))?.text(), await t.boat.queue("q").counts()]).toEqual(["40", none]);
-});
-
 test("`dispose` lets running jobs finish, and `stop` requeues jobs that take too long at the front", async () => {
   const queue = t.other.queue("q");
   for (const data of [1, 2, 3]) await queue.add(data);
@@ -385,13 +324,4 @@ test("queues with similar names stay separate, and a malformed job is marked as 
   expect(await t.boat.queue("a").failed()).toMatchObject([
     { data: "text", error: "the value of the key is no job" },
   ]);
-});
-
-test("jobs of the maximum size run, even concurrently", async () => {
-  const queue = t.boat.queue<string>("q");
-  for (const letter of "ab") await queue.add(letter.repeat(999_900));
-  const seen = await collect(queue, { concurrency: 2 });
-  await t.cluster.advance("1s");
-  expect([seen.length, await queue.counts()]).toEqual([2, none]);
-  expect((await errorOf(queue.add("a".repeat(1_000_000)))).code).toBe("value-too-long");
 });

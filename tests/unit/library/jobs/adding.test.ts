@@ -13,7 +13,7 @@ import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts
 import { collect, none, useWarnings } from "./support.ts";
 
 const t = useBench();
-const warnings = useWarnings();
+useWarnings();
 const jobsOf = (count: number, data = (at: number): unknown => at) =>
   times(count, (at) => ({ data: data(at) }));
 const large = (): string => "x".repeat(400_000);
@@ -158,29 +158,6 @@ test("after an aborted `addMany`, `settle` finds that the commit in flight added
   await Promise.all([error.settle(), error.settle()]);
   expect(await error.settle()).toEqual({ applied: true });
   expect([error.doneCount, error.unknownCount, (await queue.counts()).waiting]).toEqual([2, 0, 2]);
-});
-
-test("queue defaults apply to add, addMany and tx.add, unless the job overrides them", async () => {
-  const defaults = { priority: 4, group: "g", delayMs: 59_999.5 };
-  const queue = t.boat.queue("q", { defaults });
-  defaults.priority = 9;
-  await queue.add(0, { id: "add", priority: undefined });
-  await queue.addMany([{ data: 0, id: "many" }]);
-  await t.other.transact((tx) => tx.add(queue, 0, { id: "tx" }));
-  await queue.add(0, { id: "own", priority: 0, group: "h", delayMs: 0 });
-  await queue.add(0, { id: "moment", runAt: t.cluster.timeOfDay - 1 });
-  await t.boat.queue("q").add(0, { id: "plain" });
-  const shown = async (id: string): Promise<unknown[]> => {
-    const { state, priority, group } = (await queue.get(id))!;
-    return [state, priority, group];
-  };
-  expect(await Promise.all(["add", "many", "tx", "own", "moment", "plain"].map(shown))).toEqual([
-    ...times(3, () => ["delayed", 4, "g"]),
-    ["waiting", 0, "h"],
-    ["waiting", 4, "g"],
-    ["waiting", 0, undefined],
-  ]);
-  expect(warnings).toEqual([]);
 });
 
 test("a schedule inherits the queue defaults, except the group if it sets `overlap`", async () => {

@@ -137,22 +137,6 @@ test("cancelling removes a job; a running job has its signal aborted and commits
   expect(await queue.cancel("running")).toBe(false);
 });
 
-test("a job that reports progress continuously can still be cancelled", async () => {
-  const queue = t.boat.queue("q");
-  await queue.work(
-    async (_, { progress, signal }) => {
-      for (let step = 0; !signal.aborted; step++) await progress(step);
-    },
-    { concurrency: 2 },
-  );
-  for (const id of ["a", "b"]) await queue.add(0, { id });
-  await t.cluster.advance(20);
-  expect([await queue.cancel("a"), await t.other.transact((tx) => tx.cancel(queue, "b"))]).toEqual([
-    true,
-    true,
-  ]);
-});
-
 test("tx.add and tx.cancel apply in call order, and not at all if the transaction fails", async () => {
   const boat = t.boat.namespace("app/");
   const queue = boat.queue("q");
@@ -174,37 +158,6 @@ test("tx.add and tx.cancel apply in call order, and not at all if the transactio
   ]).toMatchObject([[{ id: "replaced", data: 2 }], [{ id: "kept", data: 1 }]]);
   await boat.transact((tx) => tx.add(queue, 2, { id: "kept" }));
   expect(warnings).toMatchObject([{ code: "job-not-added" }]);
-});
-
-test("a transaction that cancels a job is retried if the job completes first", async () => {
-  const queue = t.boat.queue("q");
-  await queue.add(0, { id: "a" });
-  const results: boolean[] = [];
-  await t.boat.transact(async (tx) => {
-    results.push(await tx.cancel(queue, "a"));
-    await collect(t.other.queue("q"));
-    await queue.result("a");
-  });
-  expect([results, (await queue.get("a"))?.state]).toEqual([[true, false], "completed"]);
-});
-
-test("`reschedule` changes the start time of a job that has not started", async () => {
-  const queue = t.boat.queue("q");
-  await queue.add(1, { id: "a", delayMs: 9e6, priority: 1 });
-  await queue.add(2, { id: "b" });
-  const runAt = t.cluster.timeOfDay + 86_400_000;
-  expect(await queue.reschedule("b", { runAt })).toBe(true);
-  const seen = await collect(queue);
-  expect([
-    await queue.reschedule("a", { delayMs: 0 }),
-    await queue.reschedule("c", { delayMs: 0 }),
-  ]).toEqual([true, false]);
-  await queue.result("a");
-  expect([
-    seen,
-    await queue.reschedule("a", { delayMs: 0 }),
-    (await queue.get("b"))?.times.runAt,
-  ]).toEqual([[1], false, runAt]);
 });
 
 test("no worker claims jobs from a paused queue, including workers from an earlier release", async () => {

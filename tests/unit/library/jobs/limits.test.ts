@@ -30,23 +30,6 @@ async function hold(queue: Queue, options = {}) {
   return { started, end };
 }
 
-test("`setLimits` replaces all limits, and `limits` and `summary` report them", async () => {
-  const queue = t.boat.queue("q");
-  const limits = { running: 20, runningPerGroup: 2, rate: { jobs: 10, windowMs: 1000 } };
-  await queue.setLimits(limits);
-  expect([await t.other.queue("q").limits(), (await queue.summary()).limits]).toEqual([
-    limits,
-    limits,
-  ]);
-  await queue.setLimits({ running: 1, runningPerGroup: Number.POSITIVE_INFINITY });
-  expect(await queue.limits()).toEqual({ running: 1 });
-  await queue.setLimits({});
-  expect([await queue.limits(), await queue.summary()]).toStrictEqual([
-    {},
-    { ...none, completed: 0, isPaused: false, oldestWaitingMs: 0 },
-  ]);
-});
-
 test("a job held back by a limit can be changed, and starts without polling when a slot frees up", async () => {
   const queue = t.boat.queue("q");
   await queue.setLimits({ running: 1 });

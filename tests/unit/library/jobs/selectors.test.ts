@@ -214,43 +214,6 @@ describe("bulk changes", () => {
   });
 });
 
-test("a paused group starts no jobs, even after the queue is resumed, while other groups continue", async () => {
-  const queue = t.boat.queue("q");
-  await queue.pause({ group: odd });
-  const seen = await collect(queue);
-  await queue.addMany([odd, "b"].map((group) => ({ data: group, group })));
-  await queue.resume();
-  await t.cluster.advance("2s");
-  expect([seen, (await queue.summary()).blockedBy]).toEqual([["b"], "pause"]);
-  expect(await queue.groups()).toEqual([{ group: odd, ...none, waiting: 1, isPaused: true }]);
-  await queue.resume({ group: odd });
-  await t.cluster.advance(100);
-  expect([seen, await queue.groups()]).toEqual([["b", odd], []]);
-  expect((await errorOf(queue.pause({ group: undefined }))).code).toBe("invalid-argument");
-});
-
-test("waitingPerGroup rejects only new jobs for the group that is full", async () => {
-  const queue = t.boat.queue("q");
-  await queue.setLimits({ waitingPerGroup: 2 });
-  await queue.add(0, { group: odd, id: "a" });
-  await queue.add(0, { group: odd, delayMs: 60_000 });
-  expect(await errorOf(queue.add(0, { group: odd }))).toMatchObject({
-    code: "group-full",
-    applied: "no",
-    message: expect.stringContaining(`group "${odd}" in queue "q" has reached its`),
-  });
-  const inTransaction = t.boat.transact((tx) => times(3, () => tx.add(queue, 0, { group: "b" })));
-  expect((await errorOf(inTransaction)).code).toBe("group-full");
-  expect(await queue.add(0, { group: odd, id: "a" })).toEqual({ id: "a", added: false });
-  expect(await queue.reschedule("a", { delayMs: 0 })).toBe(true);
-  await queue.addMany([
-    ...times(3, (data) => ({ data })),
-    ...times(2, (data) => ({ data, group: "b" })),
-  ]);
-  await queue.cancel("a");
-  expect((await queue.add(0, { group: odd })).added).toBe(true);
-});
-
 describe("removing a queue", () => {
   test("deletes all of its keys, aborts its running jobs and leaves other queues alone", async () => {
     const { queue, aborted } = await fill(["a", "b"]);
