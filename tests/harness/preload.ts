@@ -11,6 +11,9 @@ import { removeLeftovers } from "../../scripts/shared/leftovers.ts";
  */
 const timeoutMs = Number(process.env["TEST_TIMEOUT_MS"] ?? 600_000);
 
+// On Windows, the plugin below is not called for test files, so also set the timeout here.
+setDefaultTimeout(timeoutMs);
+
 // Bun runs this module only once, even for several test files, so a plugin does the per-file setup
 // as each file loads.
 Bun.plugin({
