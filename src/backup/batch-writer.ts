@@ -275,10 +275,12 @@ export class BatchWriter {
       const { operation, reply } = await this.#execute(operations, batch);
       if (reply.kind === "transacted" && reply.branch === "else") {
         // The transaction failed because some of the keys already exist. Split the batch in half
-        // recursively, so that the other keys are still written.
+        // recursively, so that the other keys are still written. The halves have no key in common,
+        // so they are sent concurrently.
         const half = rest.length >> 1;
-        await this.#send(rest.slice(0, half), batch);
-        return this.#send(rest.slice(half), batch);
+        const halves = [rest.slice(0, half), rest.slice(half)];
+        await allOrFirstError(halves.map((part) => this.#send(part, batch)));
+        return;
       }
       if (doneKinds.has(reply.kind)) return;
       const isRefused = reply.kind === "txn-refused" && reply.reason === "no-such-lease";

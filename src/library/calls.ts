@@ -62,6 +62,14 @@ type SendOptions = {
   readonly isApplied?: IsApplied;
 };
 
+const background = Symbol("background");
+
+/**
+ * @internal Spread this object into the options of a request that no caller is waiting for. In a
+ * `testCluster`, such a request does not make simulated time pass.
+ */
+export const inBackground: object = { [background]: true };
+
 export const callOptions: readonly (keyof CallOptions)[] = ["signal", "timeoutMs"];
 export const readOptions: readonly (keyof ReadOptions)[] = ["at", "linearizable", ...callOptions];
 
@@ -227,9 +235,10 @@ export class Calls {
 
   #request(
     operation: Operation,
-    { signal, timeoutMs = this.timeoutMs }: CallOptions,
+    options: CallOptions,
     { consistency = "linearizable", retryOf = null, pin, isApplied = isAppliedReply }: SendOptions,
   ): Promise<Committed> {
+    const { signal, timeoutMs = this.timeoutMs } = options;
     const isRead = isReadOperation(operation);
     const deadline = addMs(this.client.now, timeoutMs);
     let canHaveEffect = false;
@@ -246,10 +255,16 @@ export class Calls {
       if (this.#startingWatch === null || isRead) submit();
       else void this.#endOf(this.#startingWatch, deadline).then(submit);
     });
-    if (signal === undefined) return this.machine.wait(response);
-    const toError = (): AbortError =>
-      abortError(signal, canHaveEffect ? () => this.#outcomeOf(response, isApplied) : undefined);
-    return this.machine.wait(untilAborted(response, signal, toError));
+    const outcome =
+      signal === undefined
+        ? response
+        : untilAborted(response, signal, () =>
+            abortError(
+              signal,
+              canHaveEffect ? () => this.#outcomeOf(response, isApplied) : undefined,
+            ),
+          );
+    return background in options ? outcome : this.machine.wait(outcome);
   }
 
   /**

@@ -245,7 +245,11 @@ export async function transact(
   const traced = withTracedValues(transaction);
   const committed = traced && (await sendTraced(calls, () => encodeTransaction(traced), options));
   const { reply } = committed ?? (await sendAtBestLevel(calls, operation, options));
-  if (reply.kind !== "transacted") throw replyError(reply, operation);
+  if (reply.kind !== "transacted") {
+    const error = replyError(reply, operation);
+    if (reply.kind === "txn-refused") rejectedSteps.set(error, reply.operationIndex);
+    throw error;
+  }
   const succeeded = reply.branch === "then";
   const executed = succeeded ? operation.success : operation.failure;
   const results = executed.map((step, at) => toResult(step, reply.replies[at]!));
@@ -562,3 +566,12 @@ function toOperation(step: AnyTxnStep, path: string): TxnOperation {
     ...checkOwnExpiry(step, call, `${path}.`),
   };
 }
+
+const rejectedSteps = new WeakMap<object, number>();
+
+/**
+ * @internal Returns the index of the step that caused a transaction to be rejected, or undefined if
+ * the error was not caused by one particular step.
+ */
+export const rejectedStepOf = (error: unknown): number | undefined =>
+  rejectedSteps.get(Object(error));

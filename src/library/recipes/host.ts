@@ -63,7 +63,7 @@ export type Host = {
   readonly workers: Workers;
 };
 
-/** @internal The delay before background work is retried after an error. */
+/** @internal The delay before background work is first retried after an error (see retries.ts). */
 export const retryMs = 1000;
 
 /** @internal Schedules `call` to run after `ms`, and returns a function that cancels it. */

@@ -8,10 +8,12 @@ import { untilAborted } from "../abort.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { type Change, dated, type Entry, encodeBound, encodeKey } from "../entry.ts";
-import { BoatError, closedError, TimeoutError } from "../errors.ts";
+import { BoatError, closedError, quote, TimeoutError } from "../errors.ts";
 import type { Watch } from "../watch.ts";
-import { callOnAbort, type Host, notify, retryMs, sleep } from "./host.ts";
+import { callOnAbort, type Host, notify, sleep } from "./host.ts";
+import { Retries } from "./retries.ts";
 import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts";
+import { warn } from "./warnings.ts";
 
 /**
  * Options for `mirror`. `timeoutMs` limits the initial read of the keys and the wait for the watch
@@ -190,17 +192,28 @@ export class Mirror<T = unknown> {
 
   async #follow(): Promise<void> {
     const { signal } = this.#closed;
+    const retries = new Retries(this.#host.clock);
     while (!signal.aborted) {
       try {
         const watch = this.#watch ?? (await this.#list({ signal }));
-        for await (const update of watch.batches()) await this.#apply(update);
+        for await (const update of watch.batches()) {
+          await this.#apply(update);
+          retries.onSuccess();
+        }
         // The iteration ends without an error only if the watch or its client was closed.
         this.#watch = null;
       } catch (error) {
         const wasFollowing = this.#watch !== null;
         this.#watch = null;
-        if (!signal.aborted) this.#error = error as Error;
-        if (!wasFollowing || !needsNewList(error)) await sleep(this.#host, retryMs, { signal });
+        if (signal.aborted) return;
+        this.#error = error as Error;
+        const delayMs = retries.onFailure();
+        if (retries.isNewlyPersistent) {
+          const text = `the mirror of ${quote(this.#prefix)} keeps failing to follow the store and may be out of date: ${this.#error?.message}`;
+          warn("mirror-failing", text);
+        }
+        if (retries.isPersistent || !wasFollowing || !needsNewList(error))
+          await sleep(this.#host, delayMs, { signal });
       }
     }
   }

@@ -122,8 +122,8 @@ test("an add-only batch is split in half repeatedly until the existing key is is
   );
   await writer.end();
   const keys = destination.sent.map((one) => (one.success ?? [one]).map(({ key }) => key).join(""));
-  expect(keys).toEqual(["abcd", "ab", "a", "b", "cd"]);
-  expect([writer.keptKeys, writer.done]).toMatchObject([1, { entries: 2, revision: 3 }]);
+  expect(keys).toEqual(["abcd", "ab", "cd", "a", "b"]);
+  expect([writer.keptKeys, writer.done]).toMatchObject([1, { entries: 2, revision: 5 }]);
 });
 
 test.each([

@@ -75,11 +75,11 @@ test("a job that its worker has lost is not completed as part of a batch", async
   ]);
 });
 
-test("an idle worker sends no requests and is woken by a new job, even after a long backlog", async () => {
+test("an idle worker sends one read a minute and is woken by a new job, even after a long backlog", async () => {
   const seen = await collect(t.boat.queue("q"), { concurrency: 50 });
   await t.other.transact((tx) => times(300, (at) => tx.add(t.other.queue("q"), at)));
   await t.cluster.advance("11s");
-  expect(await requestsOf(() => t.cluster.advance("70s"))).toEqual([]);
+  expect(await requestsOf(() => t.cluster.advance("70s"))).toEqual(["list"]);
   await t.other.queue("q").add("last");
   await t.cluster.advance(20);
   expect(seen.slice(299)).toEqual([299, "last"]);

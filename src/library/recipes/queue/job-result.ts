@@ -19,6 +19,8 @@ import { BoatError, closedError, hasCode, TimeoutError } from "../../errors.ts";
 import { markAbsolute } from "../../namespace.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
 import { callAfter, callOnAbort, type Host, sleep } from "../host.ts";
+import { Retries } from "../retries.ts";
+import { warnOnce } from "../warnings.ts";
 import { completedJob, failedJob, findJob } from "./job-lookup.ts";
 import { describeJob, type StoredJob } from "./job-types.ts";
 import { checkJobId, type QueueKeys } from "./jobs.ts";
@@ -111,10 +113,17 @@ class JobWait {
   }
 
   async untilEnd(first: Found): Promise<End> {
+    const retries = new Retries(this.#host.clock);
     try {
       for (let found = first; ; ) {
         const end = await this.#watchFrom(found);
         if (end !== "compacted") return end;
+        const delayMs = retries.onFailure();
+        if (retries.isPersistent) {
+          const text = `${call}: the watches on queue ${JSON.stringify(this.#keys.name)} keep falling behind the store's history, so results arrive late`;
+          warnOnce("result-failing", text);
+          await sleep(this.#host, delayMs, { signal: this.#signal });
+        }
         const { job, revision } = await this.#lookUp(this.#signal);
         if (job === null || hasEnded(job)) return job ?? "gone";
         found = { job, revision };

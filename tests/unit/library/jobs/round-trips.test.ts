@@ -78,3 +78,37 @@ test("the next request for jobs is sent before the handlers of a large batch sta
   });
   expect(startedBeforeSend).toBe(0);
 });
+
+test.each([
+  [20, "one group", (at: number) => at % 21 === 0 && "full/0", 3],
+  [1, "one group", (at: number) => at % 21 === 0 && "full/0", 5],
+  [20, "many groups", (at: number) => at % 3 === 0 && `full/${at}`, 5],
+])(
+  "with concurrency %d, follow-up jobs that are rejected by %s barely delay the other jobs",
+  async (concurrency, _, fullGroupOf, factorMax) => {
+    const groups = times(420, (at) => fullGroupOf(at) || `open/${at}`);
+    const open = groups.filter((group) => group.startsWith("open"));
+    async function run(limits: object): Promise<number> {
+      await t.restart({});
+      const [render, send] = [t.boat.queue("render"), t.boat.queue("send")];
+      await send.addMany(
+        groups.filter((one) => !open.includes(one)).map((group) => ({ data: 0, group })),
+      );
+      await send.setLimits(limits);
+      await render.addMany(groups.map((data) => ({ data })));
+      const [startedAt, done, completed] = [t.cluster.now, gate(), []];
+      await render.work(({ data }, { tx }) => void tx.add(send, 0, { group: data }), {
+        concurrency,
+        backoffMs: 60_000,
+        onError() {},
+        onCompleted: ({ data }) =>
+          open.includes(data) && completed.push(data) === open.length && done.open(),
+      });
+      await done.opened;
+      if (concurrency === 1) expect(completed).toEqual(open);
+      return t.cluster.now - startedAt;
+    }
+    const freeMs = await run({});
+    expect((await run({ waitingPerGroup: 1 })) / freeMs).toBeLessThan(factorMax);
+  },
+);

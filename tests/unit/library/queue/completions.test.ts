@@ -63,9 +63,9 @@ test.each([
 });
 
 test.each([refused(), failure("store-full")])(
-  "if a batch fails, its completions are resent one at a time (case %#)",
+  "if a small batch fails and order matters, its completions are resent in order (case %#)",
   async (reply) => {
-    const completions = new Completions(s.root, keys, { keepsOrder: false });
+    const completions = new Completions(s.root, keys, { keepsOrder: true });
     const changes = [
       { do: [] },
       { if: [{ key: "b" }], do: [{ delete: "b" }] },
@@ -102,3 +102,35 @@ test("if order does not matter, all waiting batches are sent concurrently", asyn
   await s.answer("txn", committed());
   expect(s.open()).toHaveLength(4);
 });
+
+test.each([
+  [true, "one", 30],
+  [true, "all", 600],
+  [false, "one", 4],
+  [false, "all", 4],
+])(
+  "with keepsOrder %p, a batch of 500 in which %s failed a condition takes at most %d round trips",
+  async (keepsOrder, which, roundsMax) => {
+    const isGone = (key: string) => which === "all" || key === "123";
+    const applied = [];
+    let [rounds, round] = [0, null];
+    const txn = async (change) => {
+      round ??= new Promise(setImmediate).then(() => {
+        rounds += 1;
+        round = null;
+      });
+      await round;
+      if (change.if.some(({ key }) => isGone(key))) return refused();
+      applied.push(...change.if.map(({ key }) => key));
+      return committed();
+    };
+    const completions = new Completions({ txn }, keys, { keepsOrder });
+    const all = Array.from({ length: 500 }, (_, at) => `${at}`);
+    const results = await Promise.all(
+      all.map((key) => completions.send({ if: [{ key }], do: [] })),
+    );
+    expect(results.map(({ succeeded }) => !succeeded)).toEqual(all.map(isGone));
+    if (keepsOrder) expect(applied).toEqual(all.filter((key) => !isGone(key)));
+    expect(rounds).toBeLessThanOrEqual(roundsMax);
+  },
+);

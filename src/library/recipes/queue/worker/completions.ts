@@ -3,11 +3,20 @@
  *
  * Completions that become ready while a batch is in flight wait for it to finish, and are then sent
  * together in one transaction, in order. If they cannot all share a transaction, they are split
- * into several batches. If a batch fails, the worker retries its completions one by one.
+ * into several batches.
+ *
+ * One completion can make the store reject its whole batch, for example by adding a job to a full
+ * group. The batch is then split into smaller batches, repeatedly if necessary, so that the other
+ * completions still share their commits.
  */
 import { BoatError } from "../../../errors.ts";
 import type { KeyCalls } from "../../../key-calls.ts";
-import type { AnyTxnResult, AnyTxnStep, Transaction } from "../../../transaction.ts";
+import {
+  type AnyTxnResult,
+  type AnyTxnStep,
+  rejectedStepOf,
+  type Transaction,
+} from "../../../transaction.ts";
 import type { QueueKeys } from "../jobs.ts";
 import { joinCompletions } from "./kept-jobs.ts";
 
@@ -37,6 +46,11 @@ export async function sendChange(boat: KeyCalls, change: Change): Promise<AnyTxn
 
 const batchStepsMax = 2000;
 const batchBytesMax = 256 << 10;
+/**
+ * The number of parts into which a failed batch is split if the cause is unknown. Halving would
+ * take three times as many rounds, and double the number of requests if every completion fails.
+ */
+const partsMax = 8;
 
 type Waiting = {
   readonly change: Change;
@@ -89,24 +103,31 @@ export class Completions {
   }
 
   async #sendBatch(batch: readonly Waiting[]): Promise<void> {
-    if (batch.length > 1) {
-      const { steps, at } = joinCompletions(
-        this.#keys,
-        batch.map(({ change }) => change.do),
-      );
-      const all = { if: batch.flatMap(({ change }) => change.if ?? []), do: steps };
-      const result = await sendChange(this.#boat, all).catch(() => null);
-      if (result?.succeeded === true) {
-        for (const [index, { resolve }] of batch.entries())
-          resolve({ ...result, results: result.results.slice(at[index], at[index + 1]) });
-        return;
-      }
-    }
-    for (const { change, resolve } of batch) {
-      const result = sendChange(this.#boat, change);
-      resolve(result);
+    if (batch.length === 1) {
+      const result = sendChange(this.#boat, batch[0]!.change);
+      batch[0]!.resolve(result);
       await result.catch(() => undefined);
+      return;
     }
+    const { steps, at } = joinCompletions(
+      this.#keys,
+      batch.map(({ change }) => change.do),
+    );
+    const all = { if: batch.flatMap(({ change }) => change.if ?? []), do: steps };
+    let rejectedStep: AnyTxnStep | undefined;
+    const result = await sendChange(this.#boat, all).catch((error: unknown) => {
+      rejectedStep = steps[rejectedStepOf(error) ?? -1];
+      return null;
+    });
+    if (result?.succeeded === true) {
+      for (const [index, { resolve }] of batch.entries())
+        resolve({ ...result, results: result.results.slice(at[index], at[index + 1]) });
+      return;
+    }
+    const parts =
+      splitAround(batch, rejectedStep) ?? chunksOf(batch, Math.ceil(batch.length / partsMax));
+    if (this.#keepsOrder) for (const part of parts) await this.#sendBatch(part);
+    else await Promise.all(parts.map((part) => this.#sendBatch(part)));
   }
 
   /**
@@ -144,4 +165,41 @@ export class Completions {
     }
     return this.#waiting.splice(0, count);
   }
+}
+
+/**
+ * Returns the group or counter that a step depends on. If the store rejects the step, it is likely
+ * to reject other steps with the same target too.
+ */
+function targetOf(step: AnyTxnStep | undefined): string | null {
+  if (step === undefined) return null;
+  if ("increment" in step) return step.increment;
+  return "schedule" in step && step.group !== undefined ? step.schedule + step.group : null;
+}
+
+/**
+ * Splits a rejected batch so that each completion with the same target as `rejectedStep` is sent
+ * alone. The completions between them stay together. Returns null if the step has no target.
+ */
+function splitAround(
+  batch: readonly Waiting[],
+  rejectedStep: AnyTxnStep | undefined,
+): Waiting[][] | null {
+  const target = targetOf(rejectedStep);
+  if (target === null) return null;
+  const parts: Waiting[][] = [[]];
+  for (const waiting of batch) {
+    if (waiting.change.do.some((step) => targetOf(step) === target)) parts.push([waiting], []);
+    else parts.at(-1)!.push(waiting);
+  }
+  // Halve a large remainder. If many different groups are full, the batch would otherwise shrink by
+  // only one completion per round trip.
+  const half = Math.ceil(batch.length / 2);
+  return parts.flatMap((part) => chunksOf(part, half));
+}
+
+function chunksOf(batch: readonly Waiting[], size: number): Waiting[][] {
+  const parts: Waiting[][] = [];
+  for (let from = 0; from < batch.length; from += size) parts.push(batch.slice(from, from + size));
+  return parts;
 }

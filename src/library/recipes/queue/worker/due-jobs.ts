@@ -6,7 +6,8 @@
 import { clockAgeMsMax } from "../../../../store/operations/timed-command.ts";
 import { hasCode } from "../../../errors.ts";
 import type { ChangeBatch } from "../../../watch.ts";
-import { type Host, retryMs, sleep } from "../../host.ts";
+import { type Host, sleep } from "../../host.ts";
+import { Retries } from "../../retries.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { JobReply } from "./job-source.ts";
 
@@ -37,6 +38,7 @@ export class DueJobs {
   dueAt = 0;
   readonly #host: Host;
   readonly #options: DueJobsOptions;
+  readonly #retries: Retries;
   /** The store revision of the last request for jobs (the `take` step). */
   #takenRevision = 0;
   /**
@@ -61,6 +63,7 @@ export class DueJobs {
   constructor(host: Host, options: DueJobsOptions) {
     this.#host = host;
     this.#options = options;
+    this.#retries = new Retries(host.clock);
   }
 
   onTaken({ revision, nextMs, blockedBy }: JobReply): void {
@@ -101,14 +104,16 @@ export class DueJobs {
     try {
       const options = { prefix: keys.anyWaiting, after, signal, atLeader: true };
       for await (const batch of this.#host.root.watch(options).batches()) {
+        this.#retries.onSuccess();
         if (!this.#isRateReached) this.#watchedChanges += batch.changes.length;
         if (this.#watchedChanges > watchedChangesMax) break;
         this.#onChanges(batch);
       }
     } catch (error) {
-      if (!hasCode(error, "compacted")) {
+      const delayMs = this.#retries.onFailure();
+      if (!hasCode(error, "compacted") || this.#retries.isPersistent) {
         onError(error);
-        await sleep(this.#host, retryMs, { signal });
+        await sleep(this.#host, delayMs, { signal });
       }
     }
     // The watch has ended. The worker starts a new one the next time a reply shows that the queue

@@ -2,8 +2,12 @@
  * Retries the commits of jobs whose writes were rejected because the store is full. These jobs keep
  * their leases and commit once there is space, without running their handlers again.
  */
-import { type Host, retryMs, sleep } from "../../host.ts";
+import { type Host, sleep } from "../../host.ts";
+import { Retries } from "../../retries.ts";
 import { unlessFull } from "../jobs.ts";
+
+/** The delay is short because jobs should finish soon after an operator has freed space. */
+const delayMsMax = 4000;
 
 /** @internal */
 export class FullStore {
@@ -27,10 +31,11 @@ export class FullStore {
   retry<Result>(commit: () => Promise<Result>): Promise<Result | null> {
     const signal = this.#stopping;
     const tryUntilAccepted = async (): Promise<Result | null> => {
+      const retries = new Retries(this.#host.clock, delayMsMax);
       while (!signal.aborted) {
         const result = await unlessFull(commit());
         if (result !== null) return result;
-        await sleep(this.#host, retryMs, { signal });
+        await sleep(this.#host, retries.onFailure(), { signal });
       }
       return null;
     };

@@ -5,6 +5,7 @@
 import { parseTrigger } from "../../../../store/operations/queue-keys.ts";
 import { Alarm } from "../../alarm.ts";
 import { type Host, retryMs } from "../../host.ts";
+import { Retries } from "../../retries.ts";
 import type { QueueKeys } from "../jobs.ts";
 import { setBackMsMax } from "../schedule-times.ts";
 import { rewindSchedules, runTrigger } from "../schedules.ts";
@@ -45,19 +46,29 @@ export class Scheduler {
     this.#alarm.ring();
   }
 
+  /** Triggers an immediate check, unless a check is already scheduled. */
+  wakeIfIdle(): void {
+    if (!Number.isFinite(this.#dueAt)) this.wake();
+  }
+
   async run(): Promise<void> {
     const { clock } = this.#host;
     const { signal, onError } = this.#options;
+    const retries = new Retries(clock);
     while (!signal.aborted) {
       if (this.#dueAt > clock.now()) {
         await this.#alarm.wait(this.#dueAt);
         continue;
       }
       this.#dueAt = Number.POSITIVE_INFINITY;
-      const waitMs = await this.#runDueTriggers().catch((error: unknown) => {
+      let waitMs: number;
+      try {
+        waitMs = await this.#runDueTriggers();
+        retries.onSuccess();
+      } catch (error) {
         onError(error);
-        return retryMs;
-      });
+        waitMs = retries.onFailure();
+      }
       this.#dueAt = Math.min(this.#dueAt, clock.now() + waitMs);
     }
   }

@@ -4,6 +4,7 @@
  */
 import type { Entry } from "../../../entry.ts";
 import { type Host, retryMs, sleep } from "../../host.ts";
+import { Retries } from "../../retries.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
 
 type SignalsOptions = {
@@ -14,6 +15,8 @@ type SignalsOptions = {
    * empty `Signal` whenever the watch on that key restarts after an interruption.
    */
   readonly onSignal: (signal: Signal, revision: number) => void;
+  /** Called if the watch keeps failing. */
+  readonly onError: (error: unknown) => void;
 };
 
 /**
@@ -24,13 +27,15 @@ type SignalsOptions = {
 export async function followSignals(
   host: Host,
   keys: QueueKeys,
-  { after, signal, onSignal }: SignalsOptions,
+  { after, signal, onSignal, onError }: SignalsOptions,
 ): Promise<void> {
+  const retries = new Retries(host.clock);
   for (
     let start: { readonly after?: number } = { after };
     !signal.aborted && !host.closed.aborted;
     start = {}
   ) {
+    let delayMs = retryMs;
     try {
       const watch = host.root.watch({ prefix: keys.signal, ...start, signal, atLeader: true });
       if (start.after === undefined)
@@ -38,13 +43,15 @@ export async function followSignals(
           () => onSignal({}, 0),
           () => undefined,
         );
-      for await (const change of watch)
+      for await (const change of watch) {
+        retries.onSuccess();
         if (change.type === "put") onSignal(parseSignal(change), change.revision);
-    } catch {
-      // Ignore the error. If the cluster is unavailable, the worker's requests for jobs fail too
-      // and report the problem.
+      }
+    } catch (error) {
+      delayMs = retries.onFailure();
+      if (retries.isPersistent && !signal.aborted) onError(error);
     }
-    await sleep(host, retryMs, { signal });
+    await sleep(host, delayMs, { signal });
   }
 }
 

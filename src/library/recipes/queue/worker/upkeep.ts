@@ -13,7 +13,8 @@ import { BoatError } from "../../../errors.ts";
 import { atOneRevision } from "../../../reads.ts";
 import type { AnyTxnStep, Scheduled, TxnCondition } from "../../../transaction.ts";
 import { Alarm } from "../../alarm.ts";
-import { type Host, retryMs } from "../../host.ts";
+import type { Host } from "../../host.ts";
+import { Retries } from "../../retries.ts";
 import { describeThrown } from "../job-errors.ts";
 import { countCompleted, idsOfNote, type QueueKeys } from "../jobs.ts";
 import { realignDelayedJobs } from "../moments.ts";
@@ -106,18 +107,22 @@ export class Upkeep {
 
   async run(): Promise<void> {
     const { signal, reports } = this.#options;
-    const onError = (error: unknown): void => {
-      reports.onError(error);
-      this.#scheduleCheck(retryMs);
+    const retries = new Retries(this.#host.clock);
+    const perform = async (...tasks: Promise<void>[]): Promise<void> => {
+      let retryMs: number | undefined;
+      const onError = (error: unknown): void => {
+        reports.onError(error);
+        retryMs ??= retries.onFailure();
+        this.#scheduleCheck(retryMs);
+      };
+      await Promise.all(tasks.map((task) => task.catch(onError)));
+      if (retryMs === undefined) retries.onSuccess();
     };
     while (!signal.aborted) {
       if (this.#dueAt <= this.#host.clock.now()) {
         this.#dueAt = Number.POSITIVE_INFINITY;
-        await Promise.all([
-          this.#handleDueKeys().catch(onError),
-          this.#followClock().catch(onError),
-        ]);
-      } else if (this.#mustTrim) await this.#trimRecent().catch(onError);
+        await perform(this.#handleDueKeys(), this.#followClock());
+      } else if (this.#mustTrim) await perform(this.#trimRecent());
       else await this.#alarm.wait(this.#dueAt);
     }
   }

@@ -3,8 +3,8 @@
  * transaction step both finds and claims the next due jobs, so workers never conflict with each
  * other.
  *
- * due-jobs.ts wakes the worker, run-job.ts runs each job, upkeep.ts requeues the jobs of dead
- * workers, and scheduler.ts adds scheduled jobs.
+ * due-jobs.ts and idle-check.ts wake the worker, run-job.ts runs each job, upkeep.ts requeues the
+ * jobs of dead workers, and scheduler.ts adds scheduled jobs.
  */
 import { unreachable } from "../../../../base/assert.ts";
 import type { StorePin } from "../../../../client/known-store.ts";
@@ -14,11 +14,13 @@ import { type CallOptions, callOptions } from "../../../calls.ts";
 import { BoatError, closedError } from "../../../errors.ts";
 import { Alarm } from "../../alarm.ts";
 import { type CutJob, lastStepMs, type StopLimits } from "../../disposal.ts";
-import { callAfter, callOnAbort, type Host, retryMs, sleep } from "../../host.ts";
+import { callAfter, callOnAbort, type Host, sleep } from "../../host.ts";
+import { Retries } from "../../retries.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
 import { Completions } from "./completions.ts";
 import { DueJobs } from "./due-jobs.ts";
 import { FullStore } from "./full-store.ts";
+import { IdleCheck } from "./idle-check.ts";
 import { Reports } from "./job-reports.ts";
 import { LongLeases } from "./long-leases.ts";
 import { takeAtAnyLevel } from "./older-levels.ts";
@@ -92,6 +94,8 @@ export class Worker {
   readonly #due: DueJobs;
   readonly #upkeep: Upkeep;
   readonly #scheduler: Scheduler;
+  readonly #idleCheck: IdleCheck;
+  readonly #takeRetries: Retries;
   readonly #longLeases = new LongLeases();
   #hasBacklog = false;
   #cancelPrefetchTimer = (): void => undefined;
@@ -120,6 +124,15 @@ export class Worker {
       awaitLateJobs,
     });
     this.#scheduler = new Scheduler(host, keys, { signal, onError });
+    this.#idleCheck = new IdleCheck(host, {
+      keys,
+      signal,
+      onWaiting: () => this.#due.wake(),
+      onRunning: () => this.#upkeep.onTake(),
+      onSchedules: () => this.#scheduler.wakeIfIdle(),
+      onError,
+    });
+    this.#takeRetries = new Retries(host.clock);
   }
 
   #createRunner(shared: Pick<Runner, "handler" | "reports" | "fullStore">): Runner {
@@ -183,6 +196,7 @@ export class Worker {
       after: revision,
       signal: this.#ended.signal,
       onSignal: (signal, at) => this.#onSignal(signal, at),
+      onError: this.#runner.reports.onError,
     });
     const forget = callOnAbort([stopSignal, host.closed], () => void this.stop({ timeoutMs: 0 }));
     void this.#stopped.promise.then(() => {
@@ -391,7 +405,12 @@ export class Worker {
         this.#dispatch(await this.#take(count).catch((error) => this.#onTakeFailed(error)));
         this.#setPrefetchTimer();
       } else if (count > 0 && Number.isFinite(dueAt)) await host.wait(this.#alarm.wait(dueAt));
-      else await this.#alarm.wait(Number.POSITIVE_INFINITY);
+      else if (count > 0) {
+        // This wait does not go through `host.wait`, so an idle worker never makes time pass in a
+        // `testCluster`.
+        await this.#alarm.wait(this.#idleCheck.dueAt);
+        void this.#idleCheck.runIfDue();
+      } else await this.#alarm.wait(Number.POSITIVE_INFINITY);
     }
   }
 
@@ -407,10 +426,17 @@ export class Worker {
     const crashes = Math.max(1, Math.min(suspectCrashes, maxCrashes - 1));
     const suspects = { crashes, jobs: this.#state.suspect === null ? 1 : 0 };
     const requestedAt = host.clock.now();
+    // Below feature level 4, the request for the rate limit can fail after the jobs were claimed.
+    let backoffMs: number | undefined;
+    const onError = (error: unknown): void => {
+      runner.reports.onError(error);
+      backoffMs = this.#takeRetries.onFailure();
+    };
     const reply = await takeAtAnyLevel(
       { host, keys: this.#keys, count, ttlMs, rate, suspects },
-      { hasBacklog: this.#hasBacklog, onError: runner.reports.onError },
+      { hasBacklog: this.#hasBacklog, onError },
     );
+    if (backoffMs === undefined) this.#takeRetries.onSuccess();
     const { entries, admittedCount } = reply;
     const hasRate = reply.rateRoom !== undefined;
     // The reply may say that the limit on running jobs has been reached, even though this worker
@@ -418,9 +444,10 @@ export class Worker {
     // immediately. Waiting for the store to announce the free slots would cost an extra round trip.
     // It would also require a watch, which would receive an event for every claimed job.
     const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
-    const nextMs = freesSlots ? 0 : reply.nextMs;
+    const nextMs = freesSlots ? 0 : (backoffMs ?? reply.nextMs);
     this.#hasBacklog = nextMs === 0;
     this.#due.onTaken({ ...reply, nextMs });
+    this.#idleCheck.onTaken(reply);
     if (this.#hasBacklog && entries.length >= overlappedJobsMin) this.#startAfterNextTake();
     this.#upkeep.onTake();
     const jobs = entries.map((entry): HeldJob => {
@@ -454,7 +481,7 @@ export class Worker {
 
   #onTakeFailed(error: unknown): WorkerEvent<HeldJob> {
     this.#runner.reports.onError(error);
-    this.#due.dueAt = this.#host.clock.now() + retryMs;
+    this.#due.dueAt = this.#host.clock.now() + this.#takeRetries.onFailure();
     return { kind: "take-failed" };
   }
 
