@@ -41,6 +41,12 @@ export function fromBinaryString(text: string): Uint8Array {
   return bytes;
 }
 
+/**
+ * Copies a binary string that will be kept for long. A string that was made by slicing or joining
+ * other strings keeps all of those strings in memory.
+ */
+export const ownString = (text: string): string => toBinaryString(fromBinaryString(text));
+
 export function bytesEqual(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false;
   for (let at = 0; at < a.length; at++) if (a[at] !== b[at]) return false;

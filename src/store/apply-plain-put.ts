@@ -26,6 +26,9 @@ import { markTime } from "./time/revision-times.ts";
 const queueInitial = queuesPrefix.charCodeAt(0);
 const slash = queuesPrefix.charCodeAt(queuesPrefix.length - 1);
 
+const mayBeQueueKey = ({ bytes, keyFrom }: EncodedPut): boolean =>
+  bytes[keyFrom] === queueInitial && bytes[keyFrom + queuesPrefix.length - 1] === slash;
+
 export const mayWritePlainPut = ({ rights }: Actor, put: EncodedPut): boolean =>
   coversKeyBytes(rights.write, { bytes: put.bytes, from: put.keyFrom, to: put.keyTo });
 
@@ -75,7 +78,7 @@ export function applyPlainPut(
  */
 function refusePlainPut(store: Store, put: EncodedPut, revision: Revision): Reply | null {
   const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);
-  if (fitsQuotas(store, bytes)) return null;
+  if (!mayBeQueueKey(put) && fitsQuotas(store, bytes)) return null;
   const write = { value: decodePutValue(put), lease: noLease };
   return makeSpace(store, shortageOfWrites(store, [[decodePutKey(put), write]]), revision);
 }
@@ -84,8 +87,7 @@ function writePlainPut(store: Store, put: EncodedPut, revision: Revision): Reply
   const { keys } = store;
   const { bytes, keyFrom, keyTo, valueFrom, valueTo } = put;
   const { size } = keys;
-  if (bytes[keyFrom] === queueInitial && bytes[keyFrom + queuesPrefix.length - 1] === slash)
-    store.queues.beforeWrite(decodePutKey(put), decodePutValue(put));
+  if (mayBeQueueKey(put)) store.queues.beforeWrite(decodePutKey(put), decodePutValue(put));
   const previousLease = keys.putBytes(
     { bytes, from: keyFrom, to: keyTo },
     { bytes, from: valueFrom, to: valueTo },

@@ -26,7 +26,7 @@ import { clientUrlsFact } from "./facts/client-urls.ts";
 import { StoreUses } from "./facts/limit-uses.ts";
 import { timeOfDayFact } from "./facts/time-of-day.ts";
 import { addToHash } from "./keys/content-hash.ts";
-import { usedBytes } from "./keys/quota.ts";
+import { storedBytes } from "./keys/quota.ts";
 import { Slices } from "./keys/slices.ts";
 import { StoreExpiry } from "./leases/store-expiry.ts";
 import { commandOffset, directSerial } from "./operations/authored.ts";
@@ -187,7 +187,9 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
       prefetch: (entries) => prefetch(store, entries),
       stateBytes: () => store.keys.liveBytes + store.keys.historyBytes,
       memoryBytes: () =>
-        usedBytes(store) + Math.max(0, store.keys.historyBytes - store.keys.limits.historyBytesMax),
+        storedBytes(store) +
+        store.queues.indexBytes +
+        Math.max(0, store.keys.historyBytes - store.keys.limits.historyBytesMax),
       heldBytes: () => store.keys.heldBytes,
       canReclaim: () => store.keys.canReclaim,
       reclaim: () => store.keys.reclaim(),

@@ -492,7 +492,7 @@ function holdsSlot(view: TransactionView, keys: KeyRange): boolean | null {
   if (view.rules.groupIndex === "stored") return null;
   const place = parsePlacePrefix(keys.prefix);
   if (place === null) return null;
-  const group = view.queues.indexOf(place.queue)?.groups.get(place.group);
+  const group = view.queues.indexOf(place.queue)?.group(place.group);
   return group !== undefined && group.running + group.later > 0;
 }
 

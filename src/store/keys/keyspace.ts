@@ -26,7 +26,7 @@ import { KeyTable } from "./key-table.ts";
 import type { SizedKeys } from "./quota.ts";
 import { Slices } from "./slices.ts";
 
-export type Keyspace = SizedKeys & { slices: Slices; readonly queues: QueueTable };
+export type Keyspace = SizedKeys & { slices: Slices };
 
 export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace => {
   const keys = new KeyTable(limits, hashSeed);

@@ -20,8 +20,11 @@ import {
   reserveLevel,
   ttlBytes,
 } from "../operations/limits.ts";
+import { queuesPrefix } from "../operations/queue-keys.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
 import { type Intervals, intersect } from "../operations/rights.ts";
+import { freeIndexBytes, indexChargeMax } from "../queues/index-charges.ts";
+import type { QueueTable } from "../queues/queue-table.ts";
 import type { KeyTable } from "./key-table.ts";
 import { lockIntervals, rateLimitIntervals } from "./range-sizes.ts";
 import {
@@ -43,6 +46,7 @@ export type KeyQuota = { readonly bytes: number; readonly intervals: Intervals }
 export type SizedKeys = {
   readonly keys: KeyTable;
   readonly leases: Leases;
+  readonly queues: QueueTable;
   /** The feature level at which the next command is applied. */
   level: FeatureLevel;
   /** Total length of all live keys, in bytes. */
@@ -63,16 +67,31 @@ export type SizedKeys = {
 };
 
 /**
- * Returns the number of bytes that count toward the store's quota. Each key is charged for its
+ * Returns the number of bytes that the keys and leases take. Each key is charged for its
  * value, twice its own length, and `keyOverheadBytes`. `KeyTable.liveBytes` already covers the
  * value, one copy of the key and 64 bytes of overhead, so this function adds the rest.
  */
-export const usedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
+export const storedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
   keys.liveBytes +
   keyLengths +
   keys.size * (keyOverheadBytes - 64) +
   leases.byId.size * leaseBytes +
   leases.ttls.size * ttlBytes;
+
+/** Returns the number of bytes that count toward the store's quota. */
+export const usedBytes = (store: SizedKeys): number => storedBytes(store) + indexCharge(store);
+
+/**
+ * Returns the part of the queues' memory that counts toward the store's quota, after that memory
+ * has grown by `growthBytes`. It never counts toward the quota of a named key.
+ */
+export function indexCharge({ queues, quota, level }: SizedKeys, growthBytes = 0): number {
+  const bytes = queues.indexBytes + growthBytes - freeIndexBytes;
+  if (bytes <= 0 || !queueRulesAt(level).chargesIndex) return 0;
+  // The index needs no disk space. If the disk sets the quota, the index first uses the memory that
+  // the keys cannot use.
+  return Math.max(0, bytes - (quota === null ? 0 : quota.memoryBytes - quotaBytesOf(quota)));
+}
 
 export type StoreFull = Extract<Reply, { kind: "store-full" }>;
 
@@ -86,7 +105,7 @@ export function changeQuota(store: SizedKeys, quota: Capacity): void {
 }
 
 /** The number of bytes by which a write exceeds a quota, and the reply that refuses the write. */
-type Overrun = { readonly bytes: number; readonly reply: StoreFull };
+export type Overrun = { readonly bytes: number; readonly reply: StoreFull };
 
 /**
  * The space that a write lacks under its named key's quota, under the store's quota, or under both.
@@ -203,13 +222,17 @@ function afterKeyReserve(
  */
 function fitsWithoutFreeing(store: SizedKeys, writes: KeyWrites): boolean {
   let bytes = 0;
+  let indexBytes = 0;
   for (const [key, write] of writes) {
     // Assume the worst case of two leases per key. The full check in `shortageOfWrites` counts at
     // most one TTL or lease for the key's old version, and at most one more for the new version.
     bytes += 2 * Math.max(leaseBytes, ttlBytes);
-    if (write !== null) bytes += itemBytes(key.length, write.value.length);
+    if (write === null) continue;
+    bytes += itemBytes(key.length, write.value.length);
+    if (key.startsWith(queuesPrefix)) indexBytes += indexChargeMax(key.length);
   }
-  return fitsQuotas(store, bytes);
+  const storeBytes = bytes + indexCharge(store, indexBytes) - indexCharge(store);
+  return overrunOfKey(store, bytes) === null && overrunOfStore(store, storeBytes) === null;
 }
 
 /**
@@ -243,20 +266,31 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
     else if (lease.origin === "put" && lease.keys.size + count === 0) growthBytes -= leaseBytes;
   }
   const keyFull = overrunOfKey(store, keyGrowthBytes);
-  const full = overrunOfStore(store, growthBytes);
-  if (keyFull === null && full === null) return null;
+  const indexGrowthBytes = queueRulesAt(store.level).chargesIndex
+    ? indexCharge(store, store.queues.indexGrowth(writes)) - indexCharge(store)
+    : 0;
+  const fullWithIndex = overrunOfStore(store, growthBytes + indexGrowthBytes);
+  if (keyFull === null && fullWithIndex === null) return null;
   const use = reserveUseOf(writes, Math.max(growthBytes, keyGrowthBytes), {
     level: store.level,
     has: (key) => store.keys.has(key),
     isGranted: (id) => store.leases.byId.get(id)?.origin === "grant",
   });
+  // A write that only changes the state of jobs frees about as much of the index as it adds. It
+  // must not be refused because of the index, or workers could not drain a full store.
+  const full = use === "job" ? overrunOfStore(store, growthBytes) : fullWithIndex;
   const ofKey = afterKeyReserve(store, keyFull, { use, writes, growthBytes: keyGrowthBytes });
   // Using the reserve changes `reserveBase`, which a write that is certain to be refused must not.
   const isRefused = ofKey !== null && queueRulesAt(store.level).dropsData !== "on-demand";
   const ofStore = isRefused ? null : afterReserve(store, full, use);
   if (ofKey === null && ofStore === null) return null;
   const writtenKeys = Array.from(writes, ([key]) => key);
-  return { ofKey, ofStore, growthBytes: Math.max(growthBytes, keyGrowthBytes), writtenKeys };
+  return {
+    ofKey,
+    ofStore,
+    growthBytes: Math.max(growthBytes + indexGrowthBytes, keyGrowthBytes),
+    writtenKeys,
+  };
 }
 
 /**

@@ -77,6 +77,9 @@ import {
 export const queuesPrefix = "queue/";
 export const nameEnd = "/:";
 
+/** Returns the prefix that all of a queue's keys share. */
+export const queuePrefixOf = (name: string): string => queuesPrefix + name + nameEnd;
+
 /**
  * The path of each kind of queue key, relative to `queue/NAME/:`. A path that ends with "/" is a
  * prefix.
@@ -134,7 +137,7 @@ let lastKeys: QueueKeys | null = null;
 
 export function queueKeysOf(name: string): QueueKeys {
   if (lastKeys !== null && lastKeys.name === name) return lastKeys;
-  const start = queuesPrefix + name + nameEnd;
+  const start = queuePrefixOf(name);
   const fields = allPaths.map(([field, path]) => [field, start + path]);
   lastKeys = Object.fromEntries([["name", name], ...fields]) as QueueKeys;
   return lastKeys;

@@ -26,6 +26,8 @@ export type QueueRules = {
    * (queues/payloads.ts), or only for a write that needs the space (queues/make-space.ts).
    */
   readonly dropsData: "never" | "above-threshold" | "on-demand";
+  /** Whether the queues' memory counts toward the store's quota (queues/index-charges.ts). */
+  readonly chargesIndex: boolean;
   /** Matches the keys that hold jobs, and captures the path that names the job's state. */
   readonly jobPattern: RegExp;
   /** Matches the keys that control a queue's workers: pauses, signals, limits and rate windows. */
@@ -37,6 +39,7 @@ const firstLevelRules: QueueRules = {
   enforcesLimits: false,
   groupIndex: "stored",
   dropsData: "never",
+  chargesIndex: false,
   jobPattern: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
   controlPattern: /^queue\/.*?\/:(waiting\/!paused|signal|signal\/restored|limit\/\d+)$/s,
 };
@@ -59,7 +62,11 @@ const fifthLevelRules: QueueRules = {
     /^queue\/.*?\/:(waiting\/!paused|paused\/.+|waiting_wake|signal(\/restored)?|limits|limit\/\d+)$/s,
 };
 
-const sixthLevelRules: QueueRules = { ...fifthLevelRules, dropsData: "on-demand" };
+const sixthLevelRules: QueueRules = {
+  ...fifthLevelRules,
+  dropsData: "on-demand",
+  chargesIndex: true,
+};
 
 /** The rules of each level, starting with level 1. */
 const rulesByLevel: readonly QueueRules[] = [

@@ -41,7 +41,7 @@ export class GroupCaps {
       return true;
     const name = queuesPrefix + queue + nameEnd + group;
     const added = this.#added.get(name) ?? 0;
-    const { ready = 0, later = 0 } = view.queues.indexOf(queue)?.groups.get(group) ?? {};
+    const { ready = 0, later = 0 } = view.queues.indexOf(queue)?.group(group) ?? {};
     this.#added.set(name, added + 1);
     // Jobs created by a schedule are exempt from the limit. A worker adds these jobs in the
     // background, so a rejection could not be reported to any caller.

@@ -11,21 +11,26 @@
  * which is stored in snapshots. The result of "take" depends only on the keys and `Turns`. In
  * particular, the sorted set of open groups is only a cache, so the timing of `refresh` calls does
  * not affect the result.
+ *
+ * A store can have a queue or a group for each of its jobs, so both are kept small. Their memory is
+ * charged to the quota (index-charges.ts), and a new field or set needs a charge too.
  */
+import { unreachable } from "../../base/assert.ts";
+import { ownString } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import { mergeKeys, OrderedKeys } from "../keys/ordered-keys.ts";
+import { mergeKeys, type OrderedKeys } from "../keys/ordered-keys.ts";
 import {
   isGroupOfSchedule,
-  type JobPosition,
+  isLaterKey,
   type QueueKeys,
   queueKeysOf,
   timeOfStamp,
 } from "../operations/queue-keys.ts";
 import { decodeLimits } from "../operations/throttling/queue-limits.ts";
-import { formatRank, rankedLater, rankedReady } from "../operations/timed-command.ts";
-
-/** The group name used for ranked jobs that do not belong to a group. */
-export const noGroup = "";
+import { digits, rankedLater, rankedReady } from "../operations/timed-command.ts";
+import { indexCharges } from "./index-charges.ts";
+import type { IndexSets } from "./index-sets.ts";
+import { type IndexedKey, noGroup, type QueuedKey } from "./indexed-keys.ts";
 
 /**
  * Identifies the jobs that share a group and a rank. `rank` is in the hexadecimal form used in
@@ -55,29 +60,34 @@ export type Group = {
   running: number;
   failed: number;
   isPaused: boolean;
+  /** The size of the jobs that the four counts cover (`jobBytes`). */
+  bytes: number;
   /**
    * The time of the group's most recent job start, formatted like a job's stamp
    * (`TIME-REVISION-POSITION`). Empty if none of the group's jobs has started yet.
    */
   lastStart: string;
-  /**
-   * Whether the group can start a job. This field and the following ones are valid only after
-   * `refresh`.
-   */
+  /** Whether the group can start a job. This field and `next` are valid only after `refresh`. */
   state: GroupState;
   /**
-   * The group's first due job, or null if it has no due job. Undefined if the group's queued jobs
-   * have changed and the first due job must be looked up again.
+   * The group's first due job as `RANK STAMP PART`, where the part is "r" for `ready/` or "l" for
+   * `later/`. Empty if the group has no due job.
    */
-  next: IndexedJob | null | undefined;
-  /** The time at which the group's next job became due. */
-  dueAt: number;
-  /**
-   * This group's entry in `#open`, the sorted set of groups that can start a job. Empty if the
-   * group cannot start one.
-   */
-  entry: string;
+  next: string;
+  /** True if the group's queued jobs have changed, so that `next` must be looked up again. */
+  isNextStale: boolean;
 };
+
+/** The part of an index that exists only while the queue has groups. */
+type NamedGroups = {
+  /** The groups by name. A group exists as long as it has a job or is paused. */
+  readonly byName: Map<string, Group>;
+  /** The groups that have changed since the last `refresh`. */
+  readonly stale: Set<Group>;
+  readonly states: Record<GroupState, number>;
+};
+
+const noStates: Readonly<Record<GroupState, number>> = { idle: 0, open: 0, full: 0, paused: 0 };
 
 /**
  * A queue's round-robin state. It is the only replicated part of the index that cannot be derived
@@ -102,7 +112,7 @@ const afterStamps = "~";
  * Returns a group's position in the round robin. The position is the time of the group's last job
  * start or the due time of its next job, whichever is later.
  */
-export const turnOf = (lastStart: string, { stamp }: IndexedJob): string =>
+export const turnOf = (lastStart: string, stamp: string): string =>
   stamp > lastStart ? stamp : lastStart;
 
 /**
@@ -119,6 +129,16 @@ export const parseListedLane = (text: string): Lane => ({
 });
 
 const formatLane = ({ group, rank }: Lane): string => `${group}~${rank}`;
+
+/** Returns the time at which a group's next job became due. Valid only after `refresh`. */
+export const dueAtOf = ({ next }: Group): number => timeOfStamp(next.slice(rankLength));
+
+/** Returns the charge for a key itself, without the lane and the group that it may create. */
+export function chargeOfKey(indexed: IndexedKey): number {
+  if (indexed.kind === "paused") return 0;
+  const idLength = indexed.kind === "failed" ? indexed.failure.length - digits - 1 : 0;
+  return indexCharges.job(indexed.group.length, idLength);
+}
 
 function firstBelow(keys: Pick<OrderedKeys, "keysFrom">, prefix: string): string | undefined {
   const first = keys.keysFrom(prefix).next().value;
@@ -137,11 +157,6 @@ function* suffixesUnder(
 }
 
 export class JobIndex {
-  readonly keys: QueueKeys;
-  /** The groups by name. A group exists as long as it has a job or is paused. */
-  readonly groups = new Map<string, Group>();
-  /** Number of groups in each state, excluding `noGroup`. Valid only after `refresh`. */
-  readonly states: Record<GroupState, number> = { idle: 0, open: 0, full: 0, paused: 0 };
   /**
    * The time at which a job without a group was last started, in the same format as
    * `Group.lastStart`.
@@ -149,144 +164,198 @@ export class JobIndex {
   lastPlainStart = "";
   #dueUntil = "";
   readonly #table: KeyTable;
-  /** Number of waiting and delayed jobs in each lane, keyed by `GROUP~RANK`. */
-  readonly #laneJobs = new Map<string, number>();
-  /** All lanes as `GROUP~RANK`. `#listedLanes` holds the same lanes in `formatListedLane` form. */
-  readonly #lanes = new OrderedKeys();
-  readonly #listedLanes = new OrderedKeys();
-  /** One `GROUP~RANK-STAMP` entry for each key under `later/`. */
-  readonly #later = new OrderedKeys();
-  /**
-   * Each lane with jobs under `later/` is in exactly one of these two sets. If the lane's first job
-   * under `later/` is due, `#dueLanes` contains `GROUP~RANK`. Otherwise, `#timers` contains that
-   * job's `STAMP` followed by `GROUP~RANK`.
-   */
-  readonly #dueLanes = new OrderedKeys();
-  readonly #timers = new OrderedKeys();
-  /** One `GROUP~TIME-ID` entry for each failed job that has a group. */
-  readonly #failed = new OrderedKeys();
-  /**
-   * The groups that can start a job, in the order in which they will be served. Each entry
-   * concatenates the next job's `RANK`, the round-robin position `TURN`, and the `GROUP` name.
-   */
-  readonly #open = new OrderedKeys();
-  readonly #stale = new Set<Group>();
-  /**
-   * The groups that have running jobs. Only these groups can change state when the per-group limit
-   * changes.
-   */
-  readonly #busy = new Set<Group>();
+  readonly #sets: IndexSets;
+  /** The prefix of this index's entries in `#sets`. */
+  readonly #scope: string;
+  readonly #queue: string;
+  /** The counts of the ranked jobs without a group, or null if there are no such jobs. */
+  #ungrouped: Group | null = null;
+  #named: NamedGroups | null = null;
   #runningPerGroup = Number.POSITIVE_INFINITY;
 
-  constructor(table: KeyTable, queue: string) {
+  constructor(table: KeyTable, sets: IndexSets, queue: string) {
     this.#table = table;
-    this.keys = queueKeysOf(queue);
+    this.#sets = sets;
+    this.#scope = sets.createScope();
+    this.#queue = queue;
   }
 
-  // The methods below update the index when a key changes, and never read the key table. `by` is 1
-  // for an added key and -1 for a deleted key.
+  get keys(): QueueKeys {
+    return queueKeysOf(this.#queue);
+  }
 
-  countQueued(position: JobPosition, part: "ready" | "later", by: number): void {
-    const lane = { group: position.group ?? noGroup, rank: formatRank(position.rank!) };
-    const name = formatLane(lane);
-    const before = this.#laneJobs.get(name) ?? 0;
-    if (before + by === 0) {
-      this.#laneJobs.delete(name);
-      this.#lanes.remove(name);
-      this.#listedLanes.remove(formatListedLane(lane));
-    } else this.#laneJobs.set(name, before + by);
-    if (before === 0) {
-      this.#lanes.add(name);
-      this.#listedLanes.add(formatListedLane(lane));
+  get isEmpty(): boolean {
+    return this.#ungrouped === null && this.#named === null;
+  }
+
+  get hasNamedGroups(): boolean {
+    return this.#named !== null;
+  }
+
+  /** Number of groups in each state, excluding `noGroup`. Valid only after `refresh`. */
+  get states(): Readonly<Record<GroupState, number>> {
+    return this.#named?.states ?? noStates;
+  }
+
+  group(name: string): Group | undefined {
+    return name === noGroup ? (this.#ungrouped ?? undefined) : this.#named?.byName.get(name);
+  }
+
+  /** Returns all groups except `noGroup`, in no particular order. */
+  namedGroups(): Iterable<Group> {
+    return this.#named?.byName.values() ?? [];
+  }
+
+  hasLane(lane: Lane): boolean {
+    return this.#sets.lanes.has(this.#scope + formatLane(lane));
+  }
+
+  /**
+   * Updates the index for a key that is added (`by` is 1) or deleted (`by` is -1). `bytes` is the
+   * size of the job that the key holds. This method never reads the key table.
+   */
+  count(indexed: IndexedKey, bytes: number, by: 1 | -1): void {
+    const group = this.group(indexed.group) ?? this.#addGroup(indexed.group);
+    this.#sets.chargedBytes += by * chargeOfKey(indexed);
+    if (indexed.kind !== "paused") group.bytes += by * bytes;
+    switch (indexed.kind) {
+      case "queued":
+        this.#countQueued(indexed, by);
+        group[indexed.part] += by;
+        group.isNextStale = true;
+        break;
+      case "running":
+        group.running += by;
+        break;
+      case "failed":
+        this.#sets.failed[by > 0 ? "add" : "remove"](
+          `${this.#scope}${group.name}~${indexed.failure}`,
+        );
+        group.failed += by;
+        break;
+      case "paused":
+        group.isPaused = by > 0;
+        break;
+      default:
+        unreachable(indexed);
     }
-    if (part === "later") this.#countLater(name, position.stamp, by);
-    const group = this.#group(lane.group);
-    group[part] += by;
-    group.next = undefined;
-    this.#onChanged(group);
+    const { ready, later, running, failed, isPaused } = group;
+    if (ready + later + running + failed > 0 || isPaused) this.#markStale(group);
+    else this.#removeGroup(group);
+  }
+
+  #countQueued(job: QueuedKey, by: 1 | -1): void {
+    const { lanes, listedLanes, laneJobs } = this.#sets;
+    const lane = formatLane(job);
+    const entry = this.#scope + lane;
+    const before = laneJobs.get(entry) ?? Number(by < 0 || lanes.has(entry));
+    const after = before + by;
+    if (after > 1) laneJobs.set(before > 1 ? entry : ownString(entry), after);
+    else if (before > 1) laneJobs.delete(entry);
+    else {
+      const change = by > 0 ? "add" : "remove";
+      lanes[change](entry);
+      listedLanes[change](this.#scope + formatListedLane(job));
+      this.#sets.chargedBytes += by * indexCharges.lane(job.group.length);
+    }
+    if (job.part === "later") this.#countLater(lane, job.stamp, by);
   }
 
   #countLater(lane: string, stamp: string, by: number): void {
-    const firstStamp = (): string | undefined =>
-      firstBelow(this.#later, `${lane}-`)?.slice(-stampLength);
-    if (by < 0) this.#later.remove(`${lane}-${stamp}`);
-    const other = firstStamp();
-    if (by > 0) this.#later.add(`${lane}-${stamp}`);
+    const { later, dueLanes, timers } = this.#sets;
+    const scope = this.#scope;
+    const prefix = `${scope}${lane}-`;
+    if (by < 0) later.remove(prefix + stamp);
+    const other = firstBelow(later, prefix)?.slice(-stampLength);
+    if (by > 0) later.add(prefix + stamp);
     if (other !== undefined && other < stamp) return;
     const [before, after] = by > 0 ? [other, stamp] : [stamp, other];
-    if (before !== undefined && before <= this.#dueUntil) this.#dueLanes.remove(lane);
-    else if (before !== undefined) this.#timers.remove(before + lane);
-    if (after !== undefined && after <= this.#dueUntil) this.#dueLanes.add(lane);
-    else if (after !== undefined) this.#timers.add(after + lane);
+    if (before !== undefined && before <= this.#dueUntil) dueLanes.remove(scope + lane);
+    else if (before !== undefined) timers.remove(scope + before + lane);
+    if (after !== undefined && after <= this.#dueUntil) dueLanes.add(scope + lane);
+    else if (after !== undefined) timers.add(scope + after + lane);
   }
 
-  countRunning(name: string, by: number): void {
-    const group = this.#group(name);
-    group.running += by;
-    if (group.running === 0) this.#busy.delete(group);
-    else this.#busy.add(group);
-    this.#onChanged(group);
-  }
-
-  /** Adds or removes a failed job in the group `name`. `failure` has the form `TIME-ID`. */
-  countFailed(name: string, failure: string, by: number): void {
-    if (by > 0) this.#failed.add(`${name}~${failure}`);
-    else this.#failed.remove(`${name}~${failure}`);
-    const group = this.#group(name);
-    group.failed += by;
-    this.#onChanged(group);
-  }
-
-  setPaused(name: string, isPaused: boolean): void {
-    const group = this.#group(name);
-    group.isPaused = isPaused;
-    this.#onChanged(group);
-  }
-
-  #group(name: string): Group {
-    let group = this.groups.get(name);
-    if (group !== undefined) return group;
-    group = {
-      name,
+  #addGroup(name: string): Group {
+    const group: Group = {
+      name: ownString(name),
       ready: 0,
       later: 0,
       running: 0,
       failed: 0,
       isPaused: false,
+      bytes: 0,
       lastStart: "",
       state: "idle",
-      next: undefined,
-      dueAt: 0,
-      entry: "",
+      next: "",
+      isNextStale: false,
     };
-    this.groups.set(name, group);
-    if (name !== noGroup) this.states.idle += 1;
+    if (name === noGroup) {
+      this.#ungrouped = group;
+      return group;
+    }
+    if (this.#named === null) {
+      this.#named = { byName: new Map(), stale: new Set(), states: { ...noStates } };
+      this.#sets.chargedBytes += indexCharges.groups;
+    }
+    this.#named.byName.set(group.name, group);
+    this.#named.states.idle += 1;
+    this.#sets.chargedBytes += indexCharges.group(name.length);
     return group;
   }
 
-  #onChanged(group: Group): void {
-    const { name, ready, later, running, failed, isPaused } = group;
-    if (ready + later + running + failed > 0 || isPaused) {
-      if (name !== noGroup) this.#stale.add(group);
+  #removeGroup(group: Group): void {
+    if (group === this.#ungrouped) {
+      this.#ungrouped = null;
       return;
     }
-    this.groups.delete(name);
-    this.#stale.delete(group);
-    if (name !== noGroup) this.states[group.state] -= 1;
-    if (group.entry !== "") this.#open.remove(group.entry);
+    const { byName, stale, states } = this.#named!;
+    this.#setState(group, "idle", "");
+    states.idle -= 1;
+    byName.delete(group.name);
+    stale.delete(group);
+    this.#sets.chargedBytes -= indexCharges.group(group.name.length);
+    if (byName.size > 0) return;
+    this.#named = null;
+    this.#sets.chargedBytes -= indexCharges.groups;
+  }
+
+  #markStale(group: Group): void {
+    if (group !== this.#ungrouped) this.#named!.stale.add(group);
+  }
+
+  /**
+   * Changes a group's state and its next job. An open group has an entry in the set of open groups,
+   * which is derived from `next` and `lastStart`.
+   */
+  #setState(group: Group, state: GroupState, next: string): void {
+    if (state === group.state && next === group.next) return;
+    const { states } = this.#named!;
+    if (group.state === "open") this.#sets.open.remove(this.#openEntryOf(group));
+    states[group.state] -= 1;
+    states[state] += 1;
+    group.state = state;
+    group.next = next;
+    if (state === "open") this.#sets.open.add(this.#openEntryOf(group));
+  }
+
+  #openEntryOf({ name, next, lastStart }: Group): string {
+    const turn = turnOf(lastStart, next.slice(rankLength, -1));
+    return this.#scope + next.slice(0, rankLength) + turn + name;
   }
 
   // Round-robin state
 
   onStarted(name: string, stamp: string): void {
     if (name === noGroup) {
-      this.lastPlainStart = stamp;
+      this.lastPlainStart = ownString(stamp);
       return;
     }
-    const group = this.groups.get(name);
+    const group = this.group(name);
     if (group === undefined) return;
-    group.lastStart = stamp;
-    this.#stale.add(group);
+    this.#setState(group, "idle", group.next);
+    group.lastStart = ownString(stamp);
+    this.#markStale(group);
   }
 
   /**
@@ -301,19 +370,19 @@ export class JobIndex {
   #advanceTo(stamp: string, lanesMax: number): boolean {
     const passed: string[] = [];
     let until = stamp;
-    for (const timer of this.#timers.keysFrom("")) {
+    for (const timer of suffixesUnder(this.#sets.timers, this.#scope)) {
       if (timer.slice(0, stampLength) > until) break;
       // Once the limit is reached, continue only with the lanes whose stamp equals this lane's.
       // Lanes with the same stamp must become due together.
       if (passed.push(timer) === lanesMax) until = timer.slice(0, stampLength);
     }
-    if (until > this.#dueUntil) this.#dueUntil = until;
+    if (until > this.#dueUntil) this.#dueUntil = ownString(until);
     for (const timer of passed) {
-      this.#timers.remove(timer);
-      this.#dueLanes.add(timer.slice(stampLength));
-      const group = this.groups.get(timer.slice(stampLength, -rankLength - 1))!;
-      group.next = undefined;
-      this.#onChanged(group);
+      this.#sets.timers.remove(this.#scope + timer);
+      this.#sets.dueLanes.add(this.#scope + timer.slice(stampLength));
+      const group = this.group(timer.slice(stampLength, -rankLength - 1))!;
+      group.isNextStale = true;
+      this.#markStale(group);
     }
     return until === stamp;
   }
@@ -323,15 +392,15 @@ export class JobIndex {
    * already marked as due are omitted. A lane is the set of jobs that have the same group and rank.
    */
   *timers(): Generator<{ readonly at: number; readonly group: Group }, undefined> {
-    for (const timer of this.#timers.keysFrom("")) {
-      const group = this.groups.get(timer.slice(stampLength, -rankLength - 1))!;
+    for (const timer of suffixesUnder(this.#sets.timers, this.#scope)) {
+      const group = this.group(timer.slice(stampLength, -rankLength - 1))!;
       yield { at: timeOfStamp(timer), group };
     }
   }
 
   get turns(): Turns {
     const lastStarts = [{ group: noGroup, stamp: this.lastPlainStart }];
-    for (const { name, lastStart } of this.groups.values())
+    for (const { name, lastStart } of this.namedGroups())
       if (lastStart !== "") lastStarts.push({ group: name, stamp: lastStart });
     return { dueUntil: this.#dueUntil, lastStarts };
   }
@@ -352,7 +421,7 @@ export class JobIndex {
   }
 
   get staleCount(): number {
-    return this.#stale.size;
+    return this.#named?.stale.size ?? 0;
   }
 
   /**
@@ -361,24 +430,35 @@ export class JobIndex {
    */
   refresh(limits = decodeLimits(this.#table.peek(this.keys.limits)?.value)): void {
     const { runningPerGroup = Number.POSITIVE_INFINITY } = limits;
+    // A new limit can only change the state of groups that have running jobs.
     if (runningPerGroup !== this.#runningPerGroup)
-      for (const group of this.#busy) this.#stale.add(group);
+      for (const group of this.namedGroups()) if (group.running > 0) this.#markStale(group);
     this.#runningPerGroup = runningPerGroup;
-    for (const group of this.#stale) {
-      if (group.next === undefined) group.next = this.dueJobs(group).next().value ?? null;
-      const { next } = group;
-      const state = next === null ? "idle" : this.stateWhenDue(group);
-      const entry =
-        state === "open" ? next!.rank + turnOf(group.lastStart, next!) + group.name : "";
-      if (entry !== group.entry && group.entry !== "") this.#open.remove(group.entry);
-      if (entry !== group.entry && entry !== "") this.#open.add(entry);
-      this.states[group.state] -= 1;
-      this.states[state] += 1;
-      group.state = state;
-      group.entry = entry;
-      group.dueAt = timeOfStamp(next?.stamp ?? "");
+    const stale = this.#named?.stale;
+    if (stale === undefined || stale.size === 0) return;
+    for (const group of stale) {
+      const next = group.isNextStale ? this.#findNext(group) : group.next;
+      group.isNextStale = false;
+      this.#setState(group, next === "" ? "idle" : this.stateWhenDue(group), next);
     }
-    this.#stale.clear();
+    stale.clear();
+  }
+
+  #findNext(group: Group): string {
+    const job = this.dueJobs(group).next().value;
+    if (job === undefined) return "";
+    const next = job.rank + job.stamp + (isLaterKey(this.keys, job.key) ? "l" : "r");
+    return next === group.next ? group.next : ownString(next);
+  }
+
+  /** Returns the first due job of a group that is not idle. Call `refresh` first. */
+  nextJobOf({ name, next }: Group): IndexedJob {
+    const rank = next.slice(0, rankLength);
+    const stamp = next.slice(rankLength, -1);
+    const key = next.endsWith("l")
+      ? this.#laterKey({ group: name, rank }, stamp)
+      : `${this.#readyPrefix(name)}${rank}-${stamp}`;
+    return { key, rank, stamp };
   }
 
   stateWhenDue(group: Group): Exclude<GroupState, "idle"> {
@@ -391,8 +471,8 @@ export class JobIndex {
    * with equal ranks are yielded in round-robin order. Call `refresh` first.
    */
   *openGroups(): Generator<Group, undefined> {
-    for (const entry of this.#open.keysFrom(""))
-      yield this.groups.get(entry.slice(rankLength + stampLength))!;
+    for (const entry of suffixesUnder(this.#sets.open, this.#scope))
+      yield this.group(entry.slice(rankLength + stampLength))!;
   }
 
   // Jobs
@@ -432,8 +512,8 @@ export class JobIndex {
 
   /** Yields `RANK-STAMP` for each of a group's due jobs under `later/`. */
   *#dueLater(group: string): Generator<string, undefined> {
-    for (const rank of suffixesUnder(this.#dueLanes, `${group}~`))
-      for (const stamp of suffixesUnder(this.#later, `${group}~${rank}-`)) {
+    for (const rank of suffixesUnder(this.#sets.dueLanes, `${this.#scope}${group}~`))
+      for (const stamp of suffixesUnder(this.#sets.later, `${this.#scope}${group}~${rank}-`)) {
         if (stamp > this.#dueUntil) break;
         yield `${rank}-${stamp}`;
       }
@@ -459,10 +539,15 @@ export class JobIndex {
    */
   *lanesFrom(first: Lane, group: string | undefined): Generator<Lane, undefined> {
     if (group === undefined)
-      for (const lane of this.#listedLanes.keysFrom(formatListedLane(first)))
+      for (const lane of suffixesUnder(
+        this.#sets.listedLanes,
+        this.#scope,
+        formatListedLane(first),
+      ))
         yield parseListedLane(lane);
     else
-      for (const rank of suffixesUnder(this.#lanes, `${group}~`, first.rank)) yield { group, rank };
+      for (const rank of suffixesUnder(this.#sets.lanes, `${this.#scope}${group}~`, first.rank))
+        yield { group, rank };
   }
 
   /**
@@ -480,8 +565,8 @@ export class JobIndex {
     const { rank } = lane;
     const border = time + afterStamps;
     const later = suffixesUnder(
-      this.#later,
-      `${formatLane(lane)}-`,
+      this.#sets.later,
+      `${this.#scope}${formatLane(lane)}-`,
       isDue || from > border ? from : border,
     );
     if (!isDue) {
@@ -508,9 +593,9 @@ export class JobIndex {
   countDelayed({ name, later }: Group, time: string): number {
     if (later === 0) return 0;
     let count = 0;
-    for (const rank of suffixesUnder(this.#lanes, `${name}~`)) {
-      const prefix = `${name}~${rank}-`;
-      count += this.#later.countBetween(prefix + time + afterStamps, prefix + afterStamps);
+    for (const rank of suffixesUnder(this.#sets.lanes, `${this.#scope}${name}~`)) {
+      const prefix = `${this.#scope}${name}~${rank}-`;
+      count += this.#sets.later.countBetween(prefix + time + afterStamps, prefix + afterStamps);
     }
     return count;
   }
@@ -520,8 +605,8 @@ export class JobIndex {
    * If `before` is "", yields all of them.
    */
   *failuresOf(group: string, before: string): Generator<string, undefined> {
-    const prefix = `${group}~`;
-    for (const entry of this.#failed.keysBefore(prefix + (before || afterStamps))) {
+    const prefix = `${this.#scope}${group}~`;
+    for (const entry of this.#sets.failed.keysBefore(prefix + (before || afterStamps))) {
       if (!entry.startsWith(prefix)) return;
       yield entry.slice(prefix.length);
     }

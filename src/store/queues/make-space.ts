@@ -6,11 +6,12 @@
  */
 import type { Revision } from "../../base/ids.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
-import type { Shortage, StoreFull } from "../keys/quota.ts";
+import { indexCharge, type Overrun, type Shortage, type StoreFull } from "../keys/quota.ts";
 import { droppableBytesOf } from "../operations/job-record.ts";
 import { reserveBytesOf } from "../operations/limits.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
 import { covers, keyInterval } from "../operations/rights.ts";
+import { indexCharges } from "./index-charges.ts";
 import { dropData } from "./payloads.ts";
 
 /**
@@ -56,24 +57,28 @@ export function planDrops(store: Keyspace, shortage: Shortage | null): Drops | S
   const written = new Set(writtenKeys);
   const chosen = new Set<string>();
   let rewritableBytes = keys.limits.listBytesMax + rewrittenBytesPerGrowthByte * growthBytes;
-  let freedBytes = 0;
-  /** Chooses jobs until `neededBytes` are freed. Returns false if too many are still missing. */
-  const choose = (oldest: Iterable<string>, neededBytes: number, quotaBytes: number): boolean => {
+  let dataBytes = 0;
+  let indexBytes = 0;
+  /** Chooses jobs until an overrun is made up for. Returns false if too much is still missing. */
+  const choose = (oldest: Iterable<string>, overrun: Overrun, quotaBytes: number): boolean => {
+    const freedBytes = (): number =>
+      dataBytes + (overrun === ofStore ? indexCharge(store) - indexCharge(store, -indexBytes) : 0);
     for (const key of oldest) {
-      if (freedBytes >= neededBytes || rewritableBytes <= 0) break;
+      if (freedBytes() >= overrun.bytes || rewritableBytes <= 0) break;
       if (written.has(key) || chosen.has(key)) continue;
       const value = keys.valueViewOf(key)!;
       chosen.add(key);
-      freedBytes += droppableBytesOf(key, value);
+      dataBytes += droppableBytesOf(key, value);
+      indexBytes += indexCharges.droppable(key.length);
       rewritableBytes -= key.length + value.length;
     }
     // A quota that was lowered can be exceeded by any amount. The write then only has to make up
     // for its own growth.
-    return freedBytes >= Math.min(growthBytes, neededBytes - reserveBytesOf(quotaBytes));
+    return freedBytes() >= Math.min(growthBytes, overrun.bytes - reserveBytesOf(quotaBytes));
   };
-  if (ofKey !== null && !choose(droppable.oldestIn(ownIntervals), ofKey.bytes, keyQuota!.bytes))
+  if (ofKey !== null && !choose(droppable.oldestIn(ownIntervals), ofKey, keyQuota!.bytes))
     return ofKey.reply;
-  if (ofStore !== null && !choose(droppable.oldest(), ofStore.bytes, quota!.memoryBytes))
+  if (ofStore !== null && !choose(droppable.oldest(), ofStore, quota!.memoryBytes))
     return ofStore.reply;
   return { kind: "drops", keys: [...chosen] };
 }

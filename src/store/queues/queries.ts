@@ -10,6 +10,7 @@ import {
   parseQueueKey,
   queueKeysOf,
   queueNameOf,
+  queuePrefixOf,
   turnPrefix,
 } from "../operations/queue-keys.ts";
 import {
@@ -22,7 +23,8 @@ import { queueRulesAt } from "../operations/queue-rules.ts";
 import { formatDue, readClock } from "../operations/timed-command.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
-import { type Group, type JobIndex, noGroup } from "./job-index.ts";
+import { noGroup } from "./indexed-keys.ts";
+import { dueAtOf, type Group, type JobIndex } from "./job-index.ts";
 import { selectJobs } from "./select-jobs.ts";
 
 /**
@@ -103,7 +105,9 @@ export function largestQueues(
   isWanted: (prefix: string) => boolean,
   limit: number,
 ): UsageReply["items"] {
-  const matching = [...queues.byName.values()].filter((queue) => isWanted(queue.prefix));
+  const matching = [...queues.byName.values()].filter((queue) =>
+    isWanted(queuePrefixOf(queue.name)),
+  );
   const largest = firstOf(matching, limit, (a, b) => totalBytes(b) - totalBytes(a) || byName(a, b));
   return largest.map(({ name, open, failed, completed, other }) => {
     return { queue: name, open, failed, completed, other };
@@ -113,13 +117,12 @@ export function largestQueues(
 const byBacklog = (a: Group, b: Group): number =>
   b.ready + b.later - a.ready - a.later || b.failed - a.failed || byName(a, b);
 
-function* namedGroups(index: JobIndex): Generator<Group> {
-  for (const group of index.groups.values())
-    if (group.name !== noGroup && !isGroupOfSchedule(group.name)) yield group;
+function* ordinaryGroups(index: JobIndex): Generator<Group> {
+  for (const group of index.namedGroups()) if (!isGroupOfSchedule(group.name)) yield group;
 }
 
 export const largestGroup = (index: JobIndex | null): Group | undefined =>
-  index === null ? undefined : firstOf(namedGroups(index), 1, byBacklog)[0];
+  index === null ? undefined : firstOf(ordinaryGroups(index), 1, byBacklog)[0];
 
 /**
  * Emulates the `turn/open/` and `turn/full/` keys for clients of release 0.4.0. The `summary`
@@ -142,12 +145,13 @@ export function listTurns(store: Keyspace, list: ListOperation): Reply | null {
   index.refresh();
   // Clients from release 0.4.0 do not know about paused groups. Report a paused group as full,
   // since neither kind can start a job.
-  const groups = [...index.groups.values()].filter(
+  const groups = [...index.namedGroups()].filter(
     (group) => group.state !== "idle" && (group.state === "open") === (state === "open"),
   );
-  const oldest = firstOf(groups, limit, (a, b) => a.dueAt - b.dueAt || byName(a, b));
-  const items = oldest.map(({ name, dueAt }) => {
-    const key = index.keys.turns + formatTurn({ state, order: 0, turn: dueAt, group: name });
+  const oldest = firstOf(groups, limit, (a, b) => dueAtOf(a) - dueAtOf(b) || byName(a, b));
+  const items = oldest.map((group) => {
+    const turn = dueAtOf(group);
+    const key = index.keys.turns + formatTurn({ state, order: 0, turn, group: group.name });
     return { key, value: null, revision, created: revision, version: 1, lease: noLease };
   });
   return { kind: "listed", revision, items, continueAfter: null };
@@ -163,15 +167,16 @@ function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): Groups
     return { group: name, waiting: ready + later - delayed, delayed, running, failed, isPaused };
   };
   if (query.group !== "") {
-    const group = index.groups.get(query.group);
+    const group = index.group(query.group);
     return { ...none, items: group === undefined ? [] : [countsOf(group)] };
   }
 
   index.refresh();
   const states = { ...index.states };
   let oldest = time;
-  for (const group of index.groups.values()) {
-    if (group.state !== "idle" && group.dueAt > 0) oldest = Math.min(oldest, group.dueAt);
+  for (const group of index.namedGroups()) {
+    const dueAt = group.state === "idle" ? 0 : dueAtOf(group);
+    if (dueAt > 0) oldest = Math.min(oldest, dueAt);
   }
   let sampled = 0;
   for (const { at, group } of index.timers()) {
@@ -180,6 +185,6 @@ function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): Groups
     oldest = Math.min(oldest, at);
   }
   const { open, full, paused } = states;
-  const items = firstOf(namedGroups(index), query.limit, byBacklog).map(countsOf);
+  const items = firstOf(ordinaryGroups(index), query.limit, byBacklog).map(countsOf);
   return { ...none, items, open, full, paused, oldestWaitingMs: time - oldest };
 }

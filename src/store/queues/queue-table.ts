@@ -4,37 +4,35 @@
  * this metadata on every key change at every feature level, so raising the level requires no
  * conversion.
  */
+import { ownString } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import {
-  droppableBytesIn,
-  finishedAtOf,
-  isCompletedRecord,
-  RecordFields,
-} from "../operations/job-record.ts";
+import type { KeyWrites } from "../keys/reserve.ts";
 import { itemBytes } from "../operations/limits.ts";
 import {
-  formatGroup,
-  isLaterKey,
-  nameEnd,
-  parseRunning,
-  parseWaiting,
   type QueueKeyKind,
   queueKindOf,
   queueNameOf,
+  queuePrefixOf,
   queuesPrefix,
-  timedNameKey,
 } from "../operations/queue-keys.ts";
 import type { QueueUsage } from "../operations/queue-operations.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
 import { DroppableJobs } from "./droppable-jobs.ts";
-import { JobIndex, type Turns } from "./job-index.ts";
+import { indexCharges } from "./index-charges.ts";
+import { IndexSets } from "./index-sets.ts";
+import {
+  type CompletedKey,
+  type IndexedKey,
+  jobBytes,
+  noGroup,
+  parseIndexedKey,
+} from "./indexed-keys.ts";
+import { chargeOfKey, JobIndex, type Turns } from "./job-index.ts";
 
 type Usage = { -readonly [Part in keyof QueueUsage]: number };
 
 export type Queue = Usage & {
   readonly name: string;
-  /** The prefix shared by all of the queue's keys. */
-  readonly prefix: string;
   keyCount: number;
   /**
    * Number of keys left over from the old group index. At feature level 4, that index was stored as
@@ -43,6 +41,11 @@ export type Queue = Usage & {
   oldIndexKeys: number;
   /** The queue's job index, or null while it has no groups and no ranked jobs. */
   index: JobIndex | null;
+  /**
+   * The size of each group's completed jobs (`jobBytes`), or null if no completed job has a group.
+   * These jobs do not keep a group in the index.
+   */
+  completedGroups: Map<string, number> | null;
 };
 
 /**
@@ -67,6 +70,8 @@ const usageParts: Partial<Record<QueueKeyKind, keyof Usage>> = {
 
 export const oldIndexKinds = ["group", "place", "lastTurns", "turns"] as const;
 
+const isOldIndexKind: ReadonlySet<QueueKeyKind | null> = new Set(oldIndexKinds);
+
 export class QueueTable {
   readonly byName = new Map<string, Queue>();
   readonly droppable: DroppableJobs;
@@ -81,6 +86,10 @@ export class QueueTable {
    * same queue.
    */
   #last: Queue | null = null;
+  #lastPrefix = "";
+  readonly #sets = new IndexSets();
+  /** The charges for everything except the contents of the job indexes. */
+  #chargedBytes = 0;
 
   constructor(table: KeyTable) {
     this.#table = table;
@@ -90,6 +99,17 @@ export class QueueTable {
   /** Frees the metadata that only lower feature levels need. */
   setLevel(level: number): void {
     if (queueRulesAt(level).dropsData === "on-demand") this.droppable.byKey = null;
+  }
+
+  /** The memory that this table takes, by the charges in index-charges.ts. */
+  get indexBytes(): number {
+    return this.#chargedBytes + this.#sets.chargedBytes;
+  }
+
+  /** Returns the size of a group's jobs in all states, as the `bytesPerGroup` limit counts it. */
+  groupBytes(queue: string, group: string): number {
+    const { index, completedGroups } = this.byName.get(queue) ?? {};
+    return (index?.group(group)?.bytes ?? 0) + (completedGroups?.get(group) ?? 0);
   }
 
   indexOf(queue: string): JobIndex | null {
@@ -116,70 +136,121 @@ export class QueueTable {
   count(key: string, value: Uint8Array, by: 1 | -1): void {
     const queue = this.#queueOf(key);
     if (queue === null) return;
-    const kind = queueKindOf(key, queue.prefix.length);
-    const isCompleted = kind === "id" && isCompletedRecord(value);
-    const part = isCompleted ? "completed" : ((kind && usageParts[kind]) ?? "other");
+    const kind = queueKindOf(key, this.#lastPrefix.length);
+    const indexed = parseIndexedKey(queue.name, kind, key, value);
+    const part =
+      indexed?.kind === "completed" ? "completed" : ((kind && usageParts[kind]) ?? "other");
     queue[part] += by * itemBytes(key.length, value.length);
     queue.keyCount += by;
-    if (isCompleted) this.#countCompleted(key, value, by);
-    else if (kind !== null) this.#updateIndex(queue, { kind, key, value }, by);
-    if (queue.index?.groups.size === 0) queue.index = null;
+    const bytes = jobBytes(key.length, value.length);
+    if (indexed?.kind === "completed") this.#countCompleted(queue, indexed, { key, bytes, by });
+    else if (indexed !== null) this.#countIndexed(queue, indexed, bytes, by);
+    else if (isOldIndexKind.has(kind)) queue.oldIndexKeys += by;
     if (queue.keyCount > 0) return;
     this.byName.delete(queue.name);
+    this.#chargedBytes -= indexCharges.queue(queue.name.length);
     this.#last = null;
   }
 
+  /** Returns the queue that a key belongs to, and makes it the `#last` one. */
   #queueOf(key: string): Queue | null {
-    if (this.#last !== null && key.startsWith(this.#last.prefix)) return this.#last;
+    if (this.#last !== null && key.startsWith(this.#lastPrefix)) return this.#last;
     const name = queueNameOf(key);
     if (name === undefined) return null;
-    let queue = this.byName.get(name);
-    if (queue === undefined) {
-      const prefix = queuesPrefix + name + nameEnd;
-      const usage = { open: 0, failed: 0, completed: 0, other: 0 };
-      queue = { name, prefix, ...usage, keyCount: 0, oldIndexKeys: 0, index: null };
-      this.byName.set(name, queue);
-    }
-    this.#last = queue;
+    this.#last = this.byName.get(name) ?? this.#addQueue(ownString(name));
+    this.#lastPrefix = queuePrefixOf(name);
+    return this.#last;
+  }
+
+  #addQueue(name: string): Queue {
+    const queue: Queue = {
+      name,
+      open: 0,
+      failed: 0,
+      completed: 0,
+      other: 0,
+      keyCount: 0,
+      oldIndexKeys: 0,
+      index: null,
+      completedGroups: null,
+    };
+    this.byName.set(name, queue);
+    this.#chargedBytes += indexCharges.queue(name.length);
     return queue;
   }
 
-  #countCompleted(key: string, value: Uint8Array, by: 1 | -1): void {
-    const record = new RecordFields(value);
-    const bytes = droppableBytesIn(record);
-    if (bytes > 0) this.droppable.count({ key, record, bytes }, by);
+  #countIndexed(queue: Queue, indexed: IndexedKey, bytes: number, by: 1 | -1): void {
+    if (queue.index === null) {
+      queue.index = new JobIndex(this.#table, this.#sets, queue.name);
+      this.#chargedBytes += indexCharges.index;
+    }
+    queue.index.count(indexed, bytes, by);
+    if (!queue.index.isEmpty) return;
+    queue.index = null;
+    this.#chargedBytes -= indexCharges.index;
   }
 
-  #indexFor(queue: Queue): JobIndex {
-    queue.index ??= new JobIndex(this.#table, queue.name);
-    return queue.index;
-  }
-
-  #updateIndex(
+  #countCompleted(
     queue: Queue,
-    { kind, key, value }: { kind: QueueKeyKind; key: string; value: Uint8Array },
-    by: number,
+    { group, record, droppableBytes }: CompletedKey,
+    { key, bytes, by }: { readonly key: string; readonly bytes: number; readonly by: 1 | -1 },
   ): void {
-    if (kind === "ranked" || kind === "grouped") {
-      const index = this.#indexFor(queue);
-      const position = parseWaiting(index.keys, key);
-      const part = isLaterKey(index.keys, key) ? "later" : "ready";
-      if (position !== null) index.countQueued(position, part, by);
-    } else if (kind === "groupedRunning") {
-      const index = this.#indexFor(queue);
-      const { group } = parseRunning(index.keys, key);
-      if (group !== undefined) index.countRunning(group, by);
-    } else if (kind === "failed") {
-      const record = new RecordFields(value);
-      const group = record.text("group");
-      if (!group) return;
-      const index = this.#indexFor(queue);
-      const id = key.slice(index.keys.failed.length);
-      index.countFailed(formatGroup(group), timedNameKey("", finishedAtOf(record) ?? 0, id), by);
-    } else if (kind === "pausedGroup") {
-      const index = this.#indexFor(queue);
-      const group = key.slice(index.keys.pausedGroup.length);
-      if (group !== "" && !group.includes("~")) index.setPaused(group, by > 0);
-    } else if ((oldIndexKinds as readonly string[]).includes(kind)) queue.oldIndexKeys += by;
+    if (droppableBytes > 0) {
+      this.droppable.count({ key, record, bytes: droppableBytes }, by);
+      this.#chargedBytes += by * indexCharges.droppable(key.length);
+    }
+    if (group === noGroup) return;
+    if (queue.completedGroups === null) this.#chargedBytes += indexCharges.completedGroups;
+    queue.completedGroups ??= new Map();
+    const sizes = queue.completedGroups;
+    const before = sizes.get(group) ?? 0;
+    const after = before + by * bytes;
+    if (after === 0) sizes.delete(group);
+    else sizes.set(before === 0 ? ownString(group) : group, after);
+    if (before === 0 || after === 0)
+      this.#chargedBytes += by * indexCharges.completedGroup(group.length);
+    if (sizes.size > 0) return;
+    queue.completedGroups = null;
+    this.#chargedBytes -= indexCharges.completedGroups;
+  }
+
+  /**
+   * Returns the number of bytes that writes add to `indexBytes`, without subtracting what their
+   * deletions free. Each key must occur only once in `writes`.
+   */
+  indexGrowth(writes: KeyWrites): number {
+    let growthBytes = 0;
+    const created = new Set<string>();
+    /** Charges for a structure once, however many of the writes need it. */
+    const create = (name: string, bytes: number): void => {
+      if (!created.has(name)) growthBytes += bytes;
+      created.add(name);
+    };
+    for (const [key, write] of writes) {
+      const name = write === null ? undefined : queueNameOf(key);
+      if (name === undefined || this.#table.has(key)) continue;
+      const prefix = queuePrefixOf(name);
+      const queue = this.byName.get(name);
+      if (queue === undefined) create(prefix, indexCharges.queue(name.length));
+      const indexed = parseIndexedKey(name, queueKindOf(key, prefix.length), key, write!.value);
+      if (indexed === null) continue;
+      const { group } = indexed;
+      if (indexed.kind === "completed") {
+        if (indexed.droppableBytes > 0) growthBytes += indexCharges.droppable(key.length);
+        if (group === noGroup || queue?.completedGroups?.has(group)) continue;
+        if (!queue?.completedGroups) create(`${prefix}completed`, indexCharges.completedGroups);
+        create(`${prefix}completed/${group}`, indexCharges.completedGroup(group.length));
+        continue;
+      }
+      const index = queue?.index;
+      growthBytes += chargeOfKey(indexed);
+      if (!index) create(`${prefix}index`, indexCharges.index);
+      if (indexed.kind === "queued" && !index?.hasLane(indexed))
+        create(`${prefix}lane/${indexed.rank}${group}`, indexCharges.lane(group.length));
+      if (group === noGroup || index?.group(group) !== undefined) continue;
+      if (!index?.hasNamedGroups) create(`${prefix}groups`, indexCharges.groups);
+      create(`${prefix}group/${group}`, indexCharges.group(group.length));
+    }
+    return growthBytes;
   }
 }

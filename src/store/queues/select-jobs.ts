@@ -7,7 +7,8 @@ import { parseRunning, parseTimedName, type QueueKeys } from "../operations/queu
 import type { SweptState } from "../operations/queue-operations.ts";
 import { formatDue, formatRank, plainRank } from "../operations/timed-command.ts";
 import { laterTime, type Now, stampRanges } from "../schedule.ts";
-import { formatListedLane, type JobIndex, noGroup, parseListedLane } from "./job-index.ts";
+import { noGroup } from "./indexed-keys.ts";
+import { formatListedLane, type JobIndex, parseListedLane } from "./job-index.ts";
 
 export type Selection = {
   readonly table: KeyTable;

@@ -24,7 +24,8 @@ import {
   type Take,
   waitMs,
 } from "../schedule.ts";
-import { type Group, type IndexedJob, type JobIndex, noGroup, turnOf } from "./job-index.ts";
+import { noGroup } from "./indexed-keys.ts";
+import { type Group, type IndexedJob, type JobIndex, turnOf } from "./job-index.ts";
 import type { QueueView } from "./queue-view.ts";
 import { runningChanges } from "./transaction-end.ts";
 
@@ -123,7 +124,7 @@ function leavesFullGroup(index: JobIndex, starts: readonly Start[]): boolean {
   const after = new Map<Group, Pick<Group, "running" | "ready">>();
   for (const { group: name, key } of starts) {
     if (name === noGroup) continue;
-    const group = index.groups.get(name)!;
+    const group = index.group(name)!;
     const { running, ready } = after.get(group) ?? group;
     after.set(group, { running: running + 1, ready: ready - Number(!isLaterKey(index.keys, key)) });
   }
@@ -189,7 +190,7 @@ function* inRoundRobinOrder(
   const line = (contender: Omit<Contender, "next" | "order">, lastStart: string): void => {
     const next = contender.others.next().value;
     if (next === undefined) return;
-    const order = next.rank + turnOf(lastStart, next);
+    const order = next.rank + turnOf(lastStart, next.stamp);
     const { group, room, keepsOrder, others } = contender;
     const at = visited.findIndex((other) => other.order <= order);
     visited.splice(at < 0 ? visited.length : at, 0, {
@@ -239,9 +240,9 @@ function* openGroups(view: QueueView, index: JobIndex): Generator<Contender, und
     const limit = index.limitOf(group);
     const room = limit - group.running - (changes.get(group.name) ?? 0);
     if (room <= 0) continue;
-    const next = group.next!;
+    const next = index.nextJobOf(group);
     const others = jobsAfterFirst(index, group);
-    const order = next.rank + turnOf(group.lastStart, next);
+    const order = next.rank + turnOf(group.lastStart, next.stamp);
     yield { group: group.name, order, room, keepsOrder: limit === 1, next, others };
   }
 }

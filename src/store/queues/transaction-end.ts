@@ -73,12 +73,12 @@ export function finishJobChanges(view: QueueView, clock: StoreClock): void {
  */
 function keepTurns(view: QueueView, index: JobIndex, { byGroup }: RunningChanges): void {
   for (const name of byGroup.keys()) {
-    const group = index.groups.get(name);
+    const group = index.group(name);
     if (group === undefined || group.ready + group.later > 0) continue;
     const { lastStart } = group;
     view.afterCommit(() => {
       const current = view.queues.indexOf(index.keys.name);
-      if (current === null || current.groups.get(name)?.lastStart !== "") return;
+      if (current === null || current.group(name)?.lastStart !== "") return;
       current.onStarted(name, lastStart);
       // If this was the queue's only group, the whole index has been recreated, so `lastPlainStart`
       // must be restored too.
@@ -103,7 +103,7 @@ function freesSlot(
   for (const [name, change] of byGroup) {
     if (change >= 0) continue;
     index.refresh(limits);
-    const group = index.groups.get(name)!;
+    const group = index.group(name)!;
     const isFreed = group.state === "full" && group.running + change < index.limitOf(group);
     if (isFreed && keepsQueuedJob(view, group, index)) return true;
   }
@@ -112,7 +112,7 @@ function freesSlot(
   return view.jobKeys.some((key) => {
     if (view.writes.get(key) !== null || !isLaterKey(keys, key)) return false;
     const name = parseWaiting(keys, key)?.group ?? "";
-    const group = isGroupOfSchedule(name) ? index.groups.get(name) : undefined;
+    const group = isGroupOfSchedule(name) ? index.group(name) : undefined;
     return group !== undefined && keepsQueuedJob(view, group, index);
   });
 }

@@ -1,0 +1,119 @@
+/** Tests that the memory of queues and groups counts toward the store's quota at level 6. */
+import { expect, test } from "bun:test";
+import { seededRandom } from "../../../src/base/random.ts";
+import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
+import { freeIndexBytes } from "../../../src/store/queues/index-charges.ts";
+import { jobs, putOf } from "./job-keys.ts";
+import { keys, Queue, times } from "./queue-store.ts";
+import { createKey, put } from "./session-store.ts";
+
+const txn = (...success) => ({
+  kind: "txn",
+  compare: { kind: "and", operands: [] },
+  success,
+  failure: [],
+});
+const setQuota = (bench, memoryBytes, diskBytes = memoryBytes) =>
+  bench.apply({ kind: "quota", quota: { memoryBytes, diskBytes, historyBytes: 1 << 20 } });
+
+test("the charges follow from the keys: writes announce them, snapshots keep them, and deletions return them", () => {
+  const random = seededRandom(1);
+  const pick = (list) => list[random.below(list.length)];
+  const bench = new Queue();
+  for (let step = 0; step < 150; step++) {
+    const { queues } = bench.store;
+    const added = new Map(
+      times(1 + random.below(4), (at) =>
+        pick(Object.values(jobs))(
+          4 * step + at,
+          pick(["a", "bb"]),
+          pick(["g", "hh"]),
+          pick([1, 2]),
+        ),
+      ),
+    );
+    const puts = [...added].map(putOf);
+    const before = queues.indexBytes;
+    const growth = queues.indexGrowth(puts.map((one) => [one.key, one]));
+    bench.run(...puts);
+    expect(queues.indexBytes - before).toBe(growth);
+    if (step % 20 === 0) bench.restart();
+    expect(bench.store.queues.indexBytes).toBe(before + growth);
+    const deleted = bench.keysBelow("queue/").filter(() => random.below(2) === 0);
+    for (const key of deleted) bench.write({ kind: "delete", key });
+  }
+  bench.write({ kind: "delete-range", prefix: "queue/", from: "", to: "" });
+  for (const key of bench.keysBelow("queue/")) bench.write({ kind: "delete", key });
+  expect([bench.store.queues.indexBytes, bench.store.queues.droppable.bytes]).toEqual([0, 0]);
+});
+
+/** Adds jobs with a group each until the store refuses one, and returns their number. */
+function fillWithGroups(write) {
+  let count = 0;
+  for (const batch of [500, 1]) {
+    const add = (at) => putOf(jobs.grouped(count + at, "q/a", `g${count + at}`, 1));
+    while (write(batch === 1 ? add(0) : txn(...times(batch, add))).kind !== "store-full")
+      count += batch;
+  }
+  return count;
+}
+
+test("the groups of a full store fit in its quota, beyond the part that is free", () => {
+  const bench = new Queue();
+  setQuota(bench, 2 << 20);
+  fillWithGroups((operation) => bench.write(operation));
+  const { store } = bench;
+  expect(storedBytes(store) + store.queues.indexBytes - freeIndexBytes).toBe(usedBytes(store));
+  expect((2 << 20) - usedBytes(store)).toBeWithin(0, 1100);
+});
+
+test.each([
+  ["below level 6", 5, (bench) => setQuota(bench, 1 << 20) && ((one) => bench.write(one))],
+  [
+    "if the disk sets the quota",
+    6,
+    (bench) => setQuota(bench, 1e9, 1 << 20) && ((one) => bench.write(one)),
+  ],
+  ["under a named key's quota", 6, (bench) => createKey(bench, "app", ["q/"], 1 << 20)],
+])("groups take no space from the keys %s", (_, level, limit) => {
+  const bench = new Queue(level);
+  fillWithGroups(limit(bench));
+  expect(bench.store.queues.indexBytes).toBeGreaterThan(1.2 * freeIndexBytes);
+  expect((1 << 20) - storedBytes(bench.store)).toBeWithin(0, 400);
+});
+
+test("in a store whose reserve is used up, every job can start and back off without raising the charges", () => {
+  const bench = new Queue();
+  bench.add(times(2500, (id) => ({ id, group: `g${id}` })));
+  const charged = bench.store.queues.indexBytes;
+  const running = bench.take(100).items;
+  setQuota(bench, usedBytes(bench.store));
+  for (let at = 0; bench.write(put(`${keys.limit}${at}`, 7000)).kind === "written"; ) at += 1;
+  for (let at = 0; bench.write(put(`${keys.limit}99${at}`, 0)).kind === "written"; ) at += 1;
+  for (const [at, { key, value }] of running.entries()) {
+    const retry = { kind: "schedule", prefix: keys.grouped, clock: keys.clock, unique: "", value };
+    bench.run({ kind: "delete", key }, { ...retry, delayMs: 1e6, rank: 1, group: `g${at}` });
+  }
+  expect(bench.store.queues.indexBytes).toBe(charged);
+});
+
+test("queues do not see each other's groups and jobs", () => {
+  const bench = new Queue();
+  for (const queue of ["p", "q", "r"])
+    for (const [at, kind] of ["grouped", "groupedDelayed", "failed"].entries())
+      bench.write(putOf(jobs[kind](at, queue, "g", 1)));
+  const query = (topic, group = "") =>
+    bench.machine.query(
+      { kind: "queue-query", topic, prefix: keys.all, group, after: "", limit: 9 },
+      null,
+    );
+  expect(query("groups")).toMatchObject({
+    open: 1,
+    items: [{ waiting: 1, delayed: 1, failed: 1 }],
+  });
+  const listed = [query("waiting"), query("delayed", "g"), query("failed", "g")];
+  expect(listed.map(({ items }) => items.map(({ key }) => key.slice(0, 9)))).toEqual(
+    times(3, () => [keys.all]),
+  );
+  expect(bench.take(9).ids).toEqual([1]);
+});
