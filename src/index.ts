@@ -34,7 +34,12 @@ export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, Version } from "./library/reads.ts";
 export type { CutJob, DisposeOptions } from "./library/recipes/disposal.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
-export type { AddedJob, NewJob, QueueOptions } from "./library/recipes/queue/add-jobs.ts";
+export type {
+  AddedJob,
+  AddOptions,
+  NewJob,
+  QueueOptions,
+} from "./library/recipes/queue/add-jobs.ts";
 export type { BulkOptions } from "./library/recipes/queue/bulk-changes.ts";
 export type { FailedJob, FailedOptions } from "./library/recipes/queue/failed-jobs.ts";
 export { type JobError, PermanentError } from "./library/recipes/queue/job-errors.ts";

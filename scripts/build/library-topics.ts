@@ -77,7 +77,7 @@ export const topics: readonly Topic[] = [
       "Add jobs to a queue, schedule them, and run workers. For an introduction, see [the guide](../../guides/jobs.md). [Managing queues](queues.md) has the calls for operators.",
     names: words(`
       Boat.queue Queue Worker PermanentError QueueOptions JobDefaults JobOptions JobRules JobTime
-      NewJob AddedJob JobInput AsJson Job JobHandler JobContext WorkOptions JobLimit JobCompletion
+      NewJob AddOptions AddedJob JobInput AsJson Job JobHandler JobContext WorkOptions JobLimit JobCompletion
       RepeatOptions ScheduleTiming Overlap Schedule
     `),
   },

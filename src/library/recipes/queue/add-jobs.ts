@@ -1,11 +1,19 @@
 /** Implements `add` and `addMany`, and validates a queue's default job options. */
-import { argumentError, checkFields, checkOptions, checkValue, fieldsOf } from "../../arguments.ts";
+import {
+  argumentError,
+  checkArgument,
+  checkFields,
+  checkOptions,
+  checkValue,
+  fieldsOf,
+} from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import { encodeKey } from "../../entry.ts";
 import { AddManyError, BoatError } from "../../errors.ts";
 import type { JobTrace } from "../../tracing.ts";
 import type { Scheduled } from "../../transaction.ts";
 import { warnOnce } from "../warnings.ts";
+import { addFailedJob } from "./failed-jobs.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
 import {
   type CheckedJob,
@@ -29,6 +37,17 @@ export type QueueOptions = {
    */
   readonly defaults?: JobDefaults;
 };
+
+/** Options for `add`. */
+export type AddOptions = JobOptions &
+  CallOptions & {
+    /**
+     * Adds the job in the `failed` state, with this error, instead of running it. Use this option to
+     * import failed jobs from another system. Cannot be combined with `delayMs` or `runAt`. The
+     * limits per group do not reject such a job.
+     */
+    readonly failedWith?: { readonly message: string; readonly stack?: string | undefined };
+  };
 
 /** A job to pass to `addMany`: its `data` and its options in one object. */
 export type NewJob<Data = unknown> = JobOptions & { readonly data: Data };
@@ -69,11 +88,25 @@ export function checkDefaults(name: string, options: QueueOptions | undefined): 
 export async function addJob(
   producer: Producer,
   data: unknown,
-  options: JobOptions & CallOptions,
+  options: AddOptions,
 ): Promise<AddedJob> {
   const call = "add";
-  checkOptions(options, [...jobOptions, ...callOptions], call);
+  checkOptions(options, [...jobOptions, "failedWith", ...callOptions], call);
   const job = newJob(producer, { data, call }, options);
+  const { failedWith, delayMs, runAt } = options;
+  if (failedWith !== undefined) {
+    const isError = typeof failedWith === "object" && failedWith !== null;
+    checkValue(failedWith, isError, "`failedWith` must be an error or `{ message }`", call);
+    checkArgument(
+      delayMs === undefined && runAt === undefined,
+      "a job with `failedWith` cannot have `delayMs` or `runAt`",
+      call,
+    );
+    return {
+      id: job.id,
+      added: await addFailedJob(producer, { job, thrown: failedWith }, limitsIn(options)),
+    };
+  }
   const [result] = await traceAdd({ keys: producer.keys, operation: "send", id: job.id }, (trace) =>
     commitJobs(producer, { jobs: [job], trace }, limitsIn(options)),
   );

@@ -1,16 +1,26 @@
 /**
  * Lists a queue's failed jobs (its dead-letter list) by ID, and retries or discards them
- * individually.
+ * individually. Also adds a job directly to that list.
  */
+import { decodeUtf8 } from "../../../base/bytes.ts";
 import { checkCount, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { Entry } from "../../entry.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
+import { describeThrown } from "./job-errors.ts";
 import { failureKey } from "./job-list.ts";
 import { failedJob } from "./job-lookup.ts";
 import type { Selection } from "./job-selector.ts";
-import { checkJobId, deleteId, enqueueAgain, type QueueKeys } from "./jobs.ts";
+import {
+  type CheckedJob,
+  checkJobId,
+  deleteId,
+  enqueueAgain,
+  type JobRecord,
+  type Producer,
+  type QueueKeys,
+} from "./jobs.ts";
 
 /** A job that has failed and will not be retried automatically. */
 export type FailedJob<Data = unknown> = {
@@ -50,6 +60,38 @@ export async function failedJobs(
       const { id, data, failures, error = "" } = failedJob(keys, entry).record;
       return { id, data, attempts: failures, error };
     });
+}
+
+/**
+ * @internal Stores a new job as if its last attempt had just failed. Returns false if the queue
+ * already has a job with the same ID.
+ */
+export async function addFailedJob(
+  { host, keys }: Producer,
+  { job, thrown }: { readonly job: CheckedJob; readonly thrown: unknown },
+  options: CallOptions,
+): Promise<boolean> {
+  const waiting: JobRecord = JSON.parse(decodeUtf8((job.step as { value: Uint8Array }).value)!);
+  const { data, ...fields } = waiting;
+  const { id, attempts = 1, keepFailedMs: ttlMs } = fields;
+  const finishedAt = host.unixMs();
+  const error = describeThrown(thrown, attempts, finishedAt);
+  const record = {
+    ...fields,
+    failures: attempts,
+    error: error.message,
+    errors: [error],
+    end: { finishedAt },
+    data,
+  };
+  const expiry = ttlMs === undefined ? {} : { ttlMs };
+  const steps = [
+    { put: keys.failed + id, value: record, ...expiry },
+    { put: failureKey(keys, record)!, value: "", ...expiry },
+    { put: keys.id + id, value: "", ...expiry },
+  ];
+  const isNew = [keys.id, keys.failed].map((prefix) => ({ key: prefix + id, exists: false }));
+  return (await host.root.txn({ if: isNew, do: steps }, options)).succeeded;
 }
 
 type Action = "retry" | "delete";

@@ -10,6 +10,7 @@ import { type Host, sleep } from "../host.ts";
 import { warnOnce } from "../warnings.ts";
 import {
   type AddedJob,
+  type AddOptions,
   addJob,
   addJobs,
   checkDefaults,
@@ -88,12 +89,8 @@ export class Queue<Data = unknown, Result = unknown> {
    * Adds a job and returns its ID. If the queue already has a job with that ID, nothing is added
    * and `added` is false.
    */
-  add(data: JobInput<Data>, options?: JobOptions & CallOptions): Promise<AddedJob>;
-  async add(
-    data: JobInput<Data>,
-    options?: JobOptions & CallOptions,
-    ...surplus: unknown[]
-  ): Promise<AddedJob> {
+  add(data: JobInput<Data>, options?: AddOptions): Promise<AddedJob>;
+  async add(data: JobInput<Data>, options?: AddOptions, ...surplus: unknown[]): Promise<AddedJob> {
     if (mayBeNameAndData(data, options, surplus)) {
       const text = `add(string, object) on queue ${JSON.stringify(this.name)}: the string is treated as the job's data and the object as its options. Unlike in BullMQ, jobs have no name; call add({ name, ...data })`;
       warnOnce("job-name", text);
