@@ -347,7 +347,7 @@ export class Backup {
 }
 
 const unavailableCodes: readonly string[] = (
-  ["no-leader", "no-quorum", "no-answer", "busy"] as const
+  ["no-leader", "no-quorum", "split", "no-answer", "busy"] as const
 ).map((kind) => errorTable[kind].commandLine);
 
 export const isClusterUnavailable = ({ details }: OperatorError): boolean =>

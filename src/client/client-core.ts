@@ -74,6 +74,7 @@ import type {
   UnknownReason,
 } from "./request.ts";
 import { ClientSession, type ClientSessionLimits } from "./session.ts";
+import { SplitCheck, splitCheckRequestId } from "./split-check.ts";
 import { Stalls } from "./stalls.ts";
 import { StoreChanges } from "./store-changes.ts";
 import { timeoutReason } from "./timeout-reason.ts";
@@ -190,6 +191,7 @@ export class ClientCore {
   #confirmedAt: Millis = distantPast;
   readonly #stores = new StoreTracker(() => this.#nodes.all.length);
   readonly #storeChanges: StoreChanges;
+  readonly #splitCheck: SplitCheck;
   readonly #isNodeReplaying: ClientCoreOptions["isNodeReplaying"];
 
   constructor(options: ClientCoreOptions, now: Millis) {
@@ -207,7 +209,9 @@ export class ClientCore {
       stores: this.#stores,
       random: options.random,
     });
+    this.#splitCheck = new SplitCheck(this.#nodes, this.#transport);
     this.#storeChanges = new StoreChanges({
+      splitCheck: this.#splitCheck,
       stores: this.#stores,
       nodes: this.#nodes,
       transport: this.#transport,
@@ -391,6 +395,7 @@ export class ClientCore {
 
   /** Like drainOutput(), but leaves the results of completed requests for a later call. */
   drainDatagrams(): Omit<ClientOutput, "completed"> {
+    this.#splitCheck.advance(this.#now);
     this.#sendQueued();
     const watchesAt = this.watches.step(this.#now);
     const datagrams = this.#transport.drainDatagrams(this.#now);
@@ -469,6 +474,10 @@ export class ClientCore {
   #nextNode(pending: PendingRequest, batch: SendBatch): Node | null {
     const { spec } = pending;
     if (spec.kind === "node-query") return spec.node;
+    if (this.#splitCheck.holds(pending, this.#now)) {
+      this.#resumeAt = minTime(this.#resumeAt, this.#splitCheck.resumeAt(this.#now));
+      return null;
+    }
     if (!requiresLeader(spec)) {
       if (isSuspect(this.#readNode, this.#now)) this.#switchReadNode();
       // If no process is listening, "connection refused" arrives immediately. Without a delay, the
@@ -594,6 +603,7 @@ export class ClientCore {
     });
     if (spec.kind === "node-query") this.#sendNodeQuery(node, { id, pending }, spec.query);
     if (body === null) return;
+    this.#splitCheck.beforeRequest(node);
     if (verdict === "ask-status") {
       this.#waitingForLevel.add(pending);
       return this.#transport.requestMembers(node);
@@ -684,11 +694,15 @@ export class ClientCore {
   ): void {
     const { id, response, status } = message;
     if (id === membersRequestId) this.#onShortStatus(node, response);
+    else if (id === splitCheckRequestId && response.kind === "status")
+      this.#splitCheck.onStatus(node, response.text, this.#now);
     else this.#completeQuery(id, response);
     if (status === null) return this.#onUnreadableStatus(node);
     for (const pending of this.#waitingForLevel)
       if (pending.state === "waiting") this.#requests.enqueue(pending);
     this.#waitingForLevel.clear();
+    if (status !== undefined && status.addresses.length > 0)
+      this.#splitCheck.onMemberList(status.identity?.id, this.#now);
     if (status !== undefined) this.#storeChanges.onStatus(node, store, status, this.#now);
     this.watches.onMessage(node, message, this.#now);
   }
@@ -709,10 +723,13 @@ export class ClientCore {
     if (attempt === null) return;
     if (outcome.kind === "replied" || outcome.kind === "stale-read") {
       this.#rtt.addSample(this.#now - attempt.sentAt);
+      const { pending } = attempt;
+      const isHeld = pending.spec.kind === "read" && this.#splitCheck.holds(pending, this.#now);
+      if (isHeld) return pending.state === "waiting" ? this.#requests.enqueue(pending) : undefined;
       const verdict = this.#storeChanges.onReply(attempt, store, outcome.reply, this.#now);
       if (verdict === "counts") return this.#onReply(attempt, outcome);
-      if (verdict === "ask-another-node" && attempt.pending.state === "waiting")
-        this.#tryAnotherNode(node, attempt.pending);
+      if (verdict === "ask-another-node" && pending.state === "waiting")
+        this.#tryAnotherNode(node, pending);
     } else this.#onFailedAttempt(node, attempt, outcome);
   }
 
@@ -1105,6 +1122,7 @@ export class ClientCore {
       requestId,
       nodes,
       ...(blockedMs > 0 && { blockedMs }),
+      ...(this.#splitCheck.stores.length > 0 && { split: this.#splitCheck.stores }),
     } as const;
     this.#requests.complete(pending, denial === undefined ? result : { ...result, denial });
   }
@@ -1141,6 +1159,8 @@ export class ClientCore {
 
   #timeoutReason(pending: PendingRequest): Rejection {
     const { spec, submittedAt, wasBusy, requestId, lastAttempt } = pending;
+    const { stores } = this.#splitCheck;
+    if (stores.length > 0 && spec.kind !== "node-query") return { kind: "split", stores };
     const { target, isConfirmed } = this.#leaderFinder;
     const stageOf = (): RequestStage => {
       if (spec.kind === "command" && requestId === null) {

@@ -36,6 +36,7 @@ import {
   type RequestResult,
   type RequestStage,
 } from "./request.ts";
+import { explainSplit, splitAdvice } from "./split.ts";
 
 type ErrorRow = {
   /** The code that the library reports in `BoatError.code`. */
@@ -60,6 +61,12 @@ export const errorTable = {
   },
   "no-leader": { library: "no-leader", commandLine: "no-leader", exitCode: notApplied },
   "no-quorum": { library: "no-leader", commandLine: "no-quorum", exitCode: notApplied },
+  split: {
+    library: "no-leader",
+    commandLine: "cluster-split",
+    exitCode: notApplied,
+    advice: splitAdvice,
+  },
   "no-answer": { library: "no-answer", commandLine: "no-answer", exitCode: notApplied },
   busy: {
     library: "busy",
@@ -201,6 +208,8 @@ export function classifyResult(result: FailedResult, operation?: Operation): Req
         ? timeout("no-leader", `${explainMissingLeader(nodes)}: ${report}`)
         : timeout("no-quorum", report);
     }
+    case "split":
+      return timeout(reason.kind, explainSplit(reason.stores));
     case "busy":
       if (nodes.some(({ isRestoring }) => isRestoring))
         return {
@@ -307,7 +316,10 @@ function classifyUnknown({
   nodes,
   denial,
   blockedMs,
+  split,
 }: Extract<RequestResult, { kind: "unknown" }>): RequestFailure {
+  if (split !== undefined && reason === "deadline")
+    return { ...timeout("outcome-unknown", explainSplit(split)), applied: "unknown" };
   if (denial !== undefined) {
     const text = `${explainDenial(denial)}; an earlier attempt may have been applied`;
     return { ...refusal("outcome-expired", text), applied: "unknown" };

@@ -27,6 +27,7 @@ import type { Operation, Reply } from "../store/operations/command.ts";
 import type { Denial } from "../store/operations/denial.ts";
 import type { InvalidOperationReason } from "../store/operations/validation.ts";
 import type { StorePin } from "./known-store.ts";
+import type { SplitStore } from "./split.ts";
 
 export type RequestHandle = number;
 
@@ -133,6 +134,8 @@ export type Rejection =
   | { readonly kind: "unreachable" }
   /** None of the responding nodes is the leader, or a majority of the nodes is not responding. */
   | { readonly kind: "no-leader" }
+  /** The nodes have split into several stores that each have a quorum (see split-check.ts). */
+  | { readonly kind: "split"; readonly stores: readonly SplitStore[] }
   /** The nodes are overloaded. */
   | { readonly kind: "busy" }
   /**
@@ -209,6 +212,8 @@ export type RequestResult =
        * of the request's lifetime.
        */
       readonly blockedMs?: number;
+      /** Set if the nodes have split into several stores (see split-check.ts). */
+      readonly split?: readonly SplitStore[];
       readonly requestId: RequestId | null;
       readonly nodes: readonly NodeReport[];
     }

@@ -16,6 +16,7 @@ import {
   type PendingRequests,
 } from "./pending-requests.ts";
 import type { Rejection } from "./request.ts";
+import type { SplitCheck } from "./split-check.ts";
 import type { StoreStatus } from "./status/node-status.ts";
 import { clientTiming } from "./timing.ts";
 import type { ClientTransport, ServerMessage } from "./transport.ts";
@@ -23,6 +24,7 @@ import type { Watches } from "./watches/watches.ts";
 
 type StoreChangesOptions = {
   readonly stores: StoreTracker;
+  readonly splitCheck: Pick<SplitCheck, "delaysSwitch">;
   readonly nodes: Nodes;
   readonly transport: ClientTransport;
   readonly watches: Watches;
@@ -202,6 +204,10 @@ export class StoreChanges {
     if (isWrite(spec) && (mayBeForeign || reply.kind !== "session-unknown"))
       pending.mayHaveApplied = true;
     if (!isStale && !isLate && this.#stores.isOtherStore(store, now)) {
+      // A store that knows the client's session continues the current store, as after a restore.
+      const knowsSession = isOwnReply && reply.kind !== "session-unknown";
+      if (!knowsSession && this.#options.splitCheck.delaysSwitch(pending, now))
+        return "ask-another-node";
       this.#replace(store);
       this.#noteRevision(reply);
       return spec.kind !== "command" || isOwnReply ? "counts" : "ignored";

@@ -17,6 +17,7 @@ import {
 import {
   type ClusterStatus,
   clusterStatus,
+  hasOtherStore,
   type NodeStatusReport,
   type NodeTarget,
   type StatusResult,
@@ -242,8 +243,13 @@ export async function queryPatiently(
 function deduplicateReports(reports: readonly NodeStatusReport[]): readonly NodeStatusReport[] {
   const answered = new Map(reports.flatMap((node) => (node.status ? [[node.id, node]] : [])));
   const reportOf = (id: NodeId) => answered.get(id) ?? reports.find((node) => node.id === id);
+  // Nodes with the same ID but different stores are different nodes.
+  const isDistinct = ({ id, status }: NodeStatusReport): boolean => {
+    const kept = id === null ? null : (reportOf(id)?.status ?? null);
+    return status !== null && kept !== null && hasOtherStore(status, kept);
+  };
   return reports
-    .filter((node) => node.id === null || reportOf(node.id) === node)
+    .filter((node) => node.id === null || reportOf(node.id) === node || isDistinct(node))
     .sort((a, b) => (a.id ?? Infinity) - (b.id ?? Infinity));
 }
 

@@ -64,6 +64,7 @@ const rules: Readonly<Record<Exclude<keyof Settings, "data" | "secretFile">, Rul
   learner: flag,
   insecure: flag,
   repair: flag,
+  bootstrap: flag,
   heartbeatMs: duration,
   electionMs: duration,
   peers: text(
@@ -163,6 +164,7 @@ function configOf(options: Settings, refuse: Refuse): NodeConfig {
     clusterId:
       parseClusterId(options.clusterId ?? "") ?? (given === null ? 0 : derivedClusterId(given)),
     secretFile: options.secretFile ?? findSecretFile(dataFolder),
+    bootstrap: options.bootstrap ?? nodeDefaults.bootstrap,
     repair: options.repair ?? false,
     heartbeatMs: options.heartbeatMs ?? nodeDefaults.heartbeatMs,
     electionMsMin: options.electionMs ?? nodeDefaults.electionMsMin,

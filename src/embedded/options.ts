@@ -58,6 +58,12 @@ export type OpenOptions = {
    */
   readonly replaces?: number;
   /**
+   * Whether the node may create a new cluster if its data folder is empty. Defaults to true. Set it
+   * to false on the first node once other nodes have joined. If that node loses its data, `open`
+   * then fails instead of creating a second store, even with `restoreIfEmpty`.
+   */
+  readonly bootstrap?: boolean;
+  /**
    * The UDP address to bind to, as `host:port`. Defaults to the node's own address from `advertise`
    * or `peers`, or to all interfaces if that address is a host name other than `localhost`.
    */
@@ -188,7 +194,7 @@ const pathRules = { data: ["a path", isPath], secretFile: ["a path", isPath] } a
 const settingNames: readonly (keyof Settings)[] = [
   ...(["data", "id", "peers", "join", "learner", "replaces", "listen", "advertise"] as const),
   ...(["secretFile", "insecure", "clusterId", "repair", "memoryBytes"] as const),
-  ...(["heartbeatMs", "electionMs"] as const),
+  ...(["heartbeatMs", "electionMs", "bootstrap"] as const),
 ];
 
 /**

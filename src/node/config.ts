@@ -45,6 +45,8 @@ export type NodeConfig = {
   readonly peers: ReadonlyMap<NodeId, Address>;
   /** How to join an existing cluster, or null if this node is an initial member. */
   readonly join: JoinOptions | null;
+  /** Whether the node may create a new cluster if it has no journal and `join` is null. */
+  readonly bootstrap: boolean;
   readonly dataFolder: string;
   /**
    * The cluster ID, from 1 to 2^48 - 1, or 0 to use the ID in the node's journal. If the value is 0
@@ -125,6 +127,7 @@ export const nodeLimits = {
 } as const;
 
 export const nodeDefaults = {
+  bootstrap: true,
   heartbeatMs: 60,
   electionMsMin: 600,
   segmentBytesMax: segmentBytesDefault,
@@ -310,6 +313,7 @@ export function nodeArguments(config: NodeConfig): string[] {
     join: join?.addresses.map(formatAddress).join(","),
     learner: join?.as === "learner" || null,
     replaces: join?.replaces,
+    bootstrap: config.bootstrap ? null : false,
     advertise: isDefaultAddress ? null : formatAddress(advertise),
     "advertise-client":
       config.advertiseClient === null ? null : formatAddress(config.advertiseClient),

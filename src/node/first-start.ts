@@ -8,16 +8,9 @@ import { type Address, addressesEqual, formatAddress } from "../base/address.ts"
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import { listFolder } from "../platform/disk.ts";
-import { receivesAt } from "../platform/local-hosts.ts";
-import { lookupHostWithin } from "../platform/resolve-host.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import type { NodeConfig } from "./config.ts";
-
-/**
- * Timeout for DNS lookups. Peer names often do not resolve yet at first start, and that must not
- * delay startup.
- */
-const lookupMsMax = 1000;
+import { isOwnAddress, type Lookup } from "./own-address.ts";
 
 type Settings = Pick<NodeConfig, "id" | "listen" | "advertise" | "peers" | "dataFolder">;
 
@@ -25,18 +18,10 @@ type Settings = Pick<NodeConfig, "id" | "listen" | "advertise" | "peers" | "data
  * Throws if a new node would run at another member's address. A node that already has a journal is
  * not checked, because it may have moved to a peer's former address.
  */
-export async function checkFirstStart(
-  settings: Settings,
-  lookup = (host: string) => lookupHostWithin(host, lookupMsMax),
-): Promise<void> {
+export async function checkFirstStart(settings: Settings, lookup?: Lookup): Promise<void> {
   const { id, listen, advertise, peers, dataFolder } = settings;
   if (peers.size < 2 || nodesInFolder(listFolder(dataFolder)).includes(id)) return;
-  const isOwn = async (address: Address): Promise<boolean> => {
-    if (address.port !== listen.port) return false;
-    if (addressesEqual(address, listen)) return true;
-    const [bound, hosts] = await Promise.all([lookup(listen.host), lookup(address.host)]);
-    return bound.some((own) => hosts.some((host) => receivesAt(own, host)));
-  };
+  const isOwn = (address: Address): Promise<boolean> => isOwnAddress(listen, address, lookup);
   const entries = await Promise.all(
     [...peers].map(async ([peer, address]) => ({ peer, address, isOwn: await isOwn(address) })),
   );

@@ -11,6 +11,7 @@ import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { FeatureLevel, NodeId } from "../base/ids.ts";
 import { isWarning } from "../base/node-event.ts";
+import { formatNodes } from "../client/status/diagnosis.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import { deferred, sleep } from "../platform/deferred.ts";
@@ -40,9 +41,11 @@ import {
   openJournalInSteps,
   type RecoveredJournal,
 } from "../storage/open-journal.ts";
+import { readRejectionMark } from "../storage/rejection-mark.ts";
 import { storeDefinition } from "../store/machine.ts";
 import { chooseStoreId } from "../store/operations/jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
+import { checkBootstrap, formatMembersWarning, guardRejection } from "./bootstrap-guard.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
 import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
 import type { NodeClaim } from "./data-folder.ts";
@@ -52,6 +55,7 @@ import { discoverClusterId, type StartState, updateMembership } from "./join.ts"
 import type { BlockedLinks } from "./link-filter.ts";
 import { LinkFilter } from "./link-filter.ts";
 import type { Logger } from "./logger.ts";
+import { MemberWatch } from "./member-search.ts";
 import { release } from "./release.ts";
 import { openOrRepair, type RepairOptions } from "./repair.ts";
 import { runReplay } from "./replay-runner.ts";
@@ -208,6 +212,8 @@ async function serve(
     (synced) => driver.push(synced),
     new FsyncPolicy({ isAlwaysInline: !host.ownsThreadPool }),
   );
+  const checked = await checkBootstrap(config, { disk, keys, log, machine, stopRequested });
+  if (checked === "stopped") return;
   garbageCollector.setMemoryMax(config.memoryBytesMax);
   const monitor = await startCapacityMonitor(config);
   const opened = await openReplica(config, {
@@ -238,14 +244,29 @@ async function serve(
   const { identity } = journal;
   control.running = replica;
   const failed = deferred<never>();
-  const socket = await openSecureSocket(machine, config.listen, {
+  const checkRejection = guardRejection(replica, { disk, incarnation: identity.incarnation, log });
+  checkRejection();
+  const memberWatch = new MemberWatch({
+    config,
+    keys,
+    cluster: identity.cluster,
+    isFounderAlone: () => replica.isFounderAlone,
+    onRejected: (by) => driver.push({ kind: "rejected", by }),
+    onLeaderless: (members) => log.warn(formatMembersWarning(config.id, members)),
+    onError: (error) => log.warn(`n${config.id} cannot ask the nodes that contact it: ${error}`),
+  });
+  defer(() => memberWatch.stop());
+  const socket = await openSecureSocket(memberWatch.observe(machine), config.listen, {
     me: identity,
     keys,
     links,
     datagramBytesMax: config.datagramBytesMax,
     isMtuFixed: config.isMtuFixed,
     clientBytesMax: monitor.budgets.pendingBytes,
-    onDatagram: (datagram) => driver.onDatagram(datagram),
+    onDatagram: (datagram) => {
+      if (datagram.sender.role === "peer") memberWatch.onPeer(datagram.from);
+      driver.onDatagram(datagram);
+    },
     onConnectionRefused: (address) => {
       if (address !== undefined) driver.push({ kind: "port-refused", address });
     },
@@ -289,6 +310,7 @@ async function serve(
       monitor.beforeTurn(now, { isBusy: inputs.some(isWork), isWaking: replica.isAsleep });
     },
     afterTurn() {
+      checkRejection();
       locationRecorder.onTurn();
       if (replica.isAsleep === (stopWatching !== null)) return;
       stopWatching?.();
@@ -356,6 +378,7 @@ async function openReplica(
   if (opened === "stopped") return opened;
   const { journal, recovered } = opened;
   checkMembers(config, recovered);
+  const mark = readRejectionMark(options.disk, config.id);
   logRecovery(config, recovered, log, systemClock.now() - startedAt);
 
   const secretIds = () => keys.of("peer").map(formatKeyId);
@@ -366,6 +389,7 @@ async function openReplica(
     probePort,
     keys,
     unixMs: Date.now,
+    rejectedBy: mark?.incarnation === recovered.identity.incarnation ? mark.by : undefined,
   };
   const random = systemRandom();
   const replica = new Replica({
@@ -377,6 +401,7 @@ async function openReplica(
     now: systemClock.now(),
   });
   skipElectionTimeoutIfAlone(replica);
+  warnAboutUnknownPeers(config, replica.state.membership.current, log);
   const { origin, entries, base } = recovered;
   const start = {
     isFirstStart: origin === "created",
@@ -573,6 +598,10 @@ const replicaSettings = (
     electionMsMax: electionMsMaxFor(config.electionMsMin),
   },
   gatewayProblems: config.gatewayProblems,
+  startFlags: {
+    initialMembers: config.peers.size > 1 ? initialConfiguration(config).voters : [],
+    bootstrapsAlone: config.bootstrap && config.join === null && config.peers.size === 1,
+  },
   preVote: true,
   idles: true,
   checksCatchUp: true,
@@ -598,6 +627,21 @@ function checkMembers(config: NodeConfig, recovered: RecoveredJournal): void {
     suggestions: ["pass the cluster's initial members as --peers; only their addresses may change"],
     exitCode: exitCodes.usage,
   });
+}
+
+/** Warns if a single node was given `--peers` in an attempt to add members. */
+function warnAboutUnknownPeers(
+  { id, peers }: NodeConfig,
+  configuration: Configuration,
+  log: Logger,
+): void {
+  if (memberIds(configuration).join() !== `${id}`) return;
+  const known = [id, ...(configuration.memberInfo ?? []).map((member) => member.id)];
+  const unknown = [...peers.keys()].filter((peer) => !known.includes(peer));
+  if (unknown.length === 0) return;
+  log.warn(
+    `n${id} runs alone, because --peers cannot add ${formatNodes(unknown)} to an existing cluster; start each new node on an empty folder with --join instead`,
+  );
 }
 
 function logRecovery(

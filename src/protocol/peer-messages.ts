@@ -334,6 +334,10 @@ export const identityMessageSchema = union({
   request: [0, {}],
   /** Contains the incarnation that the responding peer has on disk for the requesting server. */
   response: [1, { incarnation: positive }],
+  /** Asks a leader whether it rejects the sender (replica/rejection-monitor.ts). */
+  check: [2, {}],
+  /** The response to `check` if the leader rejects the sender. Contains the rejected incarnation. */
+  rejection: [3, { incarnation: positive }],
 });
 export type IdentityMessage = ValueOf<typeof identityMessageSchema>;
 

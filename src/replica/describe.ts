@@ -21,6 +21,14 @@ import type { Counters } from "./counters.ts";
 import type { SnapshotManager } from "./snapshots/manager.ts";
 import type { ReplicaTransportSettings } from "./transport.ts";
 
+/** The flags that decide what a node does if it starts on an empty data folder. */
+export type StartFlags = {
+  /** The IDs in `--peers`, if that flag lists several nodes. */
+  readonly initialMembers: readonly NodeId[];
+  /** True if the node would create a single-node cluster. */
+  readonly bootstrapsAlone: boolean;
+};
+
 export function describeReplica(options: {
   short: ShortStatus;
   state: RaftState;
@@ -39,11 +47,9 @@ export function describeReplica(options: {
   isRemoved: boolean;
   /** Peers that have not yet confirmed this server's incarnation. */
   unconfirmed: readonly NodeId[];
-  /**
-   * The peers in `unconfirmed` whose recorded incarnation for this server differs from its current
-   * one.
-   */
+  /** The peers whose recorded incarnation for this server differs from its current one. */
   rejecting: readonly NodeId[];
+  startFlags: StartFlags | undefined;
   /**
    * The current disk problem, if any. "stalled" means that a journal write has been running for
    * longer than an election timeout.
@@ -64,6 +70,7 @@ export function describeReplica(options: {
       ...describeSilentFollowers(state),
       ...short.addresses,
       tagged("secrets", ...options.secrets),
+      ...describeStartFlags(options.startFlags),
       ...short.software,
       ...short.level,
       tagged("applied", applier.applied),
@@ -87,6 +94,13 @@ export function describeReplica(options: {
       ...(gatewayProblems.length === 0 ? [] : [tagged("gateway-problems", ...gatewayProblems)]),
     ),
   );
+}
+
+function describeStartFlags(flags: StartFlags | undefined): readonly SexpList[] {
+  if (flags === undefined) return [];
+  const { initialMembers, bootstrapsAlone } = flags;
+  if (initialMembers.length > 0) return [tagged("initial-members", ...initialMembers)];
+  return bootstrapsAlone ? [tagged("bootstraps-alone")] : [];
 }
 
 /**

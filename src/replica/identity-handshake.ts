@@ -37,6 +37,8 @@ import type { ReplicaTransport } from "./transport.ts";
  */
 const requestsBeforeWarning = 100;
 
+type HandshakeMessage = Extract<IdentityMessage, { readonly kind: "request" | "response" }>;
+
 type PendingResponse = { readonly incarnation: number; readonly after: JournalPosition };
 
 export class IdentityHandshake {
@@ -94,7 +96,7 @@ export class IdentityHandshake {
     else if (this.#nextRequestAt === noDeadline) this.#nextRequestAt = now;
   }
 
-  onIdentityMessage(now: Millis, from: NodeId, identityMessage: IdentityMessage): void {
+  onIdentityMessage(now: Millis, from: NodeId, identityMessage: HandshakeMessage): void {
     const { peers } = this.#transport;
     if (identityMessage.kind === "request") {
       const incarnation = peers.knownIncarnation(from);

@@ -99,7 +99,11 @@ export class LinkMonitor {
     this.#nextProbeAt = addMs(now, limits.probeIntervalMs);
     this.#sentAt = now;
     this.#lastSent += 1;
-    return { kind: "request", sequence: this.#lastSent };
+    return this.latestProbe;
+  }
+
+  get latestProbe(): LinkProbe {
+    return { kind: "request", sequence: Math.max(1, this.#lastSent) };
   }
 
   nextDeadline(): Millis {

@@ -4,7 +4,7 @@
  *
  * A peer whose data folder was wiped has a new incarnation and has forgotten its votes, so we
  * reject its messages (P16, P33). Such a peer may only ask which incarnation we have on record for
- * it (identity-handshake.ts).
+ * it (identity-handshake.ts), and whether we reject it (rejection-monitor.ts).
  *
  * Incarnations in the current configuration take precedence. If the configuration has no
  * incarnation for a member, this server uses the incarnation that it has seen itself.
@@ -12,7 +12,7 @@
  * Messages from non-members are also accepted (dissertation 4.1), because a new server has no
  * configuration yet, and a lagging server may not know that its leader is a member. Accepting these
  * messages is safe, since a vote or acknowledgement counts only if the configuration includes its
- * sender.
+ * sender. stranger-filter.ts first checks that a non-member belongs to this cluster.
  */
 import type { Address } from "../base/address.ts";
 import { formatAddress, isWildcard } from "../base/address.ts";

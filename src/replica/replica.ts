@@ -41,7 +41,12 @@ import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import { isChangesQuery } from "../protocol/backup-messages.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { lostCommitsToSexp } from "../protocol/lost-commits.ts";
-import type { LevelMessage, LinkProbe, RepairRequest } from "../protocol/peer-messages.ts";
+import type {
+  IdentityMessage,
+  LevelMessage,
+  LinkProbe,
+  RepairRequest,
+} from "../protocol/peer-messages.ts";
 import type { TransferMessage } from "../protocol/reliable-transfer.ts";
 import type { ShortStatus } from "../protocol/short-status.ts";
 import { membersRequestId } from "../protocol/status-messages.ts";
@@ -70,7 +75,7 @@ import { Applier, recoveredState } from "./applier.ts";
 import { BackupServer } from "./backup-server.ts";
 import { ClientService } from "./client-service.ts";
 import { Counters } from "./counters.ts";
-import { describeForClients, describeReplica, softwareOf } from "./describe.ts";
+import { describeForClients, describeReplica, type StartFlags, softwareOf } from "./describe.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
 import {
   diskFailedError,
@@ -92,6 +97,7 @@ import { LostCommitCheck } from "./lost-commit-check.ts";
 import type { MachineDefinition, MachineService } from "./machine-definition.ts";
 import { Persister } from "./persister.ts";
 import { PlausibilityCheck } from "./plausibility.ts";
+import { RejectionMonitor } from "./rejection-monitor.ts";
 import { RepairServer, repairSourceOf } from "./repair/server.ts";
 import { SnapshotManager } from "./snapshots/manager.ts";
 import {
@@ -100,6 +106,7 @@ import {
   type SnapshotSettings,
   snapshotFile,
 } from "./snapshots/snapshot-file.ts";
+import { StrangerFilter } from "./stranger-filter.ts";
 import { TimerProposer } from "./timer-proposer.ts";
 import {
   type ClientMessage,
@@ -149,6 +156,8 @@ export type ReplicaInput =
    * earlier terms.
    */
   | { readonly kind: "raise-level" }
+  /** A leader with a quorum knows this server by a different data folder (node/member-search.ts). */
+  | { readonly kind: "rejected"; readonly by: NodeId }
   /**
    * The last step before the process stops. The replica notifies its clients, ignores further
    * datagrams, completes its disk writes and writes the journal's trailer.
@@ -252,6 +261,10 @@ export type ReplicaSettings = ReplicaTransportSettings &
     readonly probePort?: ((address: Address) => void) | undefined;
     /** Options for packing old log entries compactly in memory. Only tests override them. */
     readonly packing?: PackingOptions;
+    /** The leader that rejected this server before its restart (storage/rejection-mark.ts). */
+    readonly rejectedBy?: NodeId | undefined;
+    /** Reported in the server's status. */
+    readonly startFlags?: StartFlags;
   };
 
 export class Replica<Machine extends StateMachine = StateMachine> {
@@ -293,6 +306,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   readonly #plannedStop: PlannedStop;
   readonly #catchUp: CatchUpMonitor;
   readonly #removal: RemovalMonitor;
+  readonly #rejection: RejectionMonitor;
+  readonly #strangers: StrangerFilter;
   readonly #idle: IdlePolicy;
   /** The membership configuration that was last passed to the transport. */
   #transportConfiguration: Configuration;
@@ -416,12 +431,17 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     this.#removal = new RemovalMonitor({
       state,
       transport,
-      onRemoved: () => {
-        // Replace the service with a new one to drop all watchers.
-        this.#service = this.#createService();
-        this.#plannedStop.notifyClients(this.#removal.informant);
-      },
+      onRemoved: () => this.#dismissClients(this.#removal.informant),
     });
+    this.#rejection = new RejectionMonitor({
+      state,
+      incarnation: settings.incarnation,
+      rejectedBy: settings.rejectedBy ?? null,
+      transport,
+      reads: this.clientService,
+      onRejected: (leader) => this.#dismissClients(leader),
+    });
+    this.#strangers = new StrangerFilter({ state, transport, linkMonitor: this.#linkMonitor });
     this.adminHandler = new AdminHandler({ state, transport, levels, step: this.#step });
     this.snapshots = this.#createSnapshotManager(recovered, definition);
     const { snapshots } = this;
@@ -588,6 +608,20 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     return this.#idle.isAsleep;
   }
 
+  /**
+   * The leader that has rejected this server's data folder, or null. A rejected server serves no
+   * clients. The caller must record the rejection on disk (storage/rejection-mark.ts).
+   */
+  get rejectedBy(): NodeId | null {
+    return this.#rejection.rejectedBy;
+  }
+
+  /** True if this server started its cluster alone, and the membership has never changed. */
+  get isFounderAlone(): boolean {
+    const { voters, memberInfo } = this.state.membership.current;
+    return memberInfo === undefined && voters.length === 1 && voters[0] === this.#settings.me;
+  }
+
   /** The cluster ID. */
   get cluster(): number {
     return this.#settings.cluster;
@@ -639,10 +673,17 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       isCatchingUp: this.#catchUp.isCatchingUp,
       isRemoved: this.#removal.isRemoved,
       unconfirmed: this.#identityHandshake.unconfirmed,
-      rejecting: this.#identityHandshake.rejectingPeers,
+      rejecting: this.#rejectingPeers(),
+      startFlags: this.#settings.startFlags,
       secrets: this.#settings.secretIds?.() ?? [],
       gatewayProblems: this.#settings.gatewayProblems?.() ?? [],
     });
+  }
+
+  #rejectingPeers(): readonly NodeId[] {
+    const { rejectedBy } = this;
+    const peers = this.#identityHandshake.rejectingPeers;
+    return rejectedBy === null || peers.includes(rejectedBy) ? peers : [...peers, rejectedBy];
   }
 
   #describeMachine(): readonly Sexp[] {
@@ -768,6 +809,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         if (this.#otherMembers().length === 0)
           this.adminHandler.handle(this.#now, { kind: "upgrade", level: this.#supportedLevel });
         return;
+      case "rejected":
+        return this.#rejection.onRejection(input.by, this.#settings.incarnation);
       case "prepare-stop":
         // A single-node cluster sends no stop notice, because its clients have no other node to
         // switch to.
@@ -791,8 +834,12 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   #onDatagram(datagram: ReceivedDatagram): void {
     const { from, sender } = datagram;
     if (sender.role === "peer") {
-      for (const message of this.#transport.receiveFromPeer(this.#now, datagram))
-        if (this.#canHandle(message)) this.#onPeerMessage(message);
+      for (const message of this.#transport.receiveFromPeer(this.#now, datagram)) {
+        if (message.kind === "message" && message.message.kind === "heartbeat")
+          this.#rejection.onHeartbeat(this.#now, message.message.from);
+        if (!this.#strangers.admits(sender, message)) this.counters.add("dropped-from-stranger");
+        else if (this.#canHandle(message)) this.#onPeerMessage(message);
+      }
       return;
     }
     const caller = this.#gate.callerOf(sender);
@@ -811,7 +858,8 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   #onClientMessage(from: Address, caller: Caller, message: ClientMessage): void {
-    if (this.#removal.isRemoved && asksForData(message)) return this.#redirect(from, message);
+    const isExcluded = this.#removal.isRemoved || this.rejectedBy !== null;
+    if (isExcluded && asksForData(message)) return this.#redirect(from, message);
     switch (message.kind) {
       case "requests":
         return this.clientService.receive(from, caller, message.requests);
@@ -844,14 +892,21 @@ export class Replica<Machine extends StateMachine = StateMachine> {
   }
 
   /**
-   * Redirects a client that contacts this server after the server has been removed from the
-   * cluster. The server sends a stop notice, which tells the client to avoid this server and switch
+   * Redirects a client that contacts this server after the cluster has removed or rejected the
+   * server. The server sends a stop notice, which tells the client to avoid this server and switch
    * to the member named in the notice.
    */
   #redirect(from: Address, message: ClientMessage): void {
-    const { informant } = this.#removal;
+    const informant = this.rejectedBy ?? this.#removal.informant;
     if (message.kind === "requests") this.clientService.redirect(from, message.requests, informant);
     this.#transport.sendStopNotice(new Set([from]), informant);
+  }
+
+  /** Ends all watches, and tells the clients to switch to `member`. */
+  #dismissClients(member: NodeId | null): void {
+    // Replace the service with a new one to drop all watchers.
+    this.#service = this.#createService();
+    this.#plannedStop.notifyClients(member);
   }
 
   #onPeerMessage(message: PeerMessage): void {
@@ -864,7 +919,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         this.#journal.recordPeer(message.peer, message.incarnation);
         return this.#identityHandshake.refresh(this.#now);
       case "identity":
-        return this.#identityHandshake.onIdentityMessage(this.#now, message.from, message.identity);
+        return this.#onIdentityMessage(message.from, message.identity);
+      case "wrong-incarnation":
+        return this.#rejection.onWrongIncarnation(this.#now, message.from, message.incarnation);
       case "store-hash": {
         if (this.#lostCommitCheck.isAhead) return;
         const { applied, machine } = this.applier;
@@ -882,6 +939,13 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       default:
         return unreachable(message);
     }
+  }
+
+  #onIdentityMessage(from: NodeId, message: IdentityMessage): void {
+    if (message.kind === "rejection") return this.#rejection.onRejection(from, message.incarnation);
+    // A `check` that arrives here has the expected incarnation, and needs no response.
+    if (message.kind !== "check")
+      this.#identityHandshake.onIdentityMessage(this.#now, from, message);
   }
 
   #onLevelMessage(from: NodeId, message: LevelMessage): void {
@@ -1049,6 +1113,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     if (!applier.isLoading)
       this.#transport.responseTrailer = this.#definition.responseTrailer?.(applier.machine) ?? null;
     if (!this.#timerProposer.holdsReads) clientService.answerConfirmedReads(this.#now);
+    this.#rejection.sendDue();
     this.#broadcastHash();
     this.#limitMonitor.advance(this.#now);
     state.log.packApplied(applier.applied);

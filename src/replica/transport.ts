@@ -128,6 +128,8 @@ export type PeerMessage =
    */
   | { readonly kind: "new-peer"; readonly peer: NodeId; readonly incarnation: number }
   | { readonly kind: "identity"; readonly from: NodeId; readonly identity: IdentityMessage }
+  /** A peer with an unexpected incarnation has asked whether this server rejects it. */
+  | { readonly kind: "wrong-incarnation"; readonly from: NodeId; readonly incarnation: number }
   | { readonly kind: "level-exchange"; readonly from: NodeId; readonly message: LevelMessage }
   | { readonly kind: "store-hash"; readonly from: NodeId; readonly hash: StoreHash }
   | { readonly kind: "link-probe"; readonly from: NodeId; readonly probe: LinkProbe }
@@ -300,7 +302,7 @@ export class ReplicaTransport {
     if (check.kind === "refused") {
       this.#counters.add("dropped-wrong-incarnation");
       this.#reportWrongIncarnation(peer);
-      return this.#decodeIdentityRequest(kind, body, peer);
+      return this.#decodeIdentityRequest(datagram, peer);
     }
     const received = this.#peerRoutes.receive(peer, { kind, body }, now);
     const messages =
@@ -317,16 +319,16 @@ export class ReplicaTransport {
   }
 
   /**
-   * Decodes a message from a peer whose incarnation has changed. The only message accepted from
-   * such a peer is a request for the incarnation that this server has on record. From the response,
-   * the peer learns why its other messages are being ignored (see identity-handshake.ts).
+   * Decodes a message from a peer whose incarnation has changed. The only messages accepted from
+   * such a peer are questions about its own identity. From the response, the peer learns why its
+   * other messages are being ignored (see identity-handshake.ts and rejection-monitor.ts).
    */
   #decodeIdentityRequest(
-    kind: DatagramKind,
-    body: Uint8Array,
+    { kind, body, sender: { incarnation } }: ReceivedDatagram,
     from: NodeId,
   ): readonly PeerMessage[] {
     const identity = kind === "identity-exchange" ? identityMessageSchema.decode(body) : null;
+    if (identity?.kind === "check") return [{ kind: "wrong-incarnation", from, incarnation }];
     return identity?.kind === "request" ? [{ kind: "identity", from, identity }] : nothing;
   }
 

@@ -34,6 +34,7 @@ import { installRepairedJournal, type RepairedJournal } from "../storage/install
 import type { Journal } from "../storage/journal.ts";
 import { LocationRecorder, locationOperationId } from "../storage/location-recorder.ts";
 import { openJournal, type RecoveredJournal } from "../storage/open-journal.ts";
+import { readRejectionMark, rejectedError, writeRejectionMark } from "../storage/rejection-mark.ts";
 import { type OpenOrSalvageResult, openOrSalvage } from "../storage/salvage.ts";
 import { StoreMachine, storeDefinition } from "../store/machine.ts";
 import type { StoreLimits } from "../store/operations/command.ts";
@@ -289,8 +290,27 @@ export class SimServer {
       onDropped: (reason) => this.#countDropped(reason),
     });
     this.#running = { network, channels, ...this.createProcess(opening) };
+    const rejection = this.#rejectionError();
+    if (rejection !== null) {
+      this.#closeProcess();
+      throw rejection;
+    }
     this.push({ kind: "tick" });
     return opening.kind === "opened" ? opening.recovered : null;
+  }
+
+  /** Returns the error with which a real node would stop (node/bootstrap-guard.ts), or null. */
+  #rejectionError(): OperatorError | null {
+    const by = this.replica?.isFounderAlone === true ? this.replica.rejectedBy : null;
+    return by === null ? null : rejectedError(this.disk, { node: this.id, by });
+  }
+
+  #onRejected(by: NodeId): void {
+    if (this.#running?.kind !== "replica") return;
+    const { incarnation } = this.#running.journal.identity;
+    this.#crashOnPowerCut(() => writeRejectionMark(this.disk, { node: this.id, incarnation, by }));
+    const rejection = this.#rejectionError();
+    if (rejection !== null) this.#stop(rejection);
   }
 
   #countDropped(reason: DropReason): void {
@@ -373,9 +393,11 @@ export class SimServer {
       return { kind: "repairer", repairer } as const;
     }
     const { journal, recovered } = opening;
+    const mark = readRejectionMark(this.disk, this.id);
     const settings = {
       ...own,
       ...recovered.identity,
+      rejectedBy: mark?.incarnation === recovered.identity.incarnation ? mark.by : undefined,
       unixMs: this.unixMs,
       probePort:
         this.#network.reportsClosedPorts && this.supportedLevel !== firstLevel
@@ -542,6 +564,7 @@ export class SimServer {
 
   #stepReplica(replica: Replica, inputs: readonly ReplicaInput[]): void {
     for (const hooks of this.hooks) hooks.beforeStep?.(inputs);
+    const wasRejected = replica.rejectedBy !== null;
     const effects = replica.handle(this.localClock.now(), inputs);
     this.#logAll(effects.events);
     if (effects.stop !== null) return this.#stop(effects.stop);
@@ -554,6 +577,7 @@ export class SimServer {
     this.#locationRecorder?.onTurn();
     for (const hooks of this.hooks) hooks.afterEffects?.();
     if (this.shouldCrashAt("after-write")) return this.crash(this.#random);
+    if (!wasRejected && replica.rejectedBy !== null) this.#onRejected(replica.rejectedBy);
     this.#scheduleWakeUp(effects.wakeAt);
   }
 

@@ -75,6 +75,9 @@ export const damagedFileName = (name: string, copy: number): string => `${name}.
 export const truncatedTailName = (node: NodeId, offset: number, copy: number): string =>
   `node${node}.log.truncated-${offset}${copy === 1 ? "" : `-${copy}`}`;
 
+/** Returns the name of the file that marks a node as rejected (see rejection-mark.ts). */
+export const rejectionMarkName = (node: NodeId): string => `node${node}.rejected`;
+
 /**
  * The word that identifies a location file in its name, as in `node1.location-7`. Data format 1
  * uses "home" instead.

@@ -171,6 +171,11 @@ const nodeArgs = {
   ),
   learner: flag("With --join: receive the log, but do not become a voter"),
   replaces: option("With --join: remove this member once the new node becomes a voter", nodeName),
+  bootstrap: flag("Create a new cluster if the data folder is empty and --join is not given", {
+    default: true,
+    negativeDescription:
+      "Never create a cluster. Pass this to the first node once others have joined",
+  }),
   "cluster-id": option("Cluster id, 12 hex digits. Default: a hash of --peers", clusterId),
   "secret-file": clusterSecretArg,
   insecure: flag(
@@ -267,6 +272,7 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
     advertiseClient: args["advertise-client"] ?? null,
     peers,
     join,
+    bootstrap: args.bootstrap,
     dataFolder,
     clusterId: args["cluster-id"] ?? defaultClusterId(peers, join),
     secretFile,

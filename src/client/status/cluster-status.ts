@@ -5,6 +5,7 @@
 import { addressesEqual } from "../../base/address.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
 import type { NodeAddress } from "../nodes.ts";
+import { findSplit } from "./confirmed-leaders.ts";
 import { type NodeStatus, parseNodeStatus, type ReportedMembers } from "./node-status.ts";
 
 /** The result of a status request to one node. */
@@ -88,13 +89,14 @@ export const clusterStatus = (nodes: readonly NodeStatusReport[]): ClusterStatus
 
 /**
  * Derives the cluster's leader, term, membership and quorum from the statuses of the nodes that
- * responded.
+ * responded. If the nodes have split into separate clusters, none of the leaders is chosen.
  */
 export function combineStatuses(statuses: readonly NodeStatus[]): Omit<ClusterStatus, "nodes"> {
   const upToDate = mostUpToDate(statuses);
   const unreached = unreachedLeader(statuses);
   const leader = upToDate?.role === "leader" && unreached === null ? upToDate : null;
   const term = Math.max(0, ...statuses.map((status) => status.term));
+  if (findSplit(statuses).length > 0) return { leader: null, term, members: null, quorum: "no" };
   const others = statuses.filter((status) => {
     const isFollowing = status.term === leader?.term && status.leader === leader.id;
     return status !== leader && !isFollowing && unreached?.followers.includes(status.id) !== true;
@@ -152,11 +154,21 @@ export function withMemberIds(nodes: readonly NodeStatusReport[]): readonly Node
 
 /** Returns the members that the given nodes know about but that have not been queried yet. */
 export function unaskedMembers(nodes: readonly NodeStatusReport[]): readonly NodeTarget[] {
-  const upToDate = mostUpToDate(nodes.flatMap(({ status }) => status ?? []));
-  return (upToDate?.addresses ?? []).flatMap(({ id, address }) => {
-    const isKnown = nodes.some(
-      (node) => (node.id === id && node.status !== null) || addressesEqual(node.address, address),
-    );
-    return isKnown ? [] : [{ id, address, pid: null }];
-  });
+  const statuses = nodes.flatMap(({ status }) => status ?? []);
+  const upToDate = mostUpToDate(statuses);
+  if (upToDate === null) return [];
+  // A node with a different store may belong to a second cluster, whose members must be asked too.
+  const other = mostUpToDate(statuses.filter((status) => hasOtherStore(status, upToDate)));
+  const unasked: NodeTarget[] = [];
+  for (const source of other === null ? [upToDate] : [upToDate, other])
+    for (const { id, address } of source.addresses) {
+      const isAsked = [...nodes, ...unasked].some((node) => addressesEqual(node.address, address));
+      const hasAnswered = statuses.some((one) => one.id === id && !hasOtherStore(one, source));
+      if (!isAsked && !hasAnswered) unasked.push({ id, address, pid: null });
+    }
+  return unasked;
 }
+
+/** Returns true if both nodes have a store ID, and the IDs differ. */
+export const hasOtherStore = ({ identity }: NodeStatus, other: NodeStatus): boolean =>
+  identity != null && other.identity != null && identity.id !== other.identity.id;

@@ -7,10 +7,12 @@ import { formatSlowdown } from "../../machine/slowdown.ts";
 import type { Durations, LinkReport } from "../../protocol/activity.ts";
 import { combineLostCommits, explainLostCommits } from "../../protocol/lost-commits.ts";
 import { explainRestore } from "../restore-mark.ts";
+import { explainSplit, splitAdvice } from "../split.ts";
 import { type FeedMessage, statusOf } from "./cluster-activity.ts";
 import { explainSkews } from "./cluster-clocks.ts";
 import { type ClusterSpace, clusterSpace, formatUsage } from "./cluster-space.ts";
 import { combineStatuses, unreachedLeader } from "./cluster-status.ts";
+import { findSplit } from "./confirmed-leaders.ts";
 import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import type { NodeStatus } from "./node-status.ts";
@@ -65,6 +67,9 @@ export function diagnoseCluster(
   const nodes = messages.map(observe);
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   if (statuses.length === 0) return broken(`No node responds: ${formatErrors(nodes)}.`);
+  const split = findSplit(statuses);
+  if (split.length > 0)
+    return broken(`T${explainSplit(split).slice(1)}. S${splitAdvice.slice(1)}.`);
   const { leader: leaderId, quorum } = combineStatuses(statuses);
   const leader = nodes.find(({ id }) => id === leaderId);
   const [lost] = combineLostCommits(statuses);
@@ -259,6 +264,19 @@ function findRemovedNode(statuses: readonly NodeStatus[]): string | null {
   const removed = statuses.find(({ role }) => role === "removed");
   return removed === undefined ? null : formatRemovedNode(removed.id);
 }
+
+/**
+ * Returns the members of a larger cluster that would create a new cluster if they lost their data
+ * folder.
+ */
+export const findBootstrappingMembers = (statuses: readonly NodeStatus[]): readonly number[] =>
+  statuses
+    .filter(({ bootstrapsAlone, role }) => bootstrapsAlone && role !== "removed")
+    .filter(({ members }) => members.voters.length + members.learners.length > 1)
+    .map(({ id }) => id);
+
+export const formatBootstrapNote = (node: number): string =>
+  `If node ${node} loses its data folder while the other nodes are unreachable, it will create a second cluster. Start it with --no-bootstrap (\`bootstrap: false\` if embedded).`;
 
 /**
  * Explains what happens when the store reaches its quota, and what the operator can do about it.

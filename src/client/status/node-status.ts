@@ -92,10 +92,12 @@ export type NodeStatus = {
    * until all of them have.
    */
   readonly unconfirmedBy: readonly number[];
-  /**
-   * The members in `unconfirmedBy` that have recorded a different data folder for this node's ID.
-   */
+  /** The members that have recorded a different data folder for this node's ID. */
   readonly rejectedBy: readonly number[];
+  /** The IDs in the node's `--peers` flag, if that flag lists several nodes. */
+  readonly initialMembers: readonly number[];
+  /** Whether the node's flags would create a single-node cluster on an empty data folder. */
+  readonly bootstrapsAlone: boolean;
   /**
    * Reports of committed entries that are missing from the leader's log. A follower reports only on
    * itself, and a leader reports on its followers.
@@ -219,6 +221,8 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     ),
     unconfirmedBy: integersIn(value, "unconfirmed-by"),
     rejectedBy: integersIn(value, "rejected-by"),
+    initialMembers: integersIn(value, "initial-members"),
+    bootstrapsAlone: getField(value, "bootstraps-alone") !== null,
     lostCommits: lostCommitsOfSexp(value),
     gatewayProblems: stringsIn(value, "gateway-problems"),
     release: short.release,

@@ -219,6 +219,7 @@ export class RepairingReplica {
       case "snapshot-before-stop":
       case "hand-over":
       case "raise-level":
+      case "rejected":
       case "prepare-stop":
         return;
       default:

@@ -105,7 +105,7 @@ export class MessageChecker {
     body: Uint8Array,
   ): void {
     const identity = must(identityMessageSchema.decode(body), "an identity message can be decoded");
-    if (identity.kind === "request" || peers.get(to) === identity.incarnation) return;
+    if (identity.kind !== "response" || peers.get(to) === identity.incarnation) return;
     throw new Violation("I12", `n${id} confirms the incarnation of n${to} before storing it`);
   }
 

@@ -78,6 +78,8 @@ export function requestError(request: FailedRequest, failed: Failed): OperatorEr
     case "no-leader":
     case "no-quorum":
       return notAccepted(suggestRestart(request.connection, nodes), waitLonger);
+    case "split":
+      return notAccepted(advice, { command: "cluster status" });
     case "no-answer":
       return notAccepted(waitLonger, { command: "cluster doctor" });
     case "busy":

@@ -18,7 +18,12 @@ import {
 import { clusterLevel } from "../../../client/status/cluster-level.ts";
 import { clusterSpace } from "../../../client/status/cluster-space.ts";
 import { mostUpToDate } from "../../../client/status/cluster-status.ts";
-import { type Diagnosis, diagnoseCluster } from "../../../client/status/diagnosis.ts";
+import {
+  type Diagnosis,
+  diagnoseCluster,
+  findBootstrappingMembers,
+  formatBootstrapNote,
+} from "../../../client/status/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../client/status/health-checks.ts";
 import { clusterLimits } from "../../../client/status/limit-warnings.ts";
 import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
@@ -85,6 +90,8 @@ export const doctorCommand = command({
     const clocks = mostUpToDate(statuses)?.clocks ?? [];
     const skews = explainSkews(clocks);
     const clockJump = latestClockJump(statuses);
+    // `cluster up` chooses the flags of its nodes, and starts them together.
+    const bootstrapping = target.isLocalCluster ? [] : findBootstrappingMembers(statuses);
     const isNew = (line: string): boolean => !diagnosis.text.includes(line.slice(1));
     await context.output.print({
       text: () =>
@@ -102,6 +109,7 @@ export const doctorCommand = command({
           ...(clockJump === null ? [] : [`  ${explainClockJump(clockJump)}`]),
           ...limitLines(limits).filter(isNew),
           ...levelLines(level),
+          ...bootstrapping.map(formatBootstrapNote),
         ]
           .map((line) => wrapLine(withClusterFlags(line, args), columnsOf(context, context.output)))
           .join("\n"),
@@ -117,6 +125,7 @@ export const doctorCommand = command({
         releases,
         clocks,
         clockJump,
+        bootstrapping,
       }),
     });
     const isAnyResolved = messages.some(({ error }) => error !== unresolvedError);

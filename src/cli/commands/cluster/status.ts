@@ -6,7 +6,9 @@
 import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId } from "../../../base/ids.ts";
+import { errorTable } from "../../../client/failure.ts";
 import { explainRestore, parseRestoreMark, restoreMarkOf } from "../../../client/restore-mark.ts";
+import { explainSplit, type SplitStore, splitAdvice } from "../../../client/split.ts";
 import {
   type ClusterLevel,
   clusterLevel,
@@ -21,6 +23,7 @@ import {
 } from "../../../client/status/cluster-space.ts";
 import type { ClusterStatus, NodeStatusReport } from "../../../client/status/cluster-status.ts";
 import { unreachedLeader } from "../../../client/status/cluster-status.ts";
+import { findSplit } from "../../../client/status/confirmed-leaders.ts";
 import { formatSpaceAdvice } from "../../../client/status/diagnosis.ts";
 import { formatRemovedNode } from "../../../client/status/health-checks.ts";
 import {
@@ -111,6 +114,15 @@ export function throwWithoutQuorum(
 ): void {
   if (status.quorum === "yes") return;
   throwIfDenied(status);
+  const split = splitOf(status);
+  if (split.length > 0)
+    throw new OperatorError({
+      code: errorTable.split.commandLine,
+      message: "the nodes have more than one leader",
+      reason: explainSplit(split),
+      suggestions: [splitAdvice],
+      exitCode: errorTable.split.exitCode,
+    });
   const unreachable = status.nodes.filter((node) => node.status === null);
   const isAnyReachable = unreachable.length < status.nodes.length;
   const answered = `${status.nodes.length - unreachable.length} of ${status.nodes.length} nodes responded`;
@@ -205,6 +217,7 @@ function statusJson({ status, clusterId }: StatusView): object {
     restore: restoreJson(markOf(status)),
     lostCommits: lostCommitsOf(status),
     quorumProblems: quorumProblemsOf(status),
+    split: splitOf(status),
     nodes: status.nodes.map((node) => ({
       id: node.id,
       address: formatAddress(node.address),
@@ -240,6 +253,9 @@ function quorumProblemsOf({ nodes, leader }: ClusterStatus): readonly QuorumProb
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   return findQuorumProblems(statuses, statuses.find(({ id }) => id === leader) ?? null);
 }
+
+const splitOf = ({ nodes }: ClusterStatus): readonly SplitStore[] =>
+  findSplit(nodes.flatMap(({ status }) => status ?? []));
 
 const lostCommitsOf = ({ nodes }: ClusterStatus): readonly LostCommits[] =>
   combineLostCommits(nodes.flatMap(({ status }) => status ?? []));
@@ -436,5 +452,7 @@ function formatHeadline(status: ClusterStatus, clusterId: number): string {
   const uncounted = quorumProblemsOf(status).length;
   const caveat = uncounted === 0 ? "" : `, ${uncounted} not counting toward the quorum`;
   const nodes = `${reachable} of ${members.length} nodes reachable${caveat}`;
+  const stores = splitOf(status).length;
+  if (stores > 0) return `${cluster}: split into ${stores} stores, ${nodes}`;
   return `${cluster}: ${formatLeader(status)}, term ${status.term}, ${quorumLabels[status.quorum]}, ${nodes}${formatMemberChange(status.members)}`;
 }

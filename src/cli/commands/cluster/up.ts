@@ -163,6 +163,7 @@ function nodeConfig(
     advertiseClient: null,
     peers: join === null ? initialAddresses(plan.file) : new Map([[id, address]]),
     join,
+    bootstrap: true,
     dataFolder: plan.dataFolder,
     clusterId: plan.file.clusterId,
     secretFile: secretFileOf(plan),

@@ -1,0 +1,131 @@
+/** Tests what clients and status reports do if two stores have a quorum under one cluster ID. */
+import { expect, test } from "bun:test";
+import { nodeId } from "../../../src/base/ids.ts";
+import { classifyResult } from "../../../src/client/failure.ts";
+import { combineStatuses } from "../../../src/client/status/cluster-status.ts";
+import { findSplit } from "../../../src/client/status/confirmed-leaders.ts";
+import { diagnoseCluster } from "../../../src/client/status/diagnosis.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { queryCluster } from "../../../src/connection/node-client.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { GrownCluster } from "../../harness/grown-cluster.ts";
+
+function split() {
+  const grown = new GrownCluster();
+  grown.wipeFirst();
+  return grown;
+}
+
+const textOf = ({ cluster }, id) => cluster.server(id).replica.describe();
+
+test.each([[[1, 2, 3]], [[1, 2]], [[1, 3]]])(
+  "a new client of the nodes %p never uses the store of the wiped node",
+  (ids) => {
+    const grown = split();
+    const outcomes = new Set();
+    for (let count = 0; count < 6; count++) {
+      outcomes.add(grown.get(grown.client(ids), { timeoutMs: 1000 }));
+      outcomes.add(grown.get(grown.client(ids), { timeoutMs: 1000, consistency: "stale" }));
+      grown.put(grown.client(ids), "old", { timeoutMs: 1000 });
+    }
+    expect([...outcomes].sort()).toEqual(["old", "split"]);
+    expect(grown.get(grown.client([1]))).toBe("absent");
+  },
+);
+
+test("a client whose leader comes back empty fails, names both stores, and continues once that node stops", () => {
+  const grown = new GrownCluster();
+  const client = grown.client([1, 2, 3]);
+  grown.put(client, "old");
+  grown.wipeFirst();
+  const result = grown.put(client, "new");
+  expect(classifyResult(result)).toMatchObject({
+    applied: "unknown",
+    reason: expect.stringContaining("split into separate clusters"),
+  });
+  const failure = classifyResult(grown.put(client, "newer"));
+  expect(failure).toMatchObject({
+    library: "no-leader",
+    commandLine: "cluster-split",
+    applied: "no",
+  });
+  expect(failure.reason).toMatch(
+    /node 1 leads store \w+ alone.*node [23] leads store \w+ with voters 1, 2, 3/,
+  );
+  expect(grown.get(grown.client([1]))).toBe("absent");
+  grown.heal();
+  expect(grown.get(client)).toBe("old");
+});
+
+test("a client follows a replaced store if the other nodes have no quorum", () => {
+  const grown = new GrownCluster();
+  const client = grown.client([1, 2, 3]);
+  grown.put(client, "old");
+  grown.wipeFirst();
+  grown.cluster.server(3).kill();
+  expect(grown.get(client)).toBe("absent");
+});
+
+test("a silent address that is not a member delays the first request only if it has time to wait", () => {
+  const grown = new GrownCluster();
+  const { clock } = grown.cluster;
+  grown.cluster.server(4).pause();
+  for (let count = 0; count < 6; count++) {
+    const client = grown.client([1, 2, 3, 4]);
+    const startedAt = clock.now();
+    expect(grown.get(client)).toBe("old");
+    expect(clock.now() - startedAt).toBeLessThan(600);
+    expect(grown.get(grown.client([1, 2, 3, 4]), { timeoutMs: 240 })).toBe("old");
+  }
+});
+
+test("the status of split nodes has no leader, and the diagnosis names both stores", () => {
+  const grown = split();
+  const texts = [1, 2, 3].map((id) => textOf(grown, id));
+  expect(combineStatuses(texts.map(parseNodeStatus))).toMatchObject({ leader: null, quorum: "no" });
+  const messages = texts.map((status, at) => ({ node: at + 1, activity: { status }, error: null }));
+  expect(diagnoseCluster(messages)).toEqual({
+    state: "broken",
+    text: expect.stringContaining("The nodes have split into separate clusters"),
+  });
+});
+
+test("a leader whose followers do not confirm it is not counted as a second store", () => {
+  const grown = split();
+  const statuses = [1, 2, 3].map((id) => parseNodeStatus(textOf(grown, id)));
+  const leaders = statuses.filter(({ role }) => role === "leader");
+  const follower = statuses.find(({ role }) => role === "follower");
+  expect(findSplit(statuses)).toHaveLength(2);
+  expect(findSplit(leaders)).toEqual([]);
+  expect(findSplit([...leaders, { ...follower, term: follower.term + 1 }])).toEqual([]);
+  expect(findSplit([...leaders, { ...follower, leader: null }])).toEqual([]);
+});
+
+const query = (textAt) => (request) =>
+  Promise.resolve(
+    request.nodes.map(({ port }) => ({ kind: "answered", cluster: 1, text: textAt(port) })),
+  );
+const targetOf = ({ cluster }, ids) => ({
+  nodes: ids.map((id) => ({ id: null, address: cluster.addressOf(nodeId(id)), pid: null })),
+  clusterId: 0,
+  keys: wellKnownKeys,
+});
+
+test.each([2, 3])(
+  "a status query of nodes 1 and %d finds the rest of both clusters",
+  async (id) => {
+    const grown = split();
+    const answer = query((port) => textOf(grown, port - 7100));
+    const status = await queryCluster(targetOf(grown, [1, id]), 100, answer);
+    expect(status).toMatchObject({ leader: null, nodes: [{ id: 1 }, { id: 2 }, { id: 3 }] });
+  },
+);
+
+test("a status query keeps two nodes with the same ID if their stores differ", async () => {
+  const grown = split();
+  const other = new GrownCluster(2);
+  other.wipeFirst();
+  const answer = query((port) => textOf(port === 7101 ? grown : other, 1));
+  const status = await queryCluster(targetOf(grown, [1, 2]), 100, answer);
+  expect(status).toMatchObject({ leader: null, nodes: [{ id: 1 }, { id: 1 }] });
+});

@@ -1,0 +1,175 @@
+/** Tests how a node that runs alone finds out that it is a member of another cluster. */
+import { afterAll, expect, test } from "bun:test";
+import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { findBootstrappingMembers } from "../../../src/client/status/diagnosis.ts";
+import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { toNodeConfig } from "../../../src/embedded/config.ts";
+import { connect } from "../../../src/index.ts";
+import { derivedClusterId } from "../../../src/node/config.ts";
+import { findMembers } from "../../../src/node/member-search.ts";
+import { processHost } from "../../../src/node/process-host.ts";
+import { startNode } from "../../../src/node/start-node.ts";
+import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
+import { freePorts } from "../../harness/ports.ts";
+
+const addressOf = (id) => ({ host: "10.0.0.1", port: 7100 + id });
+const peersOf = (...ids) => new Map(ids.map((id) => [id, addressOf(id)]));
+
+/** Formats a node's status. By default, node 2 leads the voters 1, 2 and 3. */
+function statusOf(id, { leader = 2, voters = [1, 2, 3], first = "10.0.0.1:7101", more = "" }) {
+  const addresses = voters.map(
+    (one) => `(${one} "${one === 1 ? first : `10.0.0.1:${7100 + one}`}")`,
+  );
+  return `(node ${id} (role ${id === leader ? "leader" : "follower"}) (term 4) (commit 9) (log (last 9))
+    ${leader === null ? "" : `(leader ${leader})`} (members (voters ${voters.join(" ")}))
+    (addresses ${addresses.join(" ")}) ${more})`;
+}
+
+const rejected = { ids: [2, 3], leader: 2 };
+const unrelated = { ids: [], leader: null };
+const otherId = { own: 0 };
+
+test.each([
+  ["the members have a leader", {}, rejected],
+  ["the members have no leader", { all: { leader: null } }, { ids: [2, 3], leader: null }],
+  ["only the leader responds", { down: 3, sender: 2 }, { ids: [2], leader: null }],
+  ["the sender knows that it was removed", { all: { more: "(removed)" } }, unrelated],
+  ["the cluster has no such member", { all: { voters: [2, 3] } }, unrelated],
+  ["only a lagging follower lists the node", { 2: { voters: [2, 3] } }, unrelated],
+  ["the node has moved", { all: { first: "10.0.0.9:7101" } }, rejected],
+  ["the node generates its cluster ID", otherId, rejected],
+  ["the node derives its cluster ID", { own: derivedClusterId(peersOf(1)) }, rejected],
+  ["the operator has chosen another cluster ID", { own: 8 }, unrelated],
+  [
+    "another cluster lists the ID at another address",
+    { ...otherId, all: { first: "10.0.0.9:7101" } },
+    unrelated,
+  ],
+  [
+    "another cluster was started with --peers",
+    { ...otherId, 3: { more: "(initial-members 1 2 3)" } },
+    unrelated,
+  ],
+  [
+    "another cluster of an earlier release was started with --peers",
+    { ...otherId, cluster: derivedClusterId(peersOf(1, 2, 3)) },
+    unrelated,
+  ],
+])("the members that are found if %s", async (_, given, expected) => {
+  const { own = 7, cluster = 7, sender = 3, down = null, all = {} } = given;
+  const query = async ({ nodes }) =>
+    nodes.map(({ port }) => {
+      const id = port - 7100;
+      if (id === down) return { kind: "refused" };
+      return { kind: "answered", cluster, text: statusOf(id, { ...all, ...given[id] }) };
+    });
+  const listen = addressOf(1);
+  const config = { id: 1, listen, advertise: listen, peers: peersOf(1), clusterId: own };
+  const options = { config, keys: wellKnownKeys, cluster: own, query };
+  expect(await findMembers([addressOf(sender)], options)).toEqual(expected);
+});
+
+const basePort = await freePorts();
+const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
+afterAll(() => rmSync(folder, { recursive: true }));
+const hostPort = (id) => `127.0.0.1:${basePort + id}`;
+
+/** Starts a node with the options of `open`, so that it generates a random cluster ID. */
+function start(name, options, changes = {}) {
+  const timing = { heartbeatMs: 15, electionMs: 150 };
+  const settings = { data: join(folder, name), insecure: true, ...timing, ...options };
+  const warnings = [];
+  const log = { print() {}, info() {}, warn: (text) => warnings.push(text) };
+  const config = { ...toNodeConfig(settings, "open"), ...changes };
+  return { ...startNode(config, log, processHost), warnings };
+}
+
+async function until(isDone) {
+  while (!isDone()) await Bun.sleep(5);
+}
+
+const codeOf = (node) =>
+  node.stopped.then(
+    () => "stopped",
+    (error) => error.details.code,
+  );
+
+test("a first node that has lost its folder never runs next to its cluster", async () => {
+  const startFirst = (name, options = {}) => start(name, { listen: hostPort(1), ...options });
+  const startJoined = (id) => start(`n${id}`, { id, listen: hostPort(id), join: hostPort(1) });
+  const statusesOf = (nodes) => nodes.flatMap((node) => parseNodeStatus(node.describe()) ?? []);
+  const first = startFirst("n1");
+  await first.admitted;
+  expect(findBootstrappingMembers(statusesOf([first]))).toEqual([]);
+  let others = [startJoined(2), startJoined(3)];
+  const hasGrown = ({ members }) => members.voters.length === 3 && !members.isChanging;
+  await until(() => statusesOf([first, ...others]).filter(hasGrown).length === 3);
+  expect(findBootstrappingMembers(statusesOf([first, ...others]))).toEqual([1]);
+  await first.stop();
+
+  // The members are running. On a busy machine, the node may hear them only after it has started.
+  expect(["node-rejected", "cluster-exists"]).toContain(await codeOf(startFirst("empty")));
+
+  // The members are down at first, and then return one after the other.
+  await Promise.all(others.map((node) => node.stop({ transfersLeadership: false })));
+  const second = startFirst("second");
+  await second.admitted;
+  const boat = await connect({ nodes: hostPort(1), timeoutMs: 60_000 });
+  await boat.put("k", "accepted alone");
+  await boat.dispose();
+  others = [startJoined(2)];
+  await until(() => second.warnings.length > 0);
+  expect(second.warnings).toEqual([expect.stringContaining("another cluster by node 2.")]);
+  others.push(startJoined(3));
+  expect(await codeOf(second)).toBe("node-rejected");
+
+  // The mark does not apply to the original files.
+  renameSync(join(folder, "second/node1.rejected"), join(folder, "n1/node1.rejected"));
+  const original = startFirst("n1", { bootstrap: false });
+  await until(() => statusesOf([original]).some(({ leader }) => leader !== null));
+  expect(statusesOf([original])).toMatchObject([{ rejectedBy: [], bootstrapsAlone: false }]);
+  await Promise.all([original, ...others].map((node) => node.stop({ transfersLeadership: false })));
+
+  // It applies to its own files, even without a port, and to a folder without a journal.
+  renameSync(join(folder, "n1/node1.rejected"), join(folder, "second/node1.rejected"));
+  expect(await codeOf(start("second", {}))).toBe("node-rejected");
+  for (const name of readdirSync(join(folder, "second")))
+    if (name.endsWith(".log")) rmSync(join(folder, "second", name));
+  expect(await codeOf(startFirst("second"))).toBe("node-rejected");
+});
+
+test.each([{}, { id: 1, peers: `1=${hostPort(1)},2=${hostPort(2)}` }])(
+  "without bootstrap, a node with the options %j creates no journal",
+  async (options) => {
+    const node = start("disabled", { ...options, bootstrap: false });
+    expect(await codeOf(node)).toBe("bootstrap-disabled");
+    expect(existsSync(join(folder, "disabled/node1.log"))).toBe(false);
+  },
+);
+
+test("a node that is stopped while it listens for members creates no journal", async () => {
+  const node = start("stopped", { listen: hostPort(1), heartbeatMs: 60, electionMs: 600 });
+  await node.stop();
+  expect(existsSync(join(folder, "stopped/node1.log"))).toBe(false);
+});
+
+test("a single node with a snapshot warns if --peers lists nodes that were never members", async () => {
+  const clusterId = "0000000000c1";
+  const options = { id: 1, listen: hostPort(1), clusterId };
+  const alone = start("alone", options, { snapshotEntries: 2, segmentBytesMax: 4096 });
+  await alone.admitted;
+  const boat = await connect({ nodes: hostPort(1), timeoutMs: 60_000 });
+  const hasFile = (end) => readdirSync(join(folder, "alone")).some((name) => name.endsWith(end));
+  // Write until the first segment has been closed and then removed.
+  for (let count = 0; count < 10 || hasFile("000000000000001.log"); count++)
+    await boat.put("k", "v".repeat(2000));
+  await boat.dispose();
+  await alone.stop();
+  expect(alone.warnings).toEqual([]);
+  const again = start("alone", { ...options, peers: `1=${hostPort(1)},2=${hostPort(2)}` });
+  await again.admitted;
+  await again.stop();
+  expect(again.warnings).toEqual([expect.stringMatching(/cannot add node 2 .* --join/)]);
+});
