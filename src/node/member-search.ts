@@ -14,8 +14,8 @@ import { hasConfirmedQuorum } from "../client/status/confirmed-leaders.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
 import { type QueryStatus, queryStatus } from "../connection/node-client.ts";
 import { sleep } from "../platform/deferred.ts";
-import type { Machine } from "../platform/secure-socket.ts";
-import { systemClock } from "../platform/system.ts";
+import { type Machine, openSecureSocket } from "../platform/secure-socket.ts";
+import { randomId, systemClock } from "../platform/system.ts";
 import type { UdpSocket } from "../platform/udp-socket.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { isPeerHello } from "../protocol/peer-hello.ts";
@@ -43,10 +43,7 @@ export type FoundMembers = {
 };
 
 export type SearchOptions = {
-  readonly config: Pick<
-    NodeConfig,
-    "id" | "listen" | "advertise" | "advertiseClient" | "peers" | "clusterId" | "electionMsMin"
-  >;
+  readonly config: NodeConfig;
   readonly keys: RoleKeys;
   /** The node's cluster ID, or 0 if it has not been generated yet. */
   readonly cluster: number;
@@ -68,20 +65,39 @@ class Senders {
   }
 }
 
+/** Returns a machine whose sockets report the hellos of other nodes. It has no direct route. */
+function observeHellos(
+  { openDirectRoute: _, ...machine }: Machine<UdpSocket>,
+  onHello: (from: Address) => void,
+): Machine<UdpSocket> {
+  const openSocket: typeof machine.openSocket = (listen, events) =>
+    machine.openSocket(listen, {
+      ...events,
+      onDatagram: (from, bytes) => {
+        if (isPeerHello(bytes)) onHello(from);
+        events.onDatagram(from, bytes);
+      },
+    });
+  return { ...machine, openSocket };
+}
+
 /**
  * Listens on the node's address before the node creates a cluster. Members without a leader stay
  * silent for up to an election timeout, so the node listens for that long.
  */
 export async function listenForMembers(
   options: SearchOptions,
-  { machine, stopRequested }: { machine: Machine; stopRequested: Promise<unknown> },
+  { machine, stopRequested }: { machine: Machine<UdpSocket>; stopRequested: Promise<unknown> },
 ): Promise<FoundMembers | "stopped"> {
-  const { listen, electionMsMin } = options.config;
+  const { id, listen, electionMsMin, datagramBytesMax } = options.config;
   const senders = new Senders();
-  const socket = await machine.openSocket(listen, {
-    onDatagram: (from, bytes) => {
-      if (isPeerHello(bytes)) senders.add(from);
-    },
+  const observed = observeHellos(machine, (from) => senders.add(from));
+  // The members send a hello only after this socket has told them that their old channel is gone.
+  const socket = await openSecureSocket(observed, listen, {
+    me: { cluster: options.cluster || randomId(), node: id, incarnation: randomId() },
+    keys: options.keys,
+    datagramBytesMax,
+    onDatagram: () => undefined,
   });
   const listenMs = Math.min(electionMsMaxFor(electionMsMin), timing.listenMsMax);
   const stopped = stopRequested.then(() => "stopped" as const);
@@ -118,15 +134,7 @@ export class MemberWatch {
   /** Returns a machine whose sockets report other nodes' handshakes to this object. */
   observe(machine: Machine<UdpSocket>): Machine<UdpSocket> {
     if (!this.#options.isFounderAlone()) return machine;
-    const openSocket: typeof machine.openSocket = (listen, events) =>
-      machine.openSocket(listen, {
-        ...events,
-        onDatagram: (from, bytes) => {
-          if (isPeerHello(bytes)) this.onPeer(from);
-          events.onDatagram(from, bytes);
-        },
-      });
-    return { ...machine, openSocket };
+    return { ...machine, ...observeHellos(machine, (from) => this.onPeer(from)) };
   }
 
   /** Notes that another node has sent a datagram from this address. */

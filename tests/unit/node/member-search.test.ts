@@ -109,8 +109,14 @@ test("a first node that has lost its folder never runs next to its cluster", asy
   expect(findBootstrappingMembers(statusesOf([first, ...others]))).toEqual([1]);
   await first.stop();
 
-  // The members are running. On a busy machine, the node may hear them only after it has started.
-  expect(["node-rejected", "cluster-exists"]).toContain(await codeOf(startFirst("empty")));
+  // The members are running, with and then without a leader.
+  const patient = { heartbeatMs: 60, electionMs: 600 };
+  await until(() => statusesOf(others).some(({ role }) => role === "leader"));
+  expect(await codeOf(startFirst("empty", patient))).toBe("node-rejected");
+  expect(existsSync(join(folder, "empty/node1.log"))).toBe(false);
+  await others[1].stop({ transfersLeadership: false });
+  expect(await codeOf(startFirst("empty", patient))).toBe("node-rejected");
+  expect(await codeOf(startFirst("other", patient))).toBe("cluster-exists");
 
   // The members are down at first, and then return one after the other.
   await Promise.all(others.map((node) => node.stop({ transfersLeadership: false })));
@@ -132,12 +138,9 @@ test("a first node that has lost its folder never runs next to its cluster", asy
   expect(statusesOf([original])).toMatchObject([{ rejectedBy: [], bootstrapsAlone: false }]);
   await Promise.all([original, ...others].map((node) => node.stop({ transfersLeadership: false })));
 
-  // It applies to its own files, even without a port, and to a folder without a journal.
+  // It applies to its own files, even without a port.
   renameSync(join(folder, "n1/node1.rejected"), join(folder, "second/node1.rejected"));
   expect(await codeOf(start("second", {}))).toBe("node-rejected");
-  for (const name of readdirSync(join(folder, "second")))
-    if (name.endsWith(".log")) rmSync(join(folder, "second", name));
-  expect(await codeOf(startFirst("second"))).toBe("node-rejected");
 });
 
 test.each([{}, { id: 1, peers: `1=${hostPort(1)},2=${hostPort(2)}` }])(

@@ -30,6 +30,7 @@ import {
 } from "../../../storage/disaster-recovery.ts";
 import type { Disk } from "../../../storage/disk.ts";
 import { unrecoverableReasons } from "../../../storage/errors.ts";
+import { rejectionMarkName } from "../../../storage/file-names.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { emptyRevision } from "../../../store/operations/command.ts";
 import { recoveryJumpEntries, revokesKeys } from "../../../store/recovery-jump.ts";
@@ -96,7 +97,8 @@ async function recover(
   if (best === null) throw noReadableLogError(args.data, candidates);
   const source = args.from === undefined ? best : findSourceNode(candidates, args.from);
   const loss = estimateLoss(source, candidates);
-  const report = { folder: args.data, candidates, best, source, loss };
+  const isRejected = disk.list().includes(rejectionMarkName(source.node));
+  const report = { folder: args.data, candidates, best, source, loss, isRejected };
   if (args["dry-run"] === true) {
     return { ...report, created: null };
   }
@@ -213,6 +215,8 @@ type RecoveryReport = {
   /** The node whose log is used. */
   readonly source: ReadableCandidate;
   readonly loss: DataLoss;
+  /** True if the source's cluster has rejected it, so that it cannot simply be started. */
+  readonly isRejected: boolean;
   /** The cluster that was created, or null for a dry run. */
   readonly created: ClusterPlan | null;
   readonly hasRevokedKeys?: boolean;
@@ -244,6 +248,7 @@ function formatReport({
   best,
   source,
   loss,
+  isRejected,
   created,
   hasRevokedKeys = false,
 }: RecoveryReport): readonly string[] {
@@ -258,7 +263,9 @@ function formatReport({
   }
   const isAlone =
     candidates.length === 1 && memberIds(source.configuration).join() === `${source.node}`;
-  lines.push(...formatLoss(loss, { last: best.last.index, isOutdated, isAlone }));
+  if (isRejected)
+    lines.push(`node${source.node} was rejected: this log does not contain its cluster's writes`);
+  else lines.push(...formatLoss(loss, { last: best.last.index, isOutdated, isAlone }));
   if (created === null) {
     const flags = `--data ${folder} --from ${source.node} --out recovered`;
     lines.push("dry run: no files were written", `next: rusty-boat cluster recover ${flags}`);
