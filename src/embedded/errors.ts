@@ -18,6 +18,7 @@ const optionsByFlag: Readonly<Record<string, string>> = {
   listen: "listen",
   advertise: "advertise",
   repair: "repair",
+  bootstrap: "bootstrap",
   "no-bootstrap": "bootstrap: false",
   "cluster-id": "clusterId",
   "secret-file": "secretFile",
