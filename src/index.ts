@@ -42,7 +42,12 @@ export type {
 } from "./library/recipes/queue/add-jobs.ts";
 export type { BulkOptions } from "./library/recipes/queue/bulk-changes.ts";
 export type { FailedJob, FailedOptions } from "./library/recipes/queue/failed-jobs.ts";
-export { type JobError, PermanentError } from "./library/recipes/queue/job-errors.ts";
+export {
+  type JobError,
+  PermanentError,
+  SnoozeError,
+  type SnoozeTime,
+} from "./library/recipes/queue/job-errors.ts";
 export type { JobList, JobListOptions } from "./library/recipes/queue/job-list.ts";
 export type { GroupSelector, JobSelector } from "./library/recipes/queue/job-selector.ts";
 export type { Job, JobInfo, JobState, JobTimes } from "./library/recipes/queue/job-types.ts";

@@ -76,7 +76,8 @@ export const topics: readonly Topic[] = [
     introduction:
       "Add jobs to a queue, schedule them, and run workers. For an introduction, see [the guide](../../guides/jobs.md). [Managing queues](queues.md) has the calls for operators.",
     names: words(`
-      Boat.queue Queue Worker PermanentError QueueOptions JobDefaults JobOptions JobRules JobTime
+      Boat.queue Queue Worker PermanentError SnoozeError SnoozeTime QueueOptions JobDefaults
+      JobOptions JobRules JobTime
       NewJob AddOptions AddedJob JobInput AsJson Job JobHandler JobContext WorkOptions JobLimit JobCompletion
       RepeatOptions ScheduleTiming Overlap Schedule
     `),

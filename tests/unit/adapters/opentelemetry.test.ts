@@ -19,7 +19,7 @@ import {
 } from "@opentelemetry/sdk-trace";
 import { instrument } from "../../../src/adapters/opentelemetry.ts";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { PermanentError } from "../../../src/index.ts";
+import { PermanentError, SnoozeError } from "../../../src/index.ts";
 import { earlierRelease, useWarnings } from "../library/jobs/support.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "../library/recipe-support.ts";
 
@@ -236,6 +236,13 @@ test("the span of a cancelled job records job-cancelled, even if the handler ret
     { code: SpanStatusCode.ERROR, message: "job-cancelled" },
     "job-cancelled",
   ]);
+});
+
+test("the span of a snoozed job is not marked as an error", async () => {
+  await t.boat.queue("q").add(0, { id: "a" });
+  await work(() => Promise.reject(new SnoozeError({ delayMs: 60_000 })));
+  expect(named("process q").map(({ status }) => status)).toEqual([{ code: SpanStatusCode.UNSET }]);
+  expect(await t.boat.queue("q").get("a")).toMatchObject({ state: "delayed", attempts: 0 });
 });
 
 test("error.type is the error code for a failed `add`, and _OTHER for a thrown string", async () => {

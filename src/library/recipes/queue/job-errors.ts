@@ -1,8 +1,9 @@
 /**
- * Defines `PermanentError`, and converts whatever a handler throws into the form stored in the job
- * record.
+ * Defines `PermanentError` and `SnoozeError`, and converts whatever a handler throws into the form
+ * stored in the job record.
  */
 import { describeValue } from "../../../base/describe-value.ts";
+import { checkArgument, checkDelay, checkFields, checkTimestamp } from "../../arguments.ts";
 import { previewJson } from "../../json-value.ts";
 
 /** Marks a PermanentError. Unlike `instanceof`, this works across copies of the library. */
@@ -22,6 +23,56 @@ export class PermanentError extends Error {
 
 /** @internal */
 export const isPermanent = (thrown: unknown): boolean => read(thrown, permanent) === true;
+
+/** Marks a SnoozeError, and holds the time for which it puts its job back. */
+const snooze = Symbol.for("rusty-boat.SnoozeError");
+
+/** When a snoozed job may run again. Set exactly one of the two fields. */
+export type SnoozeTime = {
+  /** Milliseconds to wait. A negative value counts as 0. */
+  readonly delayMs?: number;
+  /** The earliest start time on the worker's clock, as a Date or in Unix milliseconds. */
+  readonly runAt?: Date | number;
+};
+
+/**
+ * Throw this from a job handler to run the job again later, for example after an HTTP 429 response.
+ * The job becomes "delayed" without using an attempt, and the handler's writes through `tx` are
+ * discarded. The error is neither stored nor passed to `onError`.
+ */
+export class SnoozeError extends Error {
+  override readonly name: string = "SnoozeError";
+  readonly #time: SnoozeTime;
+
+  /** Creates the error. Throws a BoatError if `time` is invalid. */
+  constructor(time: SnoozeTime) {
+    super("the job is snoozed");
+    const call = "SnoozeError";
+    checkFields(time, ["delayMs", "runAt"], call, "`time`");
+    const { delayMs, runAt } = time;
+    const hasOne = (delayMs === undefined) !== (runAt === undefined);
+    checkArgument(hasOne, "pass either `delayMs` or `runAt`", call);
+    this.#time =
+      runAt === undefined
+        ? { delayMs: checkDelay(delayMs!, { call, name: "delayMs" }) }
+        : { runAt: checkTimestamp(runAt, { call, name: "runAt" }) };
+  }
+
+  /** @internal */
+  get [snooze](): SnoozeTime {
+    return this.#time;
+  }
+}
+
+/**
+ * @internal Returns the delay that a SnoozeError asks for, or null if `thrown` is any other value.
+ * `now` is the current time in Unix milliseconds.
+ */
+export function snoozeMsOf(thrown: unknown, now: number): number | null {
+  const time = read(thrown, snooze) as SnoozeTime | undefined;
+  const delayMs = time?.delayMs ?? Number(time?.runAt) - now;
+  return Number.isFinite(delayMs) ? Math.max(0, Math.ceil(delayMs)) : null;
+}
 
 /** The error from one failed attempt of a job. */
 export type JobError = {

@@ -70,6 +70,11 @@ export type JobInfo<Data = unknown, Result = unknown> = {
    * happened.
    */
   readonly crashes?: number;
+  /**
+   * The number of times a worker stopped before the job's handler had returned, for example during
+   * a deployment. Interruptions never make a job fail. Absent if there were none.
+   */
+  readonly interruptions?: number;
   readonly times: JobTimes;
   /** The errors from failed attempts, oldest first. */
   readonly errors: readonly JobError[];
@@ -134,6 +139,7 @@ export function describeJob(
     group: record.group,
     attempts: failures,
     crashes: record.expiries || undefined,
+    interruptions: Number(record.interruptions) || undefined,
     times: withoutUndefined({
       addedAt,
       runAt: waitMs === null ? undefined : now!.unixMs + waitMs,

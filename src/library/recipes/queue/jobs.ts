@@ -120,6 +120,11 @@ export type JobRecord = {
   readonly failures: number;
   /** The number of times the job's lease has expired. */
   readonly expiries: number;
+  /**
+   * The number of times a stopping worker has aborted the job's handler. If present, this field
+   * directly follows `expiries`, so that the store does not have to search the record for it.
+   */
+  readonly interruptions?: number | undefined;
   /** How long to keep the job after it completes. Present only if the job has an `id/ID` key. */
   readonly keepIdMs?: number | undefined;
   /**
@@ -160,6 +165,13 @@ export type JobRecord = {
   readonly lostResult?: string | undefined;
   readonly data: unknown;
 };
+
+/** @internal Returns the record with one more interruption. */
+export function withInterruption(record: JobRecord): JobRecord {
+  const { id, failures, expiries, interruptions, ...rest } = record;
+  const earlier = Number.isSafeInteger(interruptions) ? interruptions! : 0;
+  return { id, failures, expiries, interruptions: earlier + 1, ...rest };
+}
 
 /** @internal When a job's last run started and finished, and on which worker. */
 export type JobEnd = {

@@ -51,6 +51,7 @@ export function JobSummary({ job }: { readonly job: JobInfo }) {
     job.crashes !== undefined && (
       <strong class="error">{formatCount(job.crashes, "crash", "crashes")}</strong>
     ),
+    job.interruptions !== undefined && formatCount(job.interruptions, "interruption"),
     priority !== 0 && `priority ${priority}`,
     group !== undefined && (
       <>
@@ -130,6 +131,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
     Group: group && <Name name={toKey(group)} />,
     "Failed attempts": `${attempts}`,
     Crashes: job.crashes,
+    Interruptions: job.interruptions,
   };
   return (
     <div class="job-facts">

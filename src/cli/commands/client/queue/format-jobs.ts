@@ -94,6 +94,7 @@ export const formatJobs = (jobs: readonly JobInfo[], columns: number): string =>
         job.group !== undefined && `group ${shorten(job.group, 40)}`,
         attempts > 0 && pluralize(attempts, "failed attempt"),
         job.crashes !== undefined && `${job.crashes} ${job.crashes === 1 ? "crash" : "crashes"}`,
+        job.interruptions !== undefined && pluralize(job.interruptions, "interruption"),
         error !== undefined && shorten(error.message || error.name, 100),
         state === "running" && worker !== undefined && `on ${worker}`,
         state === "running" &&
@@ -120,6 +121,7 @@ export function formatJob(job: JobInfo): string {
     group: job.group,
     "failed attempts": attempts,
     crashes: job.crashes,
+    interruptions: job.interruptions,
     worker,
     schedule,
     added: formatTimestamp(times.addedAt),

@@ -1,6 +1,6 @@
 /**
  * Runs one attempt of a job. The handler runs inside a transaction whose commit also completes the
- * job. If the handler throws, the job is either retried or moved to the failed jobs.
+ * job. If the handler throws, the job is retried, snoozed or moved to the failed jobs.
  */
 import { BoatError } from "../../../errors.ts";
 import { markAbsolute } from "../../../namespace.ts";
@@ -9,7 +9,7 @@ import type { AnyTxnStep, TxnCondition } from "../../../transaction.ts";
 import { callAfter, callOnAbort, type Host, sleep } from "../../host.ts";
 import { type Conflict, runUntilCommitted } from "../../transact.ts";
 import type { Tx } from "../../tx.ts";
-import { describeThrown, isPermanent } from "../job-errors.ts";
+import { describeThrown, isPermanent, snoozeMsOf } from "../job-errors.ts";
 import { resultStep } from "../job-result.ts";
 import { runMessage, runs } from "../job-tracing.ts";
 import type { Job } from "../job-types.ts";
@@ -146,7 +146,13 @@ export class JobRun {
     const message = runMessage(this.#runner.keys, taken.record);
     this.#message = message;
     return runs.publish(message, async () => {
-      await attempt();
+      try {
+        await attempt();
+      } catch (thrown) {
+        // Snoozing is not a failure, so it must not mark the span as an error.
+        if (snoozeMsOf(thrown, 0) === null) throw thrown;
+        return await this.#onThrown(thrown);
+      }
       if (taken.isCompleted) return;
       message.attributes["error.type"] = taken.loss === "cancelled" ? "job-cancelled" : "job-lost";
     });
@@ -344,6 +350,8 @@ export class JobRun {
     const taken = this.#taken;
     if (taken.loss === "cancelled") return;
     if (taken.isCut) return await taken.giveBack();
+    const snoozeMs = snoozeMsOf(thrown, host.unixMs());
+    if (snoozeMs !== null) return await taken.retryAfter(snoozeMs);
     if (taken.loss === "lost") {
       if (taken.blockError !== null)
         reports.onSetback(taken.blockError, taken, "was aborted and will run again");

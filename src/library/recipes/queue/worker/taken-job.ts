@@ -30,6 +30,7 @@ import {
   parseJob,
   type QueueKeys,
   unlessFull,
+  withInterruption,
 } from "../jobs.ts";
 import { type Change, sendChange, untilAnswered } from "./completions.ts";
 import type { LongLeases } from "./long-leases.ts";
@@ -74,6 +75,8 @@ export class TakenJob {
   loss: "lost" | "cancelled" | null = null;
   /** True if the job was aborted because the worker is stopping. */
   isCut = false;
+  /** True if the handler was still running when the stopping worker aborted the job. */
+  isInterrupted = false;
   /** The error to report if the lease expired while the event loop was blocked, otherwise null. */
   blockError: BoatError | null = null;
   isCompleted = false;
@@ -323,7 +326,10 @@ export class TakenJob {
   /** Requeues the job at its original position. */
   async giveBack(changes: Partial<JobRecord> = {}): Promise<void> {
     const value = { ...this.record, progress: undefined, ...changes };
-    await this.#replace(() => [{ put: this.#returnedKey, value }]);
+    const put = (next: JobRecord) => this.#replace(() => [{ put: this.#returnedKey, value: next }]);
+    // Counting the interruption makes the record larger, which a full store may reject.
+    if (!this.isInterrupted || (await unlessFull(put(withInterruption(value)))) === null)
+      await put(value);
   }
 
   /**
@@ -349,7 +355,7 @@ export class TakenJob {
   async fail(error: JobError, keepFailedMs: number | undefined): Promise<void> {
     const keys = this.#keys;
     const { id, keepIdMs, errors, keepFailedMs: ttlMs = keepFailedMs } = this.record;
-    const bare = { ...this.record, failures: error.attempt, expiries: 0 };
+    const bare = { ...this.record, failures: error.attempt, expiries: 0, interruptions: undefined };
     const record = {
       ...bare,
       error: error.message,

@@ -271,6 +271,7 @@ export class Worker {
     for (const [job, { kind }] of this.#state.jobs) {
       if (job.taken.isCut || !kinds.includes(kind)) continue;
       job.taken.isCut = true;
+      job.taken.isInterrupted = kind === "running" && job.taken.hasStarted;
       job.taken.abort("its worker is stopped");
       cut.push(job);
     }
