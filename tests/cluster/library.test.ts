@@ -1,26 +1,22 @@
 /**
- * Tests the library against real nodes. The behavior of individual calls is tested on a simulated
- * cluster, in tests/unit/library.
+ * Tests the library against real nodes that fail. The behavior of individual calls is tested in
+ * tests/public.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { type Boat, BoatError, type Change, connect } from "../../src/index.ts";
+import { BoatError, connect } from "../../src/index.ts";
 import { freePorts } from "../harness/ports.ts";
 import { buildExecutable, eventually, RealCluster } from "../harness/real-cluster.ts";
 
 const basePort = await freePorts();
-const nodes = `127.0.0.1:${basePort},127.0.0.1:${basePort + 1},127.0.0.1:${basePort + 2}`;
 
 let cluster: RealCluster;
-let boat: Boat;
 
 beforeAll(async () => {
   await buildExecutable();
   cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off"] });
-  boat = await connect({ nodes, secretFile: cluster.secretFile });
 });
 
 afterAll(async () => {
-  boat?.close();
   await cluster?.destroy();
 });
 
@@ -35,30 +31,6 @@ const errorOf = (call: Promise<unknown>): Promise<BoatError> =>
       throw error;
     },
   );
-
-test("a watch reports every change exactly once, even if the leader is killed", async () => {
-  const stop = new AbortController();
-  const seen: string[] = [];
-  const collect = async (changes: AsyncIterable<Change>) => {
-    for await (const change of changes) {
-      seen.push(change.type === "put" ? change.text() : "deleted");
-      if (seen.at(-1) === "deleted") stop.abort();
-    }
-  };
-  const { revision } = await boat.put("before", "");
-  const watching = collect(boat.watch({ prefix: "w/", after: revision, signal: stop.signal }));
-  const written = Array.from({ length: 40 }, (_, at) => `${at}`);
-  for (const text of written) {
-    if (text === "20") await cluster.runClusterCommand("kill", `${await cluster.leader()}`);
-    await boat.put("w/k", text, { timeoutMs: 15_000 });
-  }
-  await boat.delete("w/k");
-  await watching;
-  expect(seen).toEqual([...written, "deleted"]);
-  for (const { id, pid } of (await cluster.status()).nodes) {
-    if (pid === null) await cluster.runClusterCommand("restart", `${id}`);
-  }
-});
 
 test("a client that was given only one node's address keeps working after that node is killed", async () => {
   const client = await connect({

@@ -47,12 +47,6 @@ export const accepted: readonly Accepted[] = [
   },
   {
     releases: ["33629a68"],
-    pattern: /^many conflicts of a transaction: \{"error":"conflict"/,
-    reason:
-      "A transaction without a timeout gave up after 100 runs, although a later one would commit.",
-  },
-  {
-    releases: ["33629a68"],
     pattern: /^type tests\/types\/checked.ts:\d+ .*nothing in one branch.*TS2578/,
     reason:
       "A handler that returns its result only in some cases did not compile, although it works.",

@@ -11,8 +11,8 @@ import { methodProbes } from "./methods.ts";
 import { optionProbes } from "./options.ts";
 import { type Build, compareOutcomes, formatDifference, isRefusal, type Probes } from "./probe.ts";
 import { programProbes } from "./programs.ts";
+import { canRunSuite, compareWithSuite } from "./suite.ts";
 import { typeProbes } from "./types.ts";
-import { volumeProbes } from "./volume.ts";
 
 export const kinds = [
   "examples",
@@ -21,7 +21,7 @@ export const kinds = [
   "programs",
   "options",
   "cron",
-  "volume",
+  "suite",
 ] as const;
 export type Kind = (typeof kinds)[number];
 
@@ -51,7 +51,11 @@ async function install(name: ReleaseName | null, project: string): Promise<Build
   return { project, library: await import(join(folder, "index.js")), testCluster };
 }
 
-function probesFor(old: Build, tree: string, seeds: readonly number[]): Record<Kind, Probes> {
+function probesFor(
+  old: Build,
+  tree: string,
+  seeds: readonly number[],
+): Record<Exclude<Kind, "suite">, Probes> {
   const examples = readExamples(tree);
   return {
     examples: exampleProbes(examples),
@@ -60,7 +64,6 @@ function probesFor(old: Build, tree: string, seeds: readonly number[]): Record<K
     programs: programProbes(seeds),
     options: optionProbes(old),
     cron: cronProbes(seeds),
-    volume: volumeProbes,
   };
 }
 
@@ -81,6 +84,13 @@ export async function compareReleases(comparison: Comparison): Promise<Report> {
     const entries = acceptedBetween(comparison);
     const report: Report = { counts: {}, breaks: [], accepted: new Map() };
     for (const kind of comparison.kinds ?? kinds) {
+      if (kind === "suite") {
+        if (!canRunSuite(comparison.old)) continue;
+        const { passedCount, breaks } = await compareWithSuite(comparison.old, comparison.new);
+        report.counts.suite = passedCount;
+        report.breaks.push(...breaks);
+        continue;
+      }
       const before = await probes[kind](old, null);
       const after = await probes[kind](later, before);
       report.counts[kind] = [...before.values()].filter((one) => !isRefusal(one)).length;

@@ -8,8 +8,8 @@ import { compareReleases, kinds } from "./compare.ts";
 
 const { flags } = parseCommandLine({
   name: "verify differential",
-  description: `Runs examples, type tests, random programs and unusual arguments against the library of a release and against a later one,
-and compares the results. Exit code 1: a difference is not listed in tests/differential/accepted.ts.`,
+  description: `Runs the public suite, examples, type tests, random programs and unusual arguments against a release and against a later one,
+and compares the results. Exit code 1: a difference is neither marked in the suite nor listed in tests/differential/accepted.ts.`,
   flags: {
     old: choice(releaseNames, "the earlier release (default: the last one)"),
     new: choice(releaseNames, "the later release (default: this checkout)"),

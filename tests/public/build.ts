@@ -10,7 +10,7 @@ const ownTree = join(import.meta.dir, "..", "..");
 const tree = process.env["SUITE_BUILD"];
 
 /** The name of the release that is tested, or null for a build that is not a release. */
-export const release = process.env["SUITE_RELEASE"] ?? null;
+export const release = process.env["SUITE_RELEASE"] || null;
 
 /** Whether the suite and the product come from the same commit. */
 export const isOwnBuild = tree === undefined || tree === ownTree;
@@ -34,9 +34,16 @@ export type CommandResult = {
 };
 
 /** Runs the executable and waits for it to exit. */
-export async function run(words: readonly string[], stdin = ""): Promise<CommandResult> {
+export async function run(
+  words: readonly string[],
+  { stdin = "", ...options }: { stdin?: string; signal?: AbortSignal } = {},
+): Promise<CommandResult> {
   if (executable === null) throw new Error("only a `test.long` can run the executable");
-  const child = Bun.spawn([executable, ...words], { stdin: new Blob([stdin]), stderr: "pipe" });
+  const child = Bun.spawn([executable, ...words], {
+    stdin: new Blob([stdin]),
+    stderr: "pipe",
+    ...options,
+  });
   const [stdout, stderr] = await Promise.all([child.stdout.text(), child.stderr.text()]);
   return { exit: await child.exited, stdout, stderr };
 }

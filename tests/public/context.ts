@@ -3,7 +3,7 @@ import { expect } from "bun:test";
 import type { ReleaseName } from "../../scripts/shared/releases.ts";
 import type { Boat, DisposeOptions } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
-import { type CommandResult, isOwnBuild, run } from "./build.ts";
+import { type CommandResult, isOwnBuild, release, run } from "./build.ts";
 import type { Mark } from "./results.ts";
 import { poll, type Setup } from "./setups.ts";
 
@@ -24,6 +24,7 @@ export class Context {
    */
   readonly isExact: boolean;
   readonly marks: Mark[] = [];
+  isExpectedToHang = false;
   readonly #setup: Setup;
   readonly #clients: Boat[] = [];
   readonly #ended = new AbortController();
@@ -118,7 +119,10 @@ export class Context {
   /** Runs a command of the executable against the store, in a `test.long`. */
   command(words: readonly string[], stdin = ""): Promise<CommandResult> {
     const [group = "", name = "", ...rest] = words;
-    return run([group, name, ...this.#setup.flags, "--timeout=60s", ...rest], stdin);
+    return run([group, name, ...this.#setup.flags, "--timeout=60s", ...rest], {
+      stdin,
+      signal: this.#ended.signal,
+    });
   }
 
   /** Declares that the test fails with these releases, because they lack the feature. */
@@ -126,12 +130,18 @@ export class Context {
     this.marks.push({ kind: "new feature", releases, reason });
   }
 
-  /** Declares that the test fails with these releases, because their result was wrong. */
-  wrongResult(releases: readonly ReleaseName[], reason: string): void {
+  /**
+   * Declares that the test fails with these releases, because their result was wrong. Set `hangs`
+   * in a quick `test.alone` that fails by waiting forever, so that it is cut short there.
+   */
+  wrongResult(releases: readonly ReleaseName[], reason: string, { hangs = false } = {}): void {
     this.marks.push({ kind: "wrong result", releases, reason });
+    this.isExpectedToHang ||= hangs && releases.some((name) => name === release);
   }
 
   async end(): Promise<void> {
+    // A call that hangs on a shared client ends only when that client is replaced.
+    if (this.isExpectedToHang) await this.killLeader();
     this.#ended.abort();
     for (const client of this.#clients) client.close();
     await Promise.all(this.#clients.map((client) => client.dispose()));

@@ -20,7 +20,13 @@ export const interruptions: Record<string, (t: Context, id: string) => Promise<u
   "is cancelled": (t, id) => t.other.queue("q").cancel(id),
   "loses its lease": async (t) => {
     t.cluster.partition([t.boat], [1, 2, 3]);
-    await t.sleep(2500);
+    // Another worker takes the job away. The pause keeps that worker from running any job.
+    const queue = t.other.queue("q");
+    await queue.pause();
+    const worker = await queue.work(() => undefined, silent);
+    while ((await queue.counts()).running > 0) await t.sleep(100);
+    await worker.stop();
+    await queue.resume();
     t.cluster.heal();
   },
 };

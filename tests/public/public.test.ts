@@ -5,7 +5,7 @@
 import { afterAll, describe, test } from "bun:test";
 import { appendFileSync } from "node:fs";
 import { findFiles } from "../harness/find-files.ts";
-import { executable, release } from "./build.ts";
+import { executable } from "./build.ts";
 import { Context } from "./context.ts";
 import type { Result, SetupName } from "./results.ts";
 import { type Setup, setups } from "./setups.ts";
@@ -15,17 +15,13 @@ for (const file of findFiles("behavior/*.ts", import.meta.dir).sort()) await imp
 
 const { SUITE_SETUPS = "testCluster,embedded", SUITE_RESULTS } = process.env;
 
-/**
- * How long a test may take. A test that is expected to fail gets less time, because it often fails
- * by waiting for something that never happens.
- */
-const limitsMs = { usual: 120_000, marked: 8000 } as const;
+/** How long a test may take, and how long if it is known to hang with the tested release. */
+const limitsMs = { usual: 120_000, hanging: 1500 } as const;
 
 async function runWithLimit({ body }: Behavior, context: Context): Promise<void> {
   const running = body(context);
   // A test declares its marks before its first `await`.
-  const isMarked = context.marks.some(({ releases }) => releases.some((one) => one === release));
-  const limitMs = isMarked ? limitsMs.marked : limitsMs.usual;
+  const limitMs = context.isExpectedToHang ? limitsMs.hanging : limitsMs.usual;
   const { promise, reject } = Promise.withResolvers<never>();
   const timer = setTimeout(reject, limitMs, new Error(`the test did not end in ${limitMs} ms`));
   await Promise.race([running, promise]).finally(() => clearTimeout(timer));

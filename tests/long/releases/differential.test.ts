@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { releaseNames } from "../../../scripts/shared/releases.ts";
-import { compareReleases } from "../../differential/compare.ts";
+import { kinds as allKinds, compareReleases } from "../../differential/compare.ts";
 import { lacksRelease } from "../../harness/skip.ts";
 
 const seeds = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10];
@@ -13,7 +13,9 @@ for (const old of releaseNames.slice(-2)) {
   test.skipIf(lacksRelease(old))(
     `programs written for ${old} produce the same results`,
     async () => {
-      const { breaks, counts } = await compareReleases({ old, new: null, seeds });
+      // public-suite.test.ts runs the suite.
+      const kinds = allKinds.filter((kind) => kind !== "suite");
+      const { breaks, counts } = await compareReleases({ old, new: null, seeds, kinds });
       expect(breaks).toEqual([]);
       // A probe that the release rejects compares nothing, so require a minimum number of
       // comparisons.
@@ -24,7 +26,6 @@ for (const old of releaseNames.slice(-2)) {
         programs: 10,
         options: 250,
         cron: 100,
-        volume: 4,
       };
       for (const [kind, count] of Object.entries(countsMin))
         expect(counts[kind]).toBeGreaterThanOrEqual(count);

@@ -141,7 +141,9 @@ test("`observe` yields the current leader of an election, and then each new one"
 });
 
 test.alone("`observe` continues after the changes that it has missed are compacted", async (t) => {
-  t.wrongResult(["33629a68", "ea85b51c"], "On a node without a port, `observe` waited forever.");
+  t.wrongResult(["33629a68", "ea85b51c"], "On a node without a port, `observe` waited forever.", {
+    hangs: true,
+  });
   const leaders = t.boat.observe("e");
   expect((await leaders.next()).value).toBeNull();
   await t.other.elect("e", "me", async () => {

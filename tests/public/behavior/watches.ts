@@ -122,7 +122,7 @@ test("a watch ends when its signal is aborted or the client is closed", async (t
 const withoutPort = "On a node without a port, a watch retried forever instead of failing.";
 
 test.alone("a watch that needs compacted changes fails, and can restart from a list", async (t) => {
-  t.wrongResult(["33629a68", "ea85b51c"], withoutPort);
+  t.wrongResult(["33629a68", "ea85b51c"], withoutPort, { hangs: true });
   const { revision: after } = await putAll(t, "a");
   await putAll(t, "b");
   await t.other.compact((await putAll(t, "c")).revision);
@@ -138,7 +138,7 @@ test.alone("a watch that needs compacted changes fails, and can restart from a l
 });
 
 test.alone("a mirror that falls behind a compaction catches up", async (t) => {
-  t.wrongResult(["33629a68", "ea85b51c"], withoutPort);
+  t.wrongResult(["33629a68", "ea85b51c"], withoutPort, { hangs: true });
   await t.other.put("k", "old");
   // The schema runs between the mirror's list and the start of its watch.
   const validate = async (value: unknown) => {

@@ -4,7 +4,7 @@
  */
 import { afterAll, expect, spyOn, test } from "bun:test";
 import * as fs from "node:fs";
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Worker } from "node:worker_threads";
@@ -98,15 +98,6 @@ test("`open` waits for the folder's previous node to stop, no matter how long th
   await using second = await opening;
   process.off("worker", onWorker);
   expect([startedEarly, started.length, (await second.get("k"))?.text()]).toEqual([0, 1, "v"]);
-});
-
-test("`open` creates no folder if an option is invalid or the signal is already aborted", async () => {
-  const data = at("refused");
-  await expect(open({ data, id: 0 })).rejects.toMatchObject({ code: "invalid-argument" });
-  await expect(open({ data, signal: AbortSignal.abort() })).rejects.toMatchObject({
-    name: "AbortError",
-  });
-  expect(existsSync(data)).toBe(false);
 });
 
 test("a second node can `join` a single node, which transfers leadership when it is disposed", async () => {

@@ -1,6 +1,6 @@
 /** Tests that job failures are contained and reported. */
 import { expect, test } from "bun:test";
-import { gate, times, useBench } from "../recipe-support.ts";
+import { times, useBench } from "../recipe-support.ts";
 import { none, useWarnings } from "./support.ts";
 
 const t = useBench();
@@ -78,25 +78,6 @@ test("a failed job records each attempt's stack and cause, and emits a warning i
     ],
     [{ text: 'job "a" in queue "q" has failed: AggregateError', detail: cause }],
   ]);
-});
-
-test("a handler that exceeds `runTimeoutMs` uses up an attempt and frees its slot", async () => {
-  const [queue, signals] = [t.boat.queue("q"), []];
-  await queue.add("hangs", { id: "hangs" });
-  await queue.add(0, { id: "next" });
-  await queue.work(
-    ({ id }, { signal, tx }) => {
-      tx.put(id, "");
-      return id === "hangs" && signals.push(signal) && gate().opened;
-    },
-    { runTimeoutMs: 100, attempts: 2, backoffMs: 0 },
-  );
-  await t.cluster.advance(300);
-  expect([signals.map(({ reason }) => reason.code), await queue.counts()]).toEqual([
-    ["job-timeout", "job-timeout"],
-    { ...none, failed: 1 },
-  ]);
-  expect([await t.boat.get("hangs"), (await t.boat.get("next")) !== null]).toEqual([null, true]);
 });
 
 test.each([{ keepIdMs: 0 }, {}])(

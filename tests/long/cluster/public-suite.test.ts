@@ -1,0 +1,11 @@
+/** Runs the suite of public behavior (tests/public) against the built library and executable. */
+import { expect, test } from "bun:test";
+import { root } from "../../../scripts/shared/programs.ts";
+import { formatFailure, hasFailed, runSuite } from "../../differential/suite.ts";
+import { setupNames } from "../../public/results.ts";
+
+test.each(setupNames)("the public suite passes in the setup %s", async (setup) => {
+  const results = await runSuite({ suite: root, build: null, setups: [setup] });
+  expect(results.filter(hasFailed).map(formatFailure)).toEqual([]);
+  expect(results.length).toBeGreaterThan(80);
+});

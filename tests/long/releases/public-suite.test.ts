@@ -1,0 +1,27 @@
+/** Runs the suite of public behavior against releases, and their copies of it against this build. */
+import { expect, test } from "bun:test";
+import { releaseNames } from "../../../scripts/shared/releases.ts";
+import { canRunSuite, compareWithSuite } from "../../differential/suite.ts";
+import { isSoak } from "../../harness/real-cluster.ts";
+import { lacksRelease } from "../../harness/skip.ts";
+
+for (const old of releaseNames.filter(canRunSuite).slice(isSoak ? 0 : -2))
+  test.skipIf(lacksRelease(old))(`every difference from ${old} is marked`, async () => {
+    const { breaks, passedCount } = await compareWithSuite(old, null);
+    expect(breaks).toEqual([]);
+    expect(passedCount).toBeGreaterThan(180);
+  });
+
+test.skipIf(lacksRelease("33629a68") || lacksRelease("ea85b51c"))(
+  "the suite detects the breaking changes in ea85b51c",
+  async () => {
+    const { breaks } = await compareWithSuite("33629a68", "ea85b51c");
+    for (const subject of [
+      "is nearly full",
+      "still counts toward `concurrency`",
+      "`dispose` waits for a handler",
+      "unless it runs alone",
+    ])
+      expect(breaks).toContainEqual(expect.stringContaining(subject));
+  },
+);
