@@ -106,7 +106,8 @@ const results: string[] = [];
 async function run({ name, args, environment }: Suite): Promise<void> {
   say(`${name}: running …`);
   const began = performance.now();
-  const child = Bun.spawn([process.execPath, "test", "--only-failures", ...args], {
+  const common = ["--only-failures", "--timeout=600000"];
+  const child = Bun.spawn([process.execPath, "test", ...common, ...args], {
     cwd: root,
     stdio: ["ignore", "inherit", "inherit"],
     env: { ...(flags.soak ? { TEST_SOAK: "1" } : environment), ...process.env },

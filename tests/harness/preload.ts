@@ -11,7 +11,8 @@ import { removeLeftovers } from "../../scripts/shared/leftovers.ts";
  */
 const timeoutMs = Number(process.env["TEST_TIMEOUT_MS"] ?? 600_000);
 
-// On Windows, the plugin below is not called for test files, so also set the timeout here.
+// On Windows, the plugin below is not called. This call covers a single file there, and `npm test`
+// passes `--timeout` for the others.
 setDefaultTimeout(timeoutMs);
 
 // Bun runs this module only once, even for several test files, so a plugin does the per-file setup

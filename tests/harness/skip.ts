@@ -26,10 +26,12 @@ export const lacksRelease = (name: ReleaseName): boolean =>
 
 export const lacksLinux = (): boolean => lacks("Linux", process.platform === "linux");
 
+export const lacksPosix = (): boolean =>
+  lacks("the signals, shell, sockets or files of POSIX", process.platform !== "win32");
+
 /** Defines a test that is skipped on Windows. */
 export function posixTest(name: string, body: () => unknown): void {
-  const requirement = "the signals, shell, terminals or file modes of POSIX";
-  test.skipIf(lacks(requirement, process.platform !== "win32"))(name, body);
+  test.skipIf(lacksPosix())(name, body);
 }
 
 export const lacksEtcd = (): boolean =>

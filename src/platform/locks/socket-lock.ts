@@ -358,10 +358,8 @@ async function acquirePipe(
   options: LockOptions,
 ): Promise<LockResult> {
   // Check for a holder first, because Wine lets several processes listen on the same pipe.
-  const signal = AbortSignal.timeout(pipeProbeMs);
-  const holder = await connectTo(pipeName(folder, name), signal).catch(() => null);
-  holder?.destroy();
-  if (holder !== null) return { kind: "running", pid: null };
+  const holder = await findPipeHolder(folder, name);
+  if (holder !== null) return holder;
   try {
     const server = await listen(pipeName(folder, name), options);
     return { kind: "acquired", release: () => void server.close() };
@@ -369,4 +367,12 @@ async function acquirePipe(
     if (errorCode(error) === "EADDRINUSE") return { kind: "running", pid: null };
     throw error;
   }
+}
+
+/** Finds the holder of a lock on Windows, where the lock is a named pipe and leaves no file. */
+export async function findPipeHolder(folder: string, name: string): Promise<LockHolder | null> {
+  const signal = AbortSignal.timeout(pipeProbeMs);
+  const connection = await connectTo(pipeName(folder, name), signal).catch(() => null);
+  connection?.destroy();
+  return connection === null ? null : { kind: "running", pid: null };
 }

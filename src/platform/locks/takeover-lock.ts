@@ -5,7 +5,13 @@
  * process runs the node.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { acquireSocketLock, type FileLock, findHolder, type LockHolder } from "./socket-lock.ts";
+import {
+  acquireSocketLock,
+  type FileLock,
+  findHolder,
+  findPipeHolder,
+  type LockHolder,
+} from "./socket-lock.ts";
 
 const nameOf = (node: NodeId): string => `.node${node}.next`;
 const options = { isShared: false } as const;
@@ -26,6 +32,7 @@ export async function lockTakeover(folder: string, node: NodeId): Promise<FileLo
  * is none.
  */
 export async function findTakeover(folder: string, node: NodeId): Promise<LockHolder | null> {
+  if (process.platform === "win32") return await findPipeHolder(folder, nameOf(node));
   const holder = await findHolder(folder, nameOf(node), options).catch(() => null);
   return holder?.kind === "running" ? holder : null;
 }

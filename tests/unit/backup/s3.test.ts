@@ -2,6 +2,7 @@
  * Tests the S3 client against a server on the loopback interface. Amazon's addresses are only
  * computed and never contacted.
  */
+
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -12,6 +13,7 @@ import { Credentials } from "../../../src/backup/s3/credentials.ts";
 import type { Variables } from "../../../src/backup/s3/settings.ts";
 import { RefusedError } from "../../../src/backup/storage.ts";
 import { type Fault, type Kind, s3Error, silence, startS3 } from "../../harness/s3-mock.ts";
+import { lacksPosix, posixTest } from "../../harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-s3-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -265,7 +267,7 @@ test.each([
   },
 );
 
-test("credentials that the server reports as expired are renewed once", async () => {
+posixTest("credentials that the server reports as expired are renewed once", async () => {
   using s3 = startS3();
   const file = join(folder, "keys");
   const keys = { Version: 1, AccessKeyId: "a", SecretAccessKey: "b" };
@@ -285,7 +287,7 @@ test("credentials that the server reports as expired are renewed once", async ()
   await expect(storage.list({})).rejects.toMatchObject({ code: "ExpiredToken" });
 });
 
-test.each([
+test.skipIf(lacksPosix()).each([
   ["echo hidden", "is not JSON"],
   [`echo '{"AccessKeyId":"a","SecretAccessKey":"hidden"}'`, 'lacks "Version": 1'],
   [`echo '{"Version":1,"SecretAccessKey":"hidden"}'`, "lacks AccessKeyId"],

@@ -137,15 +137,18 @@ test("a location is a bucket only if it starts with s3:// and a bucket name", as
   expect(await new BackupTarget("s3://b").stores()).toHaveLength(1);
 });
 
-test("on systems where fsync does not flush the drive's cache, a write flushes it explicitly", async () => {
-  const folder = mkdtempSync(join(tmpdir(), "target-"));
-  using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
-  const results = [null, new Error("EIO")];
-  using flush = spyOn(drives, "systemDriveFlush");
-  flush.start = (_, onDone) => onDone(results.shift());
-  await folderStorage(folder).write("f", []);
-  await expect(folderStorage(folder).write("f", [])).rejects.toThrow("EIO");
-});
+posixTest(
+  "on systems where fsync does not flush the drive's cache, a write flushes it explicitly",
+  async () => {
+    const folder = mkdtempSync(join(tmpdir(), "target-"));
+    using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
+    const results = [null, new Error("EIO")];
+    using flush = spyOn(drives, "systemDriveFlush");
+    flush.start = (_, onDone) => onDone(results.shift());
+    await folderStorage(folder).write("f", []);
+    await expect(folderStorage(folder).write("f", [])).rejects.toThrow("EIO");
+  },
+);
 
 test("a URL that is not a valid S3 URL is rejected instead of being treated as a folder", () => {
   for (const word of ["", "s3://", "s3:/b", "S3://b", "gs://b", "https://b/c"])

@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { ExportLines, parseExportLine } from "../../../src/backup/export-format.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
+import { shellQuote } from "../../../src/base/data-flag.ts";
 import { aliasTable as aliases } from "../../../src/cli/aliases/table.ts";
 import { type KeyVersion, storeLimits } from "../../../src/store/operations/command.ts";
 import { chooseJump } from "../../../src/store/operations/jump.ts";
@@ -396,7 +397,7 @@ describe("client import", () => {
     const first = await client(["import", path, "--json"], { cluster });
     expect(first.exit).toBe(4);
     expect(first.error["reason"]).toContain("1024 keys written, up to line 1024");
-    expect(first.error["suggestions"]).toContain(`rusty-boat client import ${path}`);
+    expect(first.error["suggestions"]).toContain(`rusty-boat client import ${shellQuote(path)}`);
     const second = await client(["import", path, "--json"], { cluster });
     expect(JSON.parse(second.stdout)).toMatchObject({ keys: 1300, entries: 3, line: 1300 });
     expect(cluster.store.keys.size).toBe(1300);

@@ -10,6 +10,7 @@ import type { SignalName } from "../../../src/cli/signals.ts";
 import { type LockName, queuePrefix, waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import type { WatchUpdate } from "../../../src/connection/watch-stream.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { client, FakeCluster, watchOf } from "./client-support.ts";
 
 /** Returns a cluster in which `owners` are queued for the lock, in the given order. */
@@ -71,22 +72,29 @@ class ClusterInRealTime extends FakeCluster {
   }
 }
 
-test("if a lock queue entry may have been left behind, the error does not claim that nothing was written", async () => {
-  const cluster = new ClusterInRealTime();
-  const requestId = { session: 1, sequence: 1 };
-  const at = { index: logIndex(7), term: term(1), requestId };
-  cluster.behavior = ({ operation, retryOf }) => {
-    if (operation.kind !== "put")
-      return { kind: "rejected", reason: { kind: "no-leader" }, requestId: null, nodes: [] };
-    return retryOf === null
-      ? { kind: "unknown", reason: "deadline", requestId, nodes: [] }
-      : { kind: "committed", reply: { kind: "written", revision: toRevision(7), lease: 7 }, ...at };
-  };
-  const flags = ["--wait", "50ms", "--timeout", "300ms"];
-  const result = await client(["lock", "a", ...flags, "--", "true"], { cluster });
-  expect(result.exit).toBe(4);
-  expect(result.stderr).toContain("any queue entry will expire with its lease");
-});
+posixTest(
+  "if a lock queue entry may have been left behind, the error does not claim that nothing was written",
+  async () => {
+    const cluster = new ClusterInRealTime();
+    const requestId = { session: 1, sequence: 1 };
+    const at = { index: logIndex(7), term: term(1), requestId };
+    cluster.behavior = ({ operation, retryOf }) => {
+      if (operation.kind !== "put")
+        return { kind: "rejected", reason: { kind: "no-leader" }, requestId: null, nodes: [] };
+      return retryOf === null
+        ? { kind: "unknown", reason: "deadline", requestId, nodes: [] }
+        : {
+            kind: "committed",
+            reply: { kind: "written", revision: toRevision(7), lease: 7 },
+            ...at,
+          };
+    };
+    const flags = ["--wait", "50ms", "--timeout", "300ms"];
+    const result = await client(["lock", "a", ...flags, "--", "true"], { cluster });
+    expect(result.exit).toBe(4);
+    expect(result.stderr).toContain("any queue entry will expire with its lease");
+  },
+);
 
 describe("lock --show", () => {
   const lock = { kind: "lock", name: "a" } as const;

@@ -1,4 +1,5 @@
 /** Tests when `cluster recover` reports a majority, and checks everything that it writes. */
+
 import { describe, expect, setSystemTime, test } from "bun:test";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { must } from "../../../src/base/assert.ts";
@@ -11,6 +12,7 @@ import { checkNotCopied } from "../../../src/storage/copy-detection.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { Folder, LogWriter, put, register, segmentedLog } from "./inspect-support.ts";
 import { runArgv } from "./support.ts";
 
@@ -85,23 +87,26 @@ describe("the recovered cluster", () => {
     });
   }
 
-  test("comes with instructions for keeping the secret and for starting without `cluster up`", async () => {
-    using old = Folder.of(logOf(1, membersOf([1, 5])));
-    using lone = new Folder();
-    using pair = new Folder();
-    const first = await recover(old, "--from", "1", "--out", lone.path, "--size", "1");
-    const flagsOf = (out: Folder) =>
-      `--data ${out.path} --cluster-id ${formatClusterId(clusterFileOf(out).clusterId)}`;
-    expect(first.stdout).toContain(`first copy its file to ${lone.file("secret")}`);
-    expect(first.stdout).toContain(`rusty-boat node --id 1 ${flagsOf(lone)}\n`);
-    expect(first.stdout).toContain(`open({ data: "${lone.path}" })`);
-    writeOldClusterFile(old);
-    const { stdout } = await recover(old, "--from", "1", "--out", pair.path);
-    expect(stdout).not.toContain("first copy");
-    expect(stdout).toContain(
-      `--peers 1=127.0.0.1:28600,2=127.0.0.1:28601 ${flagsOf(pair)} --secret-file secrets/production`,
-    );
-  });
+  posixTest(
+    "comes with instructions for keeping the secret and for starting without `cluster up`",
+    async () => {
+      using old = Folder.of(logOf(1, membersOf([1, 5])));
+      using lone = new Folder();
+      using pair = new Folder();
+      const first = await recover(old, "--from", "1", "--out", lone.path, "--size", "1");
+      const flagsOf = (out: Folder) =>
+        `--data ${out.path} --cluster-id ${formatClusterId(clusterFileOf(out).clusterId)}`;
+      expect(first.stdout).toContain(`first copy its file to ${lone.file("secret")}`);
+      expect(first.stdout).toContain(`rusty-boat node --id 1 ${flagsOf(lone)}\n`);
+      expect(first.stdout).toContain(`open({ data: "${lone.path}" })`);
+      writeOldClusterFile(old);
+      const { stdout } = await recover(old, "--from", "1", "--out", pair.path);
+      expect(stdout).not.toContain("first copy");
+      expect(stdout).toContain(
+        `--peers 1=127.0.0.1:28600,2=127.0.0.1:28601 ${flagsOf(pair)} --secret-file secrets/production`,
+      );
+    },
+  );
 
   test("has as many nodes as the old cluster had voters, even if that number is even", async () => {
     using old = Folder.of(logOf(1, membersOf([1, 3, 4, 6], { learners: [7] })));

@@ -1,4 +1,5 @@
 /** Tests error formatting (docs/reference/errors.md) and colored output. */
+
 import { expect, test } from "bun:test";
 import { Glob } from "bun";
 import { AssertionError } from "../../../src/base/assert.ts";
@@ -15,6 +16,7 @@ import {
   Output,
   type OutputSink,
 } from "../../../src/cli/output/output.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { runArgv } from "./support.ts";
 
 const noQuorum = new OperatorError({
@@ -160,38 +162,41 @@ test("an OperatorError is printed on stderr and sets the exit code", async () =>
   expect(stderr).toStartWith("error[no-quorum]");
 });
 
-test("suggested commands inherit the flags that select the cluster from the failed command", async () => {
-  const suggestions = [
-    { command: "cluster restart 2" },
-    { purpose: "if it is yours, stop it", command: "cluster down" },
-    { command: "client get", args: ["it's", "-k"], flags: ["--revision"] },
-    { command: "client", flags: ["--data", "elsewhere"] },
-    { command: "inspect --at 3", dataFiles: ["node2.log"] },
-    "wait longer: --timeout 10s",
-  ];
-  const error = new OperatorError({ ...noQuorum.details, suggestions });
-  const printed = async (...words: string[]) =>
-    JSON.parse((await runArgv(commandThatThrows(error), ["fail", "--json", ...words])).stderr).error
-      .suggestions;
-  const commands = [
-    "rusty-boat cluster restart 2",
-    "if it is yours, stop it: rusty-boat cluster down",
-    "rusty-boat client get --revision -- 'it'\\''s' -k",
-    "rusty-boat client --data elsewhere",
-    "rusty-boat inspect --at 3 data/node2.log",
-    "wait longer: --timeout 10s",
-  ];
-  expect(await printed()).toEqual(commands);
-  expect(await printed("--data", "./data")).toEqual(commands);
-  expect(await printed("--data", "my boat")).toEqual([
-    "rusty-boat cluster restart 2 --data 'my boat'",
-    "if it is yours, stop it: rusty-boat cluster down --data 'my boat'",
-    "rusty-boat client get --data 'my boat' --revision -- 'it'\\''s' -k",
-    "rusty-boat client --data elsewhere",
-    "rusty-boat inspect --at 3 'my boat/node2.log'",
-    "wait longer: --timeout 10s",
-  ]);
-});
+posixTest(
+  "suggested commands inherit the flags that select the cluster from the failed command",
+  async () => {
+    const suggestions = [
+      { command: "cluster restart 2" },
+      { purpose: "if it is yours, stop it", command: "cluster down" },
+      { command: "client get", args: ["it's", "-k"], flags: ["--revision"] },
+      { command: "client", flags: ["--data", "elsewhere"] },
+      { command: "inspect --at 3", dataFiles: ["node2.log"] },
+      "wait longer: --timeout 10s",
+    ];
+    const error = new OperatorError({ ...noQuorum.details, suggestions });
+    const printed = async (...words: string[]) =>
+      JSON.parse((await runArgv(commandThatThrows(error), ["fail", "--json", ...words])).stderr)
+        .error.suggestions;
+    const commands = [
+      "rusty-boat cluster restart 2",
+      "if it is yours, stop it: rusty-boat cluster down",
+      "rusty-boat client get --revision -- 'it'\\''s' -k",
+      "rusty-boat client --data elsewhere",
+      "rusty-boat inspect --at 3 data/node2.log",
+      "wait longer: --timeout 10s",
+    ];
+    expect(await printed()).toEqual(commands);
+    expect(await printed("--data", "./data")).toEqual(commands);
+    expect(await printed("--data", "my boat")).toEqual([
+      "rusty-boat cluster restart 2 --data 'my boat'",
+      "if it is yours, stop it: rusty-boat cluster down --data 'my boat'",
+      "rusty-boat client get --data 'my boat' --revision -- 'it'\\''s' -k",
+      "rusty-boat client --data elsewhere",
+      "rusty-boat inspect --at 3 'my boat/node2.log'",
+      "wait longer: --timeout 10s",
+    ]);
+  },
+);
 
 test("any other error is reported as a bug, with exit code 70 and a stack trace", async () => {
   for (const thrown of [new AssertionError("a term never goes back"), new TypeError("x is null")]) {

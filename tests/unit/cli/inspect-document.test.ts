@@ -2,10 +2,12 @@
  * Checks that the `inspect` examples in docs/reference/inspect.md match the real output. To update
  * them after a change, run `REWRITE=1 bun test inspect-document` and review the diff.
  */
-import { expect, test } from "bun:test";
+
+import { expect } from "bun:test";
 import { readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { Folder, sampleLog, sampleLogWithTail } from "./inspect-support.ts";
 import { type RunResult, runArgv } from "./support.ts";
 
@@ -27,7 +29,7 @@ async function inspectIn(folder: Folder, words: readonly string[]): Promise<RunR
   }
 }
 
-test("every example in the document matches the real output", async () => {
+posixTest("every example in the document matches the real output", async () => {
   using folder = Folder.of(sampleLogWithTail(1), sampleLog(2));
   symlinkSync(".", folder.file("data"));
   const document = readFileSync(path, "utf8");

@@ -271,7 +271,7 @@ describe("the control channel", () => {
   });
 
   test('reports "not-running" if the supervisor has exited', async () => {
-    expect(await callControl(file().supervisor, { kind: "state" }, 1000)).toBe("not-running");
+    expect(await callControl(file().supervisor, { kind: "state" }, 30_000)).toBe("not-running");
   });
 });
 

@@ -1,6 +1,8 @@
 /** Tests which files in a data folder are used to identify its cluster. */
+
 import { expect, spyOn, test } from "bun:test";
 import * as fs from "node:fs";
+import { resolve } from "node:path";
 import { readJournalCluster } from "../../../src/connection/journal-cluster.ts";
 import { Folder } from "../cli/inspect-support.ts";
 
@@ -15,7 +17,7 @@ test.each([
   ["node1.log.old", false],
 ])("whether %s is recognized as a journal: %p", (name, isJournal) => {
   using folder = new Folder();
-  fs.copyFileSync(`${fixture}/node1.log`, folder.file(name));
+  fs.copyFileSync(resolve(fixture, "node1.log"), folder.file(name));
   using close = spyOn(fs, "closeSync");
   expect(readJournalCluster(folder.path)).toBe(isJournal ? cluster : null);
   expect(close).toHaveBeenCalledTimes(Number(isJournal));
@@ -29,7 +31,7 @@ test("no cluster is found in an empty journal or a missing folder", () => {
 
 test("another user's unreadable journal counts as a cluster whose ID is not checked", () => {
   using folder = new Folder();
-  fs.copyFileSync(`${fixture}/node1.log`, folder.file("node1.log"));
+  fs.copyFileSync(resolve(fixture, "node1.log"), folder.file("node1.log"));
   using _ = spyOn(fs, "openSync").mockImplementation(() => {
     throw Object.assign(new Error("denied"), { code: "EACCES" });
   });

@@ -11,7 +11,7 @@ import * as sockets from "../../../src/platform/locks/socket-lock.ts";
 import * as secrets from "../../../src/platform/secret-file.ts";
 import { settle, stub, stubTime, track } from "../../harness/stubs.ts";
 
-export const place = { folder: "/no/folder", node: 2 };
+export const place = { folder: "/no/folder", node: 2, needsProof: false };
 export const { signal } = new AbortController();
 
 /**

@@ -1,6 +1,8 @@
 /** Tests how the CLI connects to an embedded node through the data folder's socket. */
+
 import { afterEach, expect, mock, test } from "bun:test";
 import { findFolderNode } from "../../../src/embedded/sharing/folder-client.ts";
+import { lacksPosix, posixTest } from "../../harness/skip.ts";
 import { restoreStubs, settle } from "../../harness/stubs.ts";
 import { folder, place, says } from "./fake-folder.ts";
 
@@ -22,7 +24,8 @@ const unserved = (why) => ({
   source: `/no/folder, ${why}`,
 });
 
-test.each([
+// On Windows, the handshake writes a file into the folder, which does not exist in these tests.
+test.skipIf(lacksPosix()).each([
   ["a node without a port", [], { ...served, id: 2, hasPort: false, machine }],
   ["a second node with a port", ["free"], { ...served, id: 3, hasPort: true, machine: null }],
   ["the executable", ["no-socket"], null],
@@ -40,19 +43,22 @@ test.each([
   expect(states()).not.toContain("open");
 });
 
-test("if a process opens a free folder while a command is running, the command sees that the node is replaying its log", async () => {
-  const { guests, host } = folder(["free", "free"], { isServing: false });
-  const node = await findFolderNode(place.folder);
-  const socket = await node.machine.openSocket(to, listener());
-  await settle(socket.send([{ to, bytes: Uint8Array.of(1) }]));
-  expect([node.isReplaying, node.source]).toEqual([
-    true,
-    "/no/folder, whose node is replaying its log",
-  ]);
-  await settle(guests.admit(host));
-  expect([node.isReplaying, node.source]).toEqual([false, served.source]);
-  socket.close();
-});
+posixTest(
+  "if a process opens a free folder while a command is running, the command sees that the node is replaying its log",
+  async () => {
+    const { guests, host } = folder(["free", "free"], { isServing: false });
+    const node = await findFolderNode(place.folder);
+    const socket = await node.machine.openSocket(to, listener());
+    await settle(socket.send([{ to, bytes: Uint8Array.of(1) }]));
+    expect([node.isReplaying, node.source]).toEqual([
+      true,
+      "/no/folder, whose node is replaying its log",
+    ]);
+    await settle(guests.admit(host));
+    expect([node.isReplaying, node.source]).toEqual([false, served.source]);
+    socket.close();
+  },
+);
 
 test("a folder that is unsealed or unreadable has no embedded node", async () => {
   const { list } = folder();
@@ -65,29 +71,34 @@ test("a folder that is unsealed or unreadable has no embedded node", async () =>
 const to = { host: "a", port: 1 };
 const listener = () => ({ onDatagram: mock(), onConnectionRefused: mock() });
 
-test("the CLI connects on demand, and reports a refused connection unless the folder has a running node without a port", async () => {
-  const { network, answers, guests, access, states } = folder(["free", "free"]);
-  const echo = await network.openSocket(to, {
-    onDatagram: (to, bytes) => echo.send([{ to, bytes }]),
-  });
-  const events = listener();
-  const socket = await (await findFolderNode(place.folder)).machine.openSocket(to, events);
-  const send = (byte) => settle(socket.send([{ to, bytes: Uint8Array.of(byte) }]));
-  answers.push("free", new Error("EACCES"));
-  access.hasPort = true;
-  for (const byte of [1, 2, 3]) await send(byte);
-  access.hasPort = false;
-  for (const byte of [4, 5]) await send(byte);
-  expect(states()).toBe("closed open");
-  await settle(guests.close());
-  await send(6);
-  await settle(socket.close());
-  expect(events.onDatagram.mock.calls).toEqual([4, 5, 6].map((byte) => [to, Uint8Array.of(byte)]));
-  expect(events.onConnectionRefused).toHaveBeenCalledTimes(3);
-  expect(states()).toBe("closed closed closed");
-});
+posixTest(
+  "the CLI connects on demand, and reports a refused connection unless the folder has a running node without a port",
+  async () => {
+    const { network, answers, guests, access, states } = folder(["free", "free"]);
+    const echo = await network.openSocket(to, {
+      onDatagram: (to, bytes) => echo.send([{ to, bytes }]),
+    });
+    const events = listener();
+    const socket = await (await findFolderNode(place.folder)).machine.openSocket(to, events);
+    const send = (byte) => settle(socket.send([{ to, bytes: Uint8Array.of(byte) }]));
+    answers.push("free", new Error("EACCES"));
+    access.hasPort = true;
+    for (const byte of [1, 2, 3]) await send(byte);
+    access.hasPort = false;
+    for (const byte of [4, 5]) await send(byte);
+    expect(states()).toBe("closed open");
+    await settle(guests.close());
+    await send(6);
+    await settle(socket.close());
+    expect(events.onDatagram.mock.calls).toEqual(
+      [4, 5, 6].map((byte) => [to, Uint8Array.of(byte)]),
+    );
+    expect(events.onConnectionRefused).toHaveBeenCalledTimes(3);
+    expect(states()).toBe("closed closed closed");
+  },
+);
 
-test("the CLI's socket can be closed before or during the handshake", async () => {
+posixTest("the CLI's socket can be closed before or during the handshake", async () => {
   const { states } = folder(["free", "free", says({})]);
   const { machine } = await findFolderNode(place.folder);
   const events = listener();

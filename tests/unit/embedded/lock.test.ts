@@ -21,7 +21,7 @@ import { lockJournal } from "../../../src/platform/locks/file-lock.ts";
 import * as sockets from "../../../src/platform/locks/socket-lock.ts";
 import { acquireSocketLock, findHolder } from "../../../src/platform/locks/socket-lock.ts";
 import * as formats from "../../../src/upgrade/detect-format.ts";
-import { lacksLinux } from "../../harness/skip.ts";
+import { lacksLinux, posixTest } from "../../harness/skip.ts";
 import { LogWriter, register } from "../cli/inspect-support.ts";
 
 const node = nodeId(1);
@@ -64,23 +64,32 @@ async function leaveSocket(rename: (socket: string) => string): Promise<void> {
 /** Locks the journal the way the release at commit f6f3598a does. */
 function lockAsRelease(): Database {
   const database = new Database(join(folder, "node1.lock.sqlite"), { create: true });
-  database.run("BEGIN EXCLUSIVE");
+  try {
+    database.run("BEGIN EXCLUSIVE");
+  } catch (error) {
+    // Windows cannot delete a folder that contains an open file.
+    database.close();
+    throw error;
+  }
   return database;
 }
 
-test("exactly one of many contenders takes over a killed process's lock, even if its PID has been reused", async () => {
-  await leaveSocket((socket) => socket.replace(/^\d+/, `${process.ppid}`));
-  const results = await Promise.all(
-    Array.from({ length: 20 }, () => acquireSocketLock(folder, name, local)),
-  );
-  const winners = results.filter((result) => result.kind === "acquired");
-  expect(winners).toHaveLength(1);
-  expect(await findHolder(folder, name, local)).toEqual({ kind: "running", pid: process.pid });
-  winners[0]!.release();
-  expect(readdirSync(folder)).toEqual([]);
-});
+posixTest(
+  "exactly one of many contenders takes over a killed process's lock, even if its PID has been reused",
+  async () => {
+    await leaveSocket((socket) => socket.replace(/^\d+/, `${process.ppid}`));
+    const results = await Promise.all(
+      Array.from({ length: 20 }, () => acquireSocketLock(folder, name, local)),
+    );
+    const winners = results.filter((result) => result.kind === "acquired");
+    expect(winners).toHaveLength(1);
+    expect(await findHolder(folder, name, local)).toEqual({ kind: "running", pid: process.pid });
+    winners[0]!.release();
+    expect(readdirSync(folder)).toEqual([]);
+  },
+);
 
-test("a reboot releases the lock, unless the holder could be on another machine", async () => {
+posixTest("a reboot releases the lock, unless the holder could be on another machine", async () => {
   await leaveSocket((socket) => socket.replace(/-\w+-/, "-otherboot-"));
   expect(await acquireSocketLock(folder, name, { isShared: true })).toEqual({ kind: "elsewhere" });
   (await lockEmbeddedJournal(folder, node)).release();
@@ -126,38 +135,46 @@ test("the executable and an earlier release lock each other out", async () => {
   await expect(lockJournal(folder, node)).rejects.toMatchObject(locked);
 });
 
-test("an embedded node and an earlier release lock each other out of a new folder", async () => {
-  const database = lockAsRelease();
-  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
-    details: {
-      code: "folder-locked",
-      message: `an earlier release may be starting node 1 on ${folder}`,
-      reason: "the folder contains the executable's lock file, but no journal yet",
-      suggestions: [`if no node is running there, remove the file: rm ${folder}/node1.lock.sqlite`],
-    },
-  });
-  database.close();
-  rmSync(join(folder, "node1.lock.sqlite"));
-  (await lockEmbeddedJournal(folder, node)).release();
-  expect(lockAsRelease).toThrow("not a database");
-});
+posixTest(
+  "an embedded node and an earlier release lock each other out of a new folder",
+  async () => {
+    const database = lockAsRelease();
+    await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
+      details: {
+        code: "folder-locked",
+        message: `an earlier release may be starting node 1 on ${folder}`,
+        reason: "the folder contains the executable's lock file, but no journal yet",
+        suggestions: [
+          `if no node is running there, remove the file: rm ${folder}/node1.lock.sqlite`,
+        ],
+      },
+    });
+    database.close();
+    rmSync(join(folder, "node1.lock.sqlite"));
+    (await lockEmbeddedJournal(folder, node)).release();
+    expect(lockAsRelease).toThrow("not a database");
+  },
+);
 
-test("an embedded node rejects a level 1 journal and leaves the folder unchanged", async () => {
-  new LogWriter(1).enterTerm(1, 1).write(["leader", register]).copyTo(folder);
-  const names = readdirSync(folder);
-  await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
-    details: {
-      code: "level-too-low",
-      message: `an embedded node cannot open the files of node 1 in ${folder}`,
-      reason: expect.stringContaining("below feature level 2"),
-      suggestions: [
-        expect.stringContaining(`cluster up --data ${folder}`),
-        expect.stringContaining("cluster upgrade"),
-      ],
-    },
-  });
-  expect(readdirSync(folder)).toEqual(names);
-});
+posixTest(
+  "an embedded node rejects a level 1 journal and leaves the folder unchanged",
+  async () => {
+    new LogWriter(1).enterTerm(1, 1).write(["leader", register]).copyTo(folder);
+    const names = readdirSync(folder);
+    await expect(lockEmbeddedJournal(folder, node)).rejects.toMatchObject({
+      details: {
+        code: "level-too-low",
+        message: `an embedded node cannot open the files of node 1 in ${folder}`,
+        reason: expect.stringContaining("below feature level 2"),
+        suggestions: [
+          expect.stringContaining(`cluster up --data ${folder}`),
+          expect.stringContaining("cluster upgrade"),
+        ],
+      },
+    });
+    expect(readdirSync(folder)).toEqual(names);
+  },
+);
 
 test("an embedded node rejects format 1 files, even in a sealed folder", async () => {
   (await lockEmbeddedJournal(folder, node)).release();
@@ -167,31 +184,37 @@ test("an embedded node rejects format 1 files, even in a sealed folder", async (
   });
 });
 
-test("a stray file that another program left in the lock directory does not count as a lock", async () => {
-  mkdirSync(join(folder, name));
-  writeFileSync(join(folder, name, ".DS_Store"), "");
-  (await lockEmbeddedJournal(folder, node)).release();
-  expect(readdirSync(folder)).toEqual(["node1.lock.sqlite"]);
-});
+posixTest(
+  "a stray file that another program left in the lock directory does not count as a lock",
+  async () => {
+    mkdirSync(join(folder, name));
+    writeFileSync(join(folder, name, ".DS_Store"), "");
+    (await lockEmbeddedJournal(folder, node)).release();
+    expect(readdirSync(folder)).toEqual(["node1.lock.sqlite"]);
+  },
+);
 
-test("a running executable's folder can be copied without its lock, and the lock is valid only for the process that acquired it", async () => {
-  const lock = await lockJournal(folder, node);
-  const [file = ""] = readdirSync(join(folder, name));
-  const identity = await Bun.file(join(folder, name, file)).text();
-  const copy = `${folder}-copy`;
-  cpSync(folder, copy, { recursive: true });
-  (await lockJournal(copy, node)).release();
-  rmSync(copy, { recursive: true });
-  const holderWith = (text: string) => {
-    writeFileSync(join(folder, name, file), text);
-    return findHolder(folder, name, local);
-  };
-  expect(await holderWith(identity)).toEqual({ kind: "running", pid: process.pid });
-  expect(await holderWith(`other-${identity}`)).toEqual({ kind: "elsewhere" });
-  // This simulates another process that has reused the PID.
-  if (process.platform === "linux") expect(await holderWith(`${identity}0`)).toBeNull();
-  lock.release();
-});
+posixTest(
+  "a running executable's folder can be copied without its lock, and the lock is valid only for the process that acquired it",
+  async () => {
+    const lock = await lockJournal(folder, node);
+    const [file = ""] = readdirSync(join(folder, name));
+    const identity = await Bun.file(join(folder, name, file)).text();
+    const copy = `${folder}-copy`;
+    cpSync(folder, copy, { recursive: true });
+    (await lockJournal(copy, node)).release();
+    rmSync(copy, { recursive: true });
+    const holderWith = (text: string) => {
+      writeFileSync(join(folder, name, file), text);
+      return findHolder(folder, name, local);
+    };
+    expect(await holderWith(identity)).toEqual({ kind: "running", pid: process.pid });
+    expect(await holderWith(`other-${identity}`)).toEqual({ kind: "elsewhere" });
+    // This simulates another process that has reused the PID.
+    if (process.platform === "linux") expect(await holderWith(`${identity}0`)).toBeNull();
+    lock.release();
+  },
+);
 
 test("FolderHeldError is thrown only for a holder on this machine, and an I/O error includes the lock's path", async () => {
   using acquire = spyOn(sockets, "acquireSocketLock");

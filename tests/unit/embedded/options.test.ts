@@ -336,7 +336,7 @@ test("listening on a port requires a secret and a reachable address, and `insecu
   mkdirSync(data);
   ensureSecretFile(join(data, "secret"));
   expect(refusalOf({ data, insecure: true })).toEndWith(
-    `\`insecure\` cannot be used with ${data}/secret`,
+    `\`insecure\` cannot be used with ${join(data, "secret")}`,
   );
 });
 

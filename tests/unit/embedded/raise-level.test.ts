@@ -2,6 +2,7 @@
  * Tests `open` on a folder written by an earlier release's embedded node, and the commands that
  * error messages suggest.
  */
+
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -13,6 +14,7 @@ import { acceptCopiedData, type LogEntry, open } from "../../../src/embedded.ts"
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { type Recording, recordings } from "../../harness/application-data.ts";
 import { eventually } from "../../harness/real-cluster.ts";
+import { posixTest } from "../../harness/skip.ts";
 
 const base = mkdtempSync(join(tmpdir(), "rusty-boat-level-"));
 afterAll(() => rmSync(base, { recursive: true }));
@@ -43,27 +45,30 @@ test.each(recordings.filter(({ level }) => level < latestLevel))(
   },
 );
 
-test("the level is not raised while a client from an earlier release is connected", async () => {
-  const { options, warnings, raised } = await oldFolder("beside", recordings[0]!);
-  const opening = open(options);
-  const guest = await eventually("the folder has a holder", async () => {
-    const place = { folder: options.data, node: nodeId(1) };
-    const holder = await findServingProcess(place, AbortSignal.timeout(60_000));
-    return holder.kind === "serving" ? holder.frames : null;
-  });
-  guest.sendMessage({});
-  await using boat = await opening;
-  expect(warnings).toEqual([
-    expect.stringContaining("a process running an earlier release is using it"),
-  ]);
-  expect(await boat.now().catch((error: unknown) => error)).toMatchObject({
-    code: "level-too-low",
-    message: expect.stringContaining(`\`rusty-boat cluster upgrade --data ${options.data}\``),
-  });
-  guest.close();
-  await eventually("the level is raised", () => warnings.includes(raised) || null);
-  expect(await boat.now()).toBeGreaterThan(0);
-});
+posixTest(
+  "the level is not raised while a client from an earlier release is connected",
+  async () => {
+    const { options, warnings, raised } = await oldFolder("beside", recordings[0]!);
+    const opening = open(options);
+    const guest = await eventually("the folder has a holder", async () => {
+      const place = { folder: options.data, node: nodeId(1) };
+      const holder = await findServingProcess(place, AbortSignal.timeout(60_000));
+      return holder.kind === "serving" ? holder.frames : null;
+    });
+    guest.sendMessage({});
+    await using boat = await opening;
+    expect(warnings).toEqual([
+      expect.stringContaining("a process running an earlier release is using it"),
+    ]);
+    expect(await boat.now().catch((error: unknown) => error)).toMatchObject({
+      code: "level-too-low",
+      message: expect.stringContaining(`\`rusty-boat cluster upgrade --data ${options.data}\``),
+    });
+    guest.close();
+    await eventually("the level is raised", () => warnings.includes(raised) || null);
+    expect(await boat.now()).toBeGreaterThan(0);
+  },
+);
 
 test.each([
   ["`cluster doctor` says", "/a", "`rusty-boat cluster doctor --data /a` says"],

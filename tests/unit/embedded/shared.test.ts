@@ -246,26 +246,29 @@ test.each([
     );
     holder.frames.close();
     expect(result).toBe(expected);
-    expect(readdirSync(place.folder)).toEqual([".node1.lock"]);
+    expect(readdirSync(place.folder)).toEqual(process.platform === "win32" ? [] : [".node1.lock"]);
   },
 );
 
-test("a folder inside build output causes a warning, and if it is deleted, writes fail and no client starts an empty store", async () => {
-  const data = at(".next/state");
-  const warnings: string[] = [];
-  const log = ({ level, message }: LogEntry) => void (level === "warn" && warnings.push(message));
-  await using holder = await open({ ...common, data, log });
-  await using guest = await open({ ...common, data });
-  expect(warnings).toEqual([expect.stringContaining("the next build")]);
-  await guest.put("k", "v");
-  rmSync(data, { recursive: true });
-  for (const boat of [holder, guest])
-    await expect(boat.put("k", "w")).rejects.toMatchObject({
-      code: "node-failed",
-      cause: { code: "folder-lost" },
-    });
-  expect(readdirSync(at(".next"))).toEqual([]);
-});
+posixTest(
+  "a folder inside build output causes a warning, and if it is deleted, writes fail and no client starts an empty store",
+  async () => {
+    const data = at(".next/state");
+    const warnings: string[] = [];
+    const log = ({ level, message }: LogEntry) => void (level === "warn" && warnings.push(message));
+    await using holder = await open({ ...common, data, log });
+    await using guest = await open({ ...common, data });
+    expect(warnings).toEqual([expect.stringContaining("the next build")]);
+    await guest.put("k", "v");
+    rmSync(data, { recursive: true });
+    for (const boat of [holder, guest])
+      await expect(boat.put("k", "w")).rejects.toMatchObject({
+        code: "node-failed",
+        cause: { code: "folder-lost" },
+      });
+    expect(readdirSync(at(".next"))).toEqual([]);
+  },
+);
 
 test("each backup target is handled by one process: the owner, or one client if the owner has a different target", async () => {
   const settings = { data: at("backup") };

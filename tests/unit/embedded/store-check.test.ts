@@ -2,6 +2,7 @@
  * Tests how a folder's store is compared with the stores in a backup target, and the marker file
  * that records a completed check.
  */
+
 import { afterAll, afterEach, beforeEach, expect, test } from "bun:test";
 import { createHash } from "node:crypto";
 import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
@@ -12,6 +13,7 @@ import * as copies from "../../../src/backup/unchanged-copies.ts";
 import { CheckedStores } from "../../../src/embedded/backup/checked-stores.ts";
 import { explainMissingData } from "../../../src/embedded/backup/store-check.ts";
 import * as owners from "../../../src/platform/file-owner.ts";
+import { posixTest } from "../../harness/skip.ts";
 import { restoreStubs, stub } from "../../harness/stubs.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-checked-"));
@@ -56,18 +58,21 @@ test("an error during the comparison is thrown instead of being treated as a res
   await expect(lackOf([saved(2, 1, 20)], revision)).rejects.toBe("down");
 });
 
-test("the marker is an empty file that belongs to the folder's owner and is specific to one store and one target", () => {
-  const inherit = stub(owners, "inheritOwner", () => {});
-  const checked = (location) => new CheckedStores({ folder, location });
-  for (const location of ["/a/b//", "/a/b"]) checked(location).add(5);
-  new CheckedStores({ folder: join(folder, "missing"), location: "/a/b" }).add(6);
-  const name = `backup.000000000005-${createHash("sha256").update("/a/b").digest("hex").slice(0, 12)}.checked`;
-  const { size, mode } = statSync(join(folder, name));
-  expect([readdirSync(folder), size, mode & 0o777]).toEqual([[name], 0, 0o600]);
-  expect(inherit.mock.calls).toEqual([[join(folder, name)]]);
-  expect([checked("/a/b").has(5), checked("/a/b").has(6), checked("/a").has(5)]).toEqual([
-    true,
-    false,
-    false,
-  ]);
-});
+posixTest(
+  "the marker is an empty file that belongs to the folder's owner and is specific to one store and one target",
+  () => {
+    const inherit = stub(owners, "inheritOwner", () => {});
+    const checked = (location) => new CheckedStores({ folder, location });
+    for (const location of ["/a/b//", "/a/b"]) checked(location).add(5);
+    new CheckedStores({ folder: join(folder, "missing"), location: "/a/b" }).add(6);
+    const name = `backup.000000000005-${createHash("sha256").update("/a/b").digest("hex").slice(0, 12)}.checked`;
+    const { size, mode } = statSync(join(folder, name));
+    expect([readdirSync(folder), size, mode & 0o777]).toEqual([[name], 0, 0o600]);
+    expect(inherit.mock.calls).toEqual([[join(folder, name)]]);
+    expect([checked("/a/b").has(5), checked("/a/b").has(6), checked("/a").has(5)]).toEqual([
+      true,
+      false,
+      false,
+    ]);
+  },
+);

@@ -87,6 +87,7 @@ describe("a claim for deleting a data folder", () => {
 
   test("fails while a client of a shared node is taking over", async () => {
     const folder = newFolder();
+    writeFileSync(join(folder, "node1.log"), "");
     const lock = await lockTakeover(folder, nodeId(1));
     await expect(claimToDelete(folder)).rejects.toMatchObject(locked);
     lock!.release();

@@ -2,6 +2,7 @@
  * Tests that a node notices when its files disappear, and that it detects a data folder that a
  * build would delete.
  */
+
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -9,9 +10,10 @@ import { join } from "node:path";
 import { millis, nodeId } from "../../../src/base/ids.ts";
 import { findBuildOutput, guardFolder, watchFolder } from "../../../src/node/folder-guard.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
+import { posixTest } from "../../harness/skip.ts";
 
 const root = mkdtempSync(join(tmpdir(), "rusty-boat-guard-"));
-afterAll(() => rmSync(root, { recursive: true }));
+afterAll(() => rmSync(root, { recursive: true, force: true }));
 const [synced, datagram] = [[{ kind: "synced" }], [{ kind: "datagram" }]] as const;
 
 const losses: Record<string, (folder: string) => void> = {
@@ -74,7 +76,7 @@ test.each([
 });
 
 for (const [name, lose] of Object.entries(losses))
-  test(`an idle node is woken when its folder is ${name}`, async () => {
+  posixTest(`an idle node is woken when its folder is ${name}`, async () => {
     const folder = join(root, `sleeping-${name}`);
     mkdirSync(folder);
     writeFileSync(join(folder, "node1.log"), "");

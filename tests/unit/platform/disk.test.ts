@@ -24,7 +24,7 @@ import {
 import { openJournal } from "../../../src/storage/open-journal.ts";
 import { scanJournal } from "../../../src/storage/scan.ts";
 import { restoreStore } from "../../../src/store/snapshot-sections.ts";
-import { lacksLinux, posixTest } from "../../harness/skip.ts";
+import { lacksLinux, lacksPosix, posixTest } from "../../harness/skip.ts";
 
 let folder: string;
 beforeEach(() => {
@@ -45,7 +45,8 @@ const options = {
 const writeSnapshot = (disk: FileDisk) => disk.append("snapshot", encodeUtf8("large"));
 const syncSnapshot = (disk: FileDisk) => disk.startSync("snapshot", 0);
 
-test.each([
+// On Windows, a node neither frees files in the background nor syncs folders.
+test.skipIf(lacksPosix()).each([
   ["a removed file is freed", [(disk: FileDisk) => disk.remove("snapshot")], []],
   ["another file has unsynced bytes", [writeSnapshot], [syncSnapshot]],
   [

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { FileDisk, FsyncPolicy } from "../../../src/platform/disk.ts";
 import { type DriveFlush, FcntlFlush } from "../../../src/platform/drive-flush.ts";
 import type { SyncCompleted } from "../../../src/storage/disk.ts";
-import { lacksLinux } from "../../harness/skip.ts";
+import { lacksLinux, posixTest } from "../../harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "drive-flush-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -31,25 +31,28 @@ test.skipIf(lacksLinux())(
   },
 );
 
-test("a sync waits for the drive flush outside the event loop, and fails if the flush fails", async () => {
-  const error = Object.assign(new Error("EIO"), { code: "EIO" });
-  const failing: DriveFlush = {
-    now: () => {
-      throw error;
-    },
-    start: (_, onDone) => onDone(error),
-  };
-  const fastDisk = new FsyncPolicy();
-  for (let count = 0; count < 100; count++) fastDisk.record(0.1, 1);
-  let onSynced = (_: SyncCompleted): void => {};
-  const disk = new FileDisk(folder, (synced) => onSynced(synced), fastDisk, failing);
-  disk.create("file", new Uint8Array(1));
-  for (const start of [() => disk.startSync("file", 1), () => disk.startFolderSync(2)]) {
-    const { promise, resolve } = Promise.withResolvers<SyncCompleted>();
-    onSynced = resolve;
-    start();
-    expect((await promise).outcome).toMatchObject({ kind: "failed", error: { code: "io" } });
-  }
-  expect(() => disk.sync("file")).toThrow("EIO");
-  disk.close();
-});
+posixTest(
+  "a sync waits for the drive flush outside the event loop, and fails if the flush fails",
+  async () => {
+    const error = Object.assign(new Error("EIO"), { code: "EIO" });
+    const failing: DriveFlush = {
+      now: () => {
+        throw error;
+      },
+      start: (_, onDone) => onDone(error),
+    };
+    const fastDisk = new FsyncPolicy();
+    for (let count = 0; count < 100; count++) fastDisk.record(0.1, 1);
+    let onSynced = (_: SyncCompleted): void => {};
+    const disk = new FileDisk(folder, (synced) => onSynced(synced), fastDisk, failing);
+    disk.create("file", new Uint8Array(1));
+    for (const start of [() => disk.startSync("file", 1), () => disk.startFolderSync(2)]) {
+      const { promise, resolve } = Promise.withResolvers<SyncCompleted>();
+      onSynced = resolve;
+      start();
+      expect((await promise).outcome).toMatchObject({ kind: "failed", error: { code: "io" } });
+    }
+    expect(() => disk.sync("file")).toThrow("EIO");
+    disk.close();
+  },
+);

@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { exportedName, isForeignPipe, readInputFile } from "../../../src/platform/input-file.ts";
 import { followSecretFile, readSecrets } from "../../../src/platform/secret-file.ts";
+import { lacksPosix, posixTest } from "../../harness/skip.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -19,7 +20,7 @@ function pipeWith(name: string, text: string, mode = "600"): string {
   return path;
 }
 
-test("a pipe is read once, and its contents stay available after the pipe is removed", () => {
+posixTest("a pipe is read once, and its contents stay available after the pipe is removed", () => {
   const path = pipeWith("once", secret);
   const keys = followSecretFile(path);
   expect(readSecrets(path)).toHaveLength(1);
@@ -27,7 +28,7 @@ test("a pipe is read once, and its contents stay available after the pipe is rem
   expect([read(path), readSecrets(path).length, keys.of("peer").length]).toEqual([secret, 1, 1]);
 });
 
-test("a regular file that replaces a pipe is read again on every call", () => {
+posixTest("a regular file that replaces a pipe is read again on every call", () => {
   const path = pipeWith("replaced", "pipe");
   expect(read(path)).toBe("pipe");
   writeFileSync(`${path}.new`, "first");
@@ -37,11 +38,11 @@ test("a regular file that replaces a pipe is read again on every call", () => {
   expect(read(path)).toBe("second");
 });
 
-test("an empty pipe is reported as empty, not as a malformed secret", () => {
+posixTest("an empty pipe is reported as empty, not as a malformed secret", () => {
   expect(() => readSecrets(pipeWith("empty", ""))).toThrow("the pipe is empty");
 });
 
-test("a secret in a world-readable named pipe is rejected", () => {
+posixTest("a secret in a world-readable named pipe is rejected", () => {
   const path = pipeWith("exposed", secret, "644");
   expect(() => readSecrets(path)).toThrow("every user of this machine");
   expect(read(path)).toBe(secret);
@@ -51,24 +52,29 @@ test("a failed read is reported, not retried", () => {
   expect(() => readInputFile(folder)).toThrow("EISDIR");
 });
 
-test("an endless input is rejected", () => {
+posixTest("an endless input is rejected", () => {
   expect(() => readInputFile("/dev/zero")).toThrow("larger than 16 MiB");
 });
 
-test("a file descriptor's exported name works only in a process that has already read it", () => {
-  const path = join(folder, "file");
-  writeFileSync(path, "text");
-  const descriptor = openSync(path, "r");
-  const name = exportedName(`/dev/fd/${descriptor}`);
-  expect([read(name), isForeignPipe(name), exportedName(path)]).toEqual(["text", false, path]);
-  closeSync(descriptor);
-  expect(() => readSecrets("pipe:/dev/fd/999")).toThrow("it was passed through a pipe");
-});
+posixTest(
+  "a file descriptor's exported name works only in a process that has already read it",
+  () => {
+    const path = join(folder, "file");
+    writeFileSync(path, "text");
+    const descriptor = openSync(path, "r");
+    const name = exportedName(`/dev/fd/${descriptor}`);
+    expect([read(name), isForeignPipe(name), exportedName(path)]).toEqual(["text", false, path]);
+    closeSync(descriptor);
+    expect(() => readSecrets("pipe:/dev/fd/999")).toThrow("it was passed through a pipe");
+  },
+);
 
-test.each([
-  "readSecrets('/dev/stdin')[0].kind + readSecrets('/dev/stdin').length",
-  "(await new Response(streamInputFile('/dev/stdin')).text()).slice(0, 4) + 1",
-])("standard input can be a socket or an unnamed file: %s", async (expression) => {
+test
+  .skipIf(lacksPosix())
+  .each([
+    "readSecrets('/dev/stdin')[0].kind + readSecrets('/dev/stdin').length",
+    "(await new Response(streamInputFile('/dev/stdin')).text()).slice(0, 4) + 1",
+  ])("standard input can be a socket or an unnamed file: %s", async (expression) => {
   const source = join(import.meta.dir, "../../../src/platform");
   const program = `import { readSecrets } from "${source}/secret-file.ts";
     import { streamInputFile } from "${source}/input-file.ts";
