@@ -89,7 +89,7 @@ describe("the effective configuration", () => {
     expect((await check("--id=1", "--mtu=9000")).datagramBytesMax).toBe(9000);
   });
 
-  test("is printed as shown in docs/reference/node.md", async () => {
+  posixTest("is printed as shown in docs/reference/node.md", async () => {
     const command = ["node", "--id", "1", "--insecure", "--memory-max", "1GiB", "--check"];
     const { stdout } = await runArgv(rootCommand, [...command, "--data", "/srv/boat/data"]);
     const document = readFileSync(join(import.meta.dir, "../../../docs/reference/node.md"), "utf8");
@@ -207,10 +207,14 @@ describe("invalid flags", () => {
     [["--id=4", "--join=10.0.0.1:7101", "--listen=0.0.0.0:7101"], "local-address"],
     [["--id=1", `--secret-file=${clientFile}`], "wrong-secret"],
     [["--id=1", `--secret-file=${join(folder, "other")}`], "bad-secret"],
-    [["--id=1", `--secret-file=${join(folder, "exposed")}`], "secret-exposed"],
     [[peers], "missing-flag"],
   ] as const)("%p fails with %s and exit code 2", async (args, code) => {
     expect(await refused(...args)).toMatchObject({ code, exitCode: 2 });
+  });
+
+  posixTest("a secret file that every user can read fails with exit code 2", async () => {
+    const error = await refused("--id=1", `--secret-file=${join(folder, "exposed")}`);
+    expect(error).toMatchObject({ code: "secret-exposed", exitCode: 2 });
   });
 
   test("a missing secret file is an environment error, with exit code 7", async () => {
