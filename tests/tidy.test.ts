@@ -76,6 +76,7 @@ const packages: Record<string, readonly string[]> = {
  */
 const pureModules: Record<string, string> = {
   "base/bun-crc32.ts": "bun",
+  "protocol/channel/x25519.ts": "node:crypto",
   "protocol/encryption.ts": "node:crypto",
 };
 

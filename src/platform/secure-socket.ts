@@ -1,11 +1,13 @@
 /** Combines a socket with the encrypted channels of protocol/secure-channels.ts. */
 
+import { generateKeyPairSync, type KeyObject } from "node:crypto";
 import { openUdpSocket } from "#udp-socket";
 import type { Address } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Millis, NodeId } from "../base/ids.ts";
 import { type Network, type OutgoingDatagram, portProbeBytes } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
+import { type EphemeralKey, wrapKeyPair } from "../protocol/channel/x25519.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import {
   type Channels,
@@ -48,12 +50,27 @@ export const thisMachine: Machine<UdpSocket> = {
   clock: systemClock,
   random: systemRandom,
   openSocket: openUdpSocket,
-  openChannels: (options) => new SecureChannels(options),
+  openChannels: (options) => new SecureChannels({ ...options, newEphemeralKey }),
 };
+
+/**
+ * Lets the runtime generate a key pair, so that the private key never enters the JavaScript heap,
+ * where it could not be erased reliably.
+ */
+function newEphemeralKey(): EphemeralKey {
+  // With an encoding for only the public key, the private key is returned as an object. The type
+  // declarations lack this combination.
+  const generate = generateKeyPairSync as unknown as (
+    type: "x25519",
+    options: object,
+  ) => { privateKey: KeyObject; publicKey: Uint8Array };
+  return wrapKeyPair(generate("x25519", { publicKeyEncoding: { type: "spki", format: "der" } }));
+}
 
 export type SecureSocket<Socket extends Network = Network> = Omit<Socket, "send"> & {
   readonly streamTo: StreamTo;
   readonly limitUse: Channels["limitUse"];
+  readonly legacyClients: Channels["legacyClients"];
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
 };
 
@@ -117,6 +134,7 @@ export async function openSecureSocket<Socket extends Network>(
     ...socket,
     streamTo: channels.streamTo,
     limitUse: channels.limitUse,
+    legacyClients: channels.legacyClients,
     send: (datagrams) => {
       if (datagrams.length === 0) return;
       channels.send(clock.now(), datagrams);

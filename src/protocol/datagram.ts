@@ -13,9 +13,10 @@
  *   end-16   authentication tag
  * ```
  *
- * Bytes 2 to 13 are the cipher's nonce, so the tag also authenticates the header. A channel's keys
- * are specific to one pair of processes, so a datagram does not need to name its cluster, sender or
- * receiver. The first three bytes have the same meaning in every version.
+ * The channel ID selects the key, and the version, kind and number form the cipher's nonce, so the
+ * tag also authenticates the header. A channel's keys are specific to one pair of processes, so a
+ * datagram does not need to name its cluster, sender or receiver. The first three bytes have the
+ * same meaning in every version.
  */
 
 import type { Address } from "../base/address.ts";
@@ -36,16 +37,27 @@ export const datagramLimits = {
 } as const;
 
 /**
- * Returns a datagram's AES-GCM nonce, which consists of header bytes 2 to 13: version, kind,
- * channel ID and datagram number. This nonce is unrelated to the handshake nonce. The returned
- * array is reused and stays valid only until the next call.
+ * Returns a datagram's AES-GCM nonce. In terms of the Noise protocol, the datagram is a transport
+ * message with the nonce `version * 2^40 + kind * 2^32 + number`, which is encoded as 12 big-endian
+ * bytes. This nonce is unrelated to the handshake nonce. The returned array is reused and stays
+ * valid only until the next call.
  */
 export function nonceIn(datagram: Uint8Array, at = 0): Uint8Array {
-  for (let byte = 0; byte < cipherNonceBytes; byte++) sharedNonce[byte] = datagram[at + 2 + byte]!;
+  sharedNonce[6] = datagram[at + 2]!;
+  sharedNonce[7] = datagram[at + 3]!;
+  for (let byte = 0; byte < 4; byte++) sharedNonce[11 - byte] = datagram[at + 10 + byte]!;
   return sharedNonce;
 }
 
+/** Like `nonceIn`, for a channel from the legacy handshake. The nonce is header bytes 2 to 13. */
+export function legacyNonceIn(datagram: Uint8Array, at = 0): Uint8Array {
+  for (let byte = 0; byte < cipherNonceBytes; byte++)
+    sharedLegacyNonce[byte] = datagram[at + 2 + byte]!;
+  return sharedLegacyNonce;
+}
+
 const sharedNonce = new Uint8Array(cipherNonceBytes);
+const sharedLegacyNonce = new Uint8Array(cipherNonceBytes);
 
 export function writeHeader(bytes: Uint8Array, code: number, id: number, number: number): void {
   writeU16(bytes, 0, datagramMagic);

@@ -7,13 +7,14 @@
  *    role key      HMAC-SHA-256(secret, role label). It proves the holder's role, and can be
  *                  handed out without revealing the secret.
  *    named key     A key for one application, with rights that the cluster stores (named-keys.ts).
- *    channel keys  HKDF-SHA-256(role key or named key) over both processes' nonces and
- *                  identities. There is one key for each direction.
+ *    channel keys  The result of a handshake that a role key or a named key authenticates
+ *                  (channel/noise-handshake.ts). There is one key for each direction.
  */
 
 import {
   createCipheriv,
   createDecipheriv,
+  createHash,
   createHmac,
   createSecretKey,
   hkdfSync,
@@ -22,7 +23,7 @@ import {
 } from "node:crypto";
 import { assert } from "../base/assert.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
-import { readU32, readU48 } from "../base/little-endian.ts";
+import { readU32 } from "../base/little-endian.ts";
 import type { KeyInfo } from "../machine/access.ts";
 import { asUint8Array } from "./messagepack.ts";
 
@@ -44,6 +45,8 @@ export type Role = (typeof roles)[number];
 
 /** The cluster secret (kind "peer"), or a key derived from it. */
 export type Secret = { readonly kind: Role; readonly bytes: Uint8Array } | NamedSecret;
+
+export const keyKinds: readonly Secret["kind"][] = [...roles, "named"];
 
 export type NamedSecret = {
   readonly kind: "named";
@@ -99,10 +102,7 @@ export function deriveSubkey(key: Uint8Array, ...parts: readonly Uint8Array[]): 
 /** Returns all keys that can be derived from the given secrets. */
 export function keysOf(...secrets: readonly Secret[]): RoleKeys {
   const keysByRole = new Map(
-    [...roles, "named" as const].map((role) => [
-      role,
-      secrets.flatMap((secret) => keysForRole(secret, role)),
-    ]),
+    keyKinds.map((role) => [role, secrets.flatMap((secret) => keysForRole(secret, role))]),
   );
   return { of: (role) => keysByRole.get(role) ?? [] };
 }
@@ -137,6 +137,16 @@ export function computeMac(key: Uint8Array, ...parts: readonly Uint8Array[]): Ui
   return deriveSubkey(key, ...parts).subarray(0, macBytes);
 }
 
+/** Returns the SHA-256 hash of two concatenated byte arrays. */
+export const computeHash = (first: Uint8Array, second: Uint8Array): Uint8Array =>
+  asUint8Array(createHash("sha256").update(first).update(second).digest());
+
+/** Derives `length` bytes with HKDF-SHA-256 (RFC 5869). */
+export const deriveBytes = (
+  { input, salt, label }: Readonly<Record<"input" | "salt" | "label", Uint8Array>>,
+  length: number,
+): Uint8Array => new Uint8Array(hkdfSync("sha256", input, salt, label, length));
+
 /** Compares two MACs in constant time. */
 export const isSameMac = (one: Uint8Array, other: Uint8Array): boolean =>
   one.length === other.length && timingSafeEqual(one, other);
@@ -147,26 +157,14 @@ export const isSameMac = (one: Uint8Array, other: Uint8Array): boolean =>
  */
 export type CipherKey = KeyObject;
 
-export type ChannelKeys = {
-  /** The channel ID, which appears in the header of each datagram on the channel. */
-  readonly id: number;
-  readonly toResponder: CipherKey;
-  readonly toInitiator: CipherKey;
-};
-
-/**
- * Derives a channel's ID and keys. `transcript` contains both processes' nonces and identities, so
- * changing any nonce or identity produces different keys.
- */
-export function deriveChannelKeys(roleKey: Uint8Array, transcript: Uint8Array): ChannelKeys {
-  const label = encodeUtf8("rusty-boat channel, version 1");
-  const bytes = new Uint8Array(hkdfSync("sha256", roleKey, transcript, label, 70));
-  return {
-    id: readU48(bytes, 64),
-    toResponder: createSecretKey(bytes.subarray(0, 32)),
-    toInitiator: createSecretKey(bytes.subarray(32, 64)),
-  };
+/** Turns 32 bytes into a cipher key, and erases the bytes so that the key is the only copy. */
+export function takeCipherKey(bytes: Uint8Array): CipherKey {
+  const key = createSecretKey(bytes);
+  bytes.fill(0);
+  return key;
 }
+
+export type Sealed = { readonly ciphertext: Uint8Array; readonly tag: Uint8Array };
 
 /**
  * Encrypts with AES-256-GCM and returns the ciphertext and authentication tag. Never use a nonce
@@ -176,8 +174,10 @@ export function encrypt(
   key: CipherKey,
   nonce: Uint8Array,
   plaintext: Uint8Array,
-): { readonly ciphertext: Uint8Array; readonly tag: Uint8Array } {
+  associatedData?: Uint8Array,
+): Sealed {
   const cipher = createCipheriv("aes-256-gcm", key, nonce);
+  if (associatedData !== undefined) cipher.setAAD(associatedData);
   const ciphertext = cipher.update(plaintext);
   cipher.final();
   return { ciphertext, tag: cipher.getAuthTag() };
@@ -192,10 +192,12 @@ const decipherOptions = { authTagLength: cipherTagBytes } as const;
 export function decrypt(
   key: CipherKey,
   nonce: Uint8Array,
-  { ciphertext, tag }: { readonly ciphertext: Uint8Array; readonly tag: Uint8Array },
+  { ciphertext, tag }: Sealed,
+  associatedData?: Uint8Array,
 ): Uint8Array | null {
   const decipher = createDecipheriv("aes-256-gcm", key, nonce, decipherOptions);
   decipher.setAuthTag(tag);
+  if (associatedData !== undefined) decipher.setAAD(associatedData);
   const plaintext = decipher.update(ciphertext);
   try {
     decipher.final();

@@ -6,8 +6,9 @@
  */
 import { readU16, readU48 } from "../base/little-endian.ts";
 import { type OutgoingDatagram, segmentLimits } from "../base/network.ts";
+import { unknownBytes } from "./channel/handshake.ts";
+import { handshakeBytesOf } from "./channel/message-lengths.ts";
 import { datagramMagic, datagramVersion, streamCodes } from "./datagram.ts";
-import { handshakeBytesOf, unknownBytes } from "./handshake.ts";
 import { partLengthAt } from "./stream/bursts.ts";
 
 /**
@@ -58,8 +59,8 @@ export function joinedDatagramBytes(
 ): number {
   if (bytes[3] === streamCodes.stream) return partLengthAt(bytes, 0) ?? bytes.length;
   // Handshake messages must be split by their fixed length. The search below only recognizes known
-  // channel IDs. It would miss the datagram after an `open`, because that datagram's channel does
-  // not exist yet.
+  // channel IDs. It would miss the datagram after a `confirm` or an `open`, because that datagram's
+  // channel does not exist yet.
   const fixedBytes = handshakeBytesOf(bytes[3] ?? 0);
   if (fixedBytes !== undefined)
     return beginsDatagram(bytes, fixedBytes) ? fixedBytes : bytes.length;

@@ -1,7 +1,8 @@
 /**
  * The features that the process at the other end of a channel announced in its handshake
- * (handshake.ts). The features determine which messages that process can decode. Grouping them in
- * one object means that code that only passes them along needs no change when a feature is added.
+ * (channel/handshake.ts). The features determine which messages that process can decode. Grouping
+ * them in one object means that code that only passes them along needs no change when a feature is
+ * added.
  */
 
 export type PeerFeatures = {

@@ -1,8 +1,8 @@
-/** Recognizes the datagram with which one node opens a channel to another (see handshake.ts). */
+/** Recognizes the datagram with which one node opens a channel to another (channel/handshake.ts). */
 import { readU16 } from "../base/little-endian.ts";
+import { codes, handshakeAt } from "./channel/handshake.ts";
 import { datagramMagic } from "./datagram.ts";
 import { roles } from "./encryption.ts";
-import { codes, handshakeAt } from "./handshake.ts";
 
 /**
  * Returns true if the datagram is a hello from a node rather than from a client. A hello is not

@@ -7,22 +7,25 @@
  *    initiator                                             responder
  *       hello      role, nonce                        ──▶
  *                                                     ◀──  challenge  nonce, cookie, identity, MAC
- *       open       role, nonce, cookie, identity, tag ──▶
+ *       initiate   role, nonce, cookie, ephemeral key ──▶
+ *                                                     ◀──  respond    ephemeral key
+ *       confirm    identity                           ──▶
  *       datagrams                                     ──▶
  *                                                     ◀──  accepted, datagrams
  *
  * - The role is peer, operator, client or reader. An identity is an `Endpoint`: cluster, node ID
- *   and incarnation (`open` omits the cluster). The tag is the cipher's authentication tag.
- * - Both processes hold the role's key (encryption.ts). The responder proves this with the MAC, and
- *   the initiator with the tag. The nonce and cookie give each channel fresh keys, so a recorded
- *   handshake cannot be replayed.
- * - With a named key, the hello and open also contain the key's ticket, from which the responder
- *   derives the key (named-keys.ts).
+ *   and incarnation (`confirm` omits the cluster).
+ * - `initiate` and `respond` carry a Noise handshake, in which both processes prove that they hold
+ *   the role's key (encryption.ts). The ephemeral keys give each channel fresh keys, so a recorded
+ *   channel can be neither replayed nor decrypted later.
+ * - With a named key, `hello` and `initiate` also contain the key's ticket, from which the
+ *   responder derives the key (named-keys.ts).
  * - The hello lists the IDs of the initiator's role keys, and the responder picks one that both
  *   have. This allows the secret to be rotated while the cluster is running.
- * - The cookie is a MAC of the initiator's address and nonce. It lets the responder stay stateless
- *   until the initiator returns the cookie, which proves that its address is not spoofed.
- * - The initiator resends `open` before every datagram until the responder answers.
+ * - The cookie proves that the initiator's address is not spoofed. It also tells the initiator
+ *   whether the responder supports Noise (channel/cookies.ts). If either process is from an older
+ *   release, a single `open` replaces `initiate`, `respond` and `confirm`.
+ * - The initiator resends `confirm` or `open` before every datagram until the responder answers.
  * - A restarted process has lost its channels. It answers a datagram on an unknown channel with
  *   `unknown`, and the sender starts a new handshake. That answer is not authenticated, but a
  *   forged one costs only a handshake.
@@ -32,25 +35,26 @@
  * - Datagrams can be lost. If both processes announce support in the handshake, a channel also has
  *   a reliable stream in each direction (stream/streams.ts).
  *
- * The wire formats are in handshake.ts and datagram.ts.
+ * This file routes datagrams to and from channels. The handshakes, the ciphers and the table of
+ * channels are in channel/, and the format of a datagram is in datagram.ts.
  */
 
 import { type Address, addressesEqual } from "../base/address.ts";
-import { AddressMap } from "../base/address-map.ts";
 import { assert } from "../base/assert.ts";
-import {
-  type ByteRange,
-  emptyBytes,
-  freeBytes,
-  sliceForReading,
-  toBinaryString,
-  toHex,
-} from "../base/bytes.ts";
-import { addMs, distantPast, type Millis, type NodeId } from "../base/ids.ts";
-import { readU16, readU32, readU48, writeU32, writeU48 } from "../base/little-endian.ts";
+import { type ByteRange, emptyBytes, freeBytes } from "../base/bytes.ts";
+import { addMs, distantPast, type Millis } from "../base/ids.ts";
+import { readU16, readU32, readU48, writeU32 } from "../base/little-endian.ts";
 import { type OutgoingDatagram, splitSegments } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
-import { findTopUser, type MeasuredUse, nameOfClient } from "../machine/shared-limits.ts";
+import type { MeasuredUse } from "../machine/shared-limits.ts";
+import { codes, encodeUnknown, handshakeAt, unknownBytes } from "./channel/handshake.ts";
+import type { HandshakeHost, LegacyPeer, LegacyPolicy } from "./channel/host.ts";
+import { Initiator } from "./channel/initiator.ts";
+import { channelLimits, type DropReason } from "./channel/limits.ts";
+import { handshakeBytesOf } from "./channel/message-lengths.ts";
+import { Responder } from "./channel/responder.ts";
+import { type Channel, ChannelTable, type Link } from "./channel/table.ts";
+import { type EphemeralKey, ephemeralKeyOf } from "./channel/x25519.ts";
 import {
   codeOfKind,
   type DatagramToSend,
@@ -60,55 +64,13 @@ import {
   type Endpoint,
   groupOfKind,
   kindOfCode,
-  nonceIn,
   type ReceivedDatagram,
   SendBuffer,
-  type Sender,
   streamCodes,
   writeHeader,
 } from "./datagram.ts";
-import {
-  acceptedSecretsMax,
-  type ChannelKeys,
-  type CipherKey,
-  computeMac,
-  decrypt,
-  encrypt,
-  isSameMac,
-  macBytes,
-  type RoleKey,
-  type RoleKeys,
-  roles,
-  type Secret,
-} from "./encryption.ts";
-import {
-  challengeBytes,
-  codes,
-  cookieFor,
-  decodeOpen,
-  deriveKeys,
-  encodeOpen,
-  featuresOf,
-  handshakeAt,
-  handshakeBytesOf,
-  handshakeMessage,
-  helloBytes,
-  helloFeaturesAt,
-  helloTicketAt,
-  keyIdsAt,
-  namedKeyFeature,
-  nonceBytes,
-  readEndpoint,
-  streamFeature,
-  ticketInOpen,
-  unknownBytes,
-  verifyOpen,
-  writeEndpoint,
-} from "./handshake.ts";
+import { keyKinds, type RoleKey, type RoleKeys } from "./encryption.ts";
 import { addSegments, joinedDatagramBytes } from "./joined-datagrams.ts";
-import { keyOfTicket, ticketBytes, ticketOf } from "./named-keys.ts";
-import { basicFeatures, type PeerFeatures } from "./peer-features.ts";
-import { ReplayWindow } from "./replay-window.ts";
 import { SourceBudget } from "./source-budget.ts";
 import {
   BurstAssembler,
@@ -118,149 +80,27 @@ import {
   writeBurst,
 } from "./stream/bursts.ts";
 import type { DatagramSizes } from "./stream/path-mtu.ts";
-import type { Route, StreamTo } from "./stream/status.ts";
+import type { StreamTo } from "./stream/status.ts";
 import { type Stream, Streams, unusedStreams } from "./stream/streams.ts";
 
-/**
- * The reasons for which a datagram can be dropped. Drops are counted separately for each reason.
- */
-export const dropReasons = [
-  "too-short",
-  "wrong-magic",
-  "wrong-version",
-  "wrong-length",
-  "unknown-kind",
-  "unknown-channel",
-  "repeated",
-  "wrong-tag",
-  "wrong-key",
-  "no-named-keys",
-  "wrong-cookie",
-  "wrong-cluster",
-  "wrong-sender",
-  "wrong-receiver",
-  "late-challenge",
-  "too-many-channels",
-  "too-many-from-source",
-  "unsent-no-channel",
-  "unsent-other-cluster",
-  "unsent-other-key",
-  "unsent-no-stream",
-  "unsent-stream-full",
-  "stream-failed",
-] as const;
-
-export type DropReason = (typeof dropReasons)[number];
-
-export const channelLimits = {
-  /**
-   * Maximum number of channels. At this limit, new clients are rejected until some channel has been
-   * idle for twice `cookieMs`.
-   */
-  channelsMax: 8192,
-  /**
-   * Maximum number of datagrams queued per destination while a handshake is in progress. On
-   * overflow, the oldest is dropped.
-   */
-  waitingMax: 32,
-  /** A datagram that has waited this long for a handshake is dropped. */
-  waitingMsMax: 1000,
-  /**
-   * Minimum time before an unanswered hello is resent. The resend is triggered by the next outgoing
-   * datagram.
-   */
-  helloMs: 100,
-  /** If the responder has not answered an `open` within this time, the handshake starts over. */
-  openMs: 500,
-  /** Rotation interval for the cookie key. The previous key stays valid for one more interval. */
-  cookieMs: 5000,
-  /** Interval between checks for channels whose role key is no longer accepted. */
-  keysMs: 1000,
-  /**
-   * Maximum number of datagrams that a channel can carry in one direction. Datagram numbers must
-   * never repeat, so a new channel is needed after that.
-   */
-  datagramsMax: 2 ** 32 - 1,
-} as const;
+export type { DropReason };
 
 const { headerBytes, tagBytes } = datagramLimits;
-
-type Channel = {
-  readonly id: number;
-  /** A sequence number that reflects the order in which channels were created. */
-  readonly order: number;
-  readonly remote: Sender;
-  /**
-   * The role key that the channel depends on. The channel is closed when this process stops
-   * accepting that key. Named keys are derived from the key for the "peer" role, so a server stores
-   * that role key here if the client uses a named key.
-   */
-  readonly roleKey: RoleKey;
-  /**
-   * `holder` identifies the client's credential (see `Address.holder`). It is set only on a
-   * server's channel to a client. `source` caches an `Address` object that combines `holder` with
-   * the client's latest address.
-   */
-  readonly holder: string | null;
-  source: Address | null;
-  readonly sendKey: CipherKey;
-  readonly receiveKey: CipherKey;
-  /** The numbers of the datagrams received so far, for dropping duplicates. */
-  readonly received: ReplayWindow;
-  readonly openedAt: Millis;
-  sentCount: number;
-  usedAt: Millis;
-  /** The `Link` entry for the address from which this channel's most recent datagram arrived. */
-  link: Link | null;
-  /**
-   * The `open` message, which the initiator resends before every datagram until the responder
-   * answers. It is null after that, and is always null on the responder's side.
-   */
-  openMessage: Uint8Array | null;
-  /**
-   * The destination for the channel's stream: the remote address of the last datagram sent or
-   * received.
-   */
-  address: Address;
-  /**
-   * Non-null if this process initiated the channel and the peer answered from a different address.
-   * `asked` is the address that the hello was sent to, and `source` is the address that the
-   * challenge came from.
-   */
-  readonly alias: { readonly source: Address; readonly asked: Address } | null;
-  readonly hasStream: boolean;
-  readonly features: PeerFeatures;
-  /** A placeholder route that is reported while `stream` is null. Created on demand. */
-  idleRoute: Route | null;
-  /** The channel's stream. Null until its first use. */
-  stream: Stream<Channel> | null;
-  /**
-   * A closed channel is treated as unknown. It stays in the table so that a replayed `open` cannot
-   * recreate it.
-   */
-  isClosed: boolean;
-};
-
-/** A destination, and the channel that is currently used for sending to it. */
-type Link = {
-  readonly to: Address;
-  /**
-   * The ID of the node that is expected at address `to`. The value is 0 if the destination is a
-   * client, or if any node is acceptable.
-   */
-  readonly receiver: NodeId | 0;
-  channel: Channel | null;
-  /** Nonce of the handshake in progress. */
-  nonce: Uint8Array | null;
-  helloAt: Millis;
-  waiting: { readonly datagram: DatagramToSend; readonly since: Millis }[];
-};
 
 export type SecureChannelsOptions = {
   readonly me: Endpoint;
   readonly keys: RoleKeys;
   /** The source of nonces and cookie keys. It must be unpredictable in production. */
   readonly random: Random;
+  /**
+   * Generates the key pair for one handshake. By default, the private key comes from `random`, so
+   * that a simulation can be repeated.
+   */
+  readonly newEphemeralKey?: () => EphemeralKey;
+  /** Restricts the legacy handshake. By default, every process may use it. */
+  readonly legacyPolicy?: LegacyPolicy | undefined;
+  /** If false, the process behaves like an older release that only has the legacy handshake. */
+  readonly supportsNoise?: boolean;
   /** Sends encrypted datagrams. Their bytes are valid only during the call. */
   readonly transmit: (datagrams: readonly OutgoingDatagram[]) => void;
   /**
@@ -274,8 +114,9 @@ export type SecureChannelsOptions = {
    * unauthenticated and could be forged.
    */
   readonly onChannelLost?: (address: Address) => void;
-  /** Overrides `channelLimits.datagramsMax`. Only tests set it. */
+  /** These override the values in `channelLimits`. Only tests set them. */
   readonly datagramsMax?: number;
+  readonly channelsMax?: number;
   /**
    * Stream settings. If omitted, the process does not announce stream support, so it behaves like
    * an older release without streams.
@@ -294,24 +135,22 @@ export type SecureChannelsOptions = {
 
 export type Channels = Pick<
   SecureChannels,
-  "send" | "receive" | "streamTo" | "limitUse" | "nextDeadline" | "prepareClose"
+  "send" | "receive" | "streamTo" | "limitUse" | "legacyClients" | "nextDeadline" | "prepareClose"
 >;
 
-const keyKinds = [...roles, "named"] as const;
+const encryptedHandshakeCodes: readonly number[] = [
+  codes.confirm,
+  codes.confirmNamed,
+  codes.accepted,
+];
 
 const noMessages: readonly ReceivedDatagram[] = [];
 
 export class SecureChannels {
   readonly #options: SecureChannelsOptions;
-  /** The role that this process uses for the channels that it initiates. */
-  readonly #role: Secret["kind"];
-  readonly #channels = new Map<number, Channel>();
-  readonly #links = new AddressMap<Link>();
-  /** The links that have a handshake in progress, keyed by the handshake's nonce. */
-  readonly #pendingHandshakes = new Map<string, Link>();
-  #channelCount = 0;
-  #cookieKeys: readonly [current: Uint8Array, previous: Uint8Array];
-  #cookieKeysAt: Millis = distantPast;
+  readonly #table: ChannelTable;
+  readonly #initiator: Initiator;
+  readonly #responder: Responder;
   #keysCheckedAt: Millis = distantPast;
   readonly #sourceBudget: SourceBudget;
   #outgoing: OutgoingDatagram[] = [];
@@ -328,30 +167,34 @@ export class SecureChannels {
 
   constructor(options: SecureChannelsOptions) {
     this.#options = options;
-    const isServer = options.me.node !== 0;
-    const role = keyKinds.find(
-      (role) => (role === "peer") === isServer && options.keys.of(role).length > 0,
-    );
-    assert(role !== undefined, "a process has a key for the channels that it initiates");
-    this.#role = role;
-    this.#cookieKeys = [this.#randomBytes(32), this.#randomBytes(32)];
-    this.#sourceBudget = new SourceBudget(readU32(this.#cookieKeys[0], 0));
+    this.#table = new ChannelTable({
+      isServer: options.me.node !== 0,
+      channelsMax: options.channelsMax ?? channelLimits.channelsMax,
+      removeStream: (stream) => this.#streams.remove(stream),
+    });
+    const host = createHost(options, this.#table, (datagram) => this.#outgoing.push(datagram));
+    this.#initiator = new Initiator(host, {
+      onChannel: (link, channel) => this.#use(link, this.#table.add(this.#now, channel)),
+      onRejected: (reason, destination) => options.onDropped?.(reason, destination),
+    });
+    this.#responder = new Responder(host);
+    this.#sourceBudget = new SourceBudget(options.random.below(2 ** 32));
     this.#streams = new Streams({
       sizes: options.streams?.sizes ?? { base: 0, max: 0 },
       clientBytesMax: options.streams?.clientBytesMax,
       sendPacket: (channel, packet, datagrams) => this.#sendBurst(channel, packet, datagrams),
       sendAck: (channel, ack) => {
-        if (this.#isExhausted(channel)) return;
+        if (!this.#canSend(channel)) return;
         const bytes = this.#encrypt(channel, streamCodes["stream-ack"], ack);
         this.#outgoing.push({ to: channel.address, bytes });
       },
       onFailed: (channel) => {
         options.onDropped?.("stream-failed", channel.address);
-        this.#close(channel);
+        this.#table.close(channel);
         // The channel is now closed, so the next datagram to or from the other process leads to a
         // new handshake. If that process is a client, its link is removed here, and only the client
         // can start the handshake.
-        this.#removeLink(channel);
+        this.#table.removeLink(channel);
       },
     });
   }
@@ -366,12 +209,12 @@ export class SecureChannels {
 
   /** The number of destinations being tracked. Used only by tests. */
   get linkCount(): number {
-    return [...this.#links.values()].length;
+    return [...this.#table.links.values()].length;
   }
 
   readonly streamTo: StreamTo = (to, receiver) => {
-    const channel = this.#links.get(to, receiver)?.channel ?? null;
-    if (channel === null || channel.isClosed || channel.openMessage !== null) return null;
+    const channel = this.#table.links.get(to, receiver)?.channel ?? null;
+    if (channel === null || channel.isClosed || channel.opening !== null) return null;
     if (!channel.hasStream) return "first-release";
     if (channel.stream !== null) return channel.stream;
     const unused = unusedStreams[receiver === 0 ? "client" : "peer"];
@@ -397,7 +240,7 @@ export class SecureChannels {
   receive(now: Millis, from: Address, bytes: Uint8Array): readonly ReceivedDatagram[] {
     this.#advanceTo(now);
     this.#hasAnswered = false;
-    const size = joinedDatagramBytes(bytes, this.#isChannelId);
+    const size = joinedDatagramBytes(bytes, this.#table.has);
     let at = 0;
     do {
       const to = Math.min(at + size, bytes.length);
@@ -418,36 +261,41 @@ export class SecureChannels {
     this.#transmit();
   }
 
-  readonly #isChannelId = (id: number): boolean => this.#channels.has(id);
+  /** Returns the clients that have used a channel from the legacy handshake since `since`. */
+  readonly legacyClients = (since: Millis): readonly LegacyPeer[] =>
+    this.#table.legacyClients(since);
+
+  readonly limitUse = (now: Millis): MeasuredUse => this.#table.limitUse(now);
 
   #advanceTo(now: Millis): void {
     if (now > this.#now) this.#now = now;
     if (this.#now - this.#keysCheckedAt >= channelLimits.keysMs) this.#checkKeys();
   }
 
-  /** Closes the channels whose role key is no longer accepted. */
+  /**
+   * Renews the channels' cipher keys. Closes the channels whose role key or handshake is no longer
+   * accepted.
+   */
   #checkKeys(): void {
     this.#keysCheckedAt = this.#now;
-    const { keys, me } = this.#options;
+    const { keys, me, legacyPolicy } = this.#options;
     // A client checks only the keys for its own role, because all of its channels use that role.
     // Skipping the other roles saves `keys.of` calls, each of which may access the key file.
-    const kinds = me.node === 0 ? [this.#role] : keyKinds;
+    const kinds = me.node === 0 ? [this.#initiator.keyKind] : keyKinds;
     const accepted = new Set(kinds.flatMap((role) => keys.of(role)).map(({ id }) => id));
-    for (const channel of this.#channels.values()) {
-      if (accepted.has(channel.roleKey.id)) continue;
-      this.#channels.delete(channel.id);
-      this.#close(channel);
+    const isAccepted = ({ id }: RoleKey): boolean => accepted.has(id);
+    this.#responder.expire(this.#now, isAccepted);
+    for (const channel of this.#table.all()) {
+      const { cipher, remote } = channel;
+      cipher.renew(this.#now);
+      const isRefused = cipher.handshake === "legacy" && legacyPolicy?.allows(remote) === false;
+      if (isAccepted(channel.roleKey) && !isRefused) continue;
+      this.#table.remove(channel);
       this.#stopSendingIn(channel);
       // Invalidate all cookies. If they stayed valid and the role key were accepted again later, a
       // replayed `open` could recreate the channel that was just closed.
-      this.#cookieKeysAt = distantPast;
+      this.#responder.invalidateCookies();
     }
-  }
-
-  #close(channel: Channel): void {
-    channel.isClosed = true;
-    if (channel.stream !== null) this.#streams.remove(channel.stream);
-    channel.stream = null;
   }
 
   /**
@@ -469,42 +317,35 @@ export class SecureChannels {
     const { to, receiver } = datagram;
     // A server cannot initiate a channel to a client.
     const mayInitiate = receiver !== 0 || this.#options.me.node === 0;
-    const link = mayInitiate ? this.#linkTo(to, receiver) : this.#links.get(to, receiver);
+    const link = mayInitiate
+      ? this.#table.linkTo(to, receiver)
+      : this.#table.links.get(to, receiver);
     const channel = link === undefined ? null : this.#usableChannel(link);
     if (link !== undefined && channel !== null) return this.#sendIn(channel, datagram);
     if (link === undefined || !mayInitiate)
       return this.#options.onDropped?.("unsent-no-channel", to);
-    if (datagram.streamedAt !== undefined) return this.#sendHello(link);
+    if (datagram.streamedAt !== undefined) return this.#initiator.advance(this.#now, link);
     if (link.waiting.length >= channelLimits.waitingMax) link.waiting.shift();
     const copy = { ...datagram, body: datagram.body.slice() };
     link.waiting.push({ datagram: copy, since: this.#now });
-    this.#sendHello(link);
-  }
-
-  #linkTo(to: Address, receiver: NodeId | 0): Link {
-    const known = this.#links.get(to, receiver);
-    if (known !== undefined) return known;
-    const state = { channel: null, nonce: null, helloAt: distantPast, waiting: [] };
-    const link: Link = { to, receiver, ...state };
-    this.#links.set(to, receiver, link);
-    return link;
+    this.#initiator.advance(this.#now, link);
   }
 
   #usableChannel(link: Link): Channel | null {
     const { channel } = link;
     if (channel === null) return null;
     const isUnanswered =
-      channel.openMessage !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
+      channel.opening !== null && this.#now >= addMs(channel.openedAt, channelLimits.openMs);
     // Close a channel that has run out of datagram numbers. We then answer the remote process's
     // next datagram with `unknown`, and that process starts a new handshake. A server has no other
     // way to get a new channel to a client, because it cannot start a handshake with a client.
-    if (this.#isExhausted(channel)) this.#close(channel);
+    if (!this.#canSend(channel)) this.#table.close(channel);
     if (isUnanswered || channel.isClosed) link.channel = null;
     return link.channel;
   }
 
-  #isExhausted({ sentCount }: Channel): boolean {
-    return sentCount >= (this.#options.datagramsMax ?? channelLimits.datagramsMax);
+  #canSend({ isClosed, sentCount }: Channel): boolean {
+    return !isClosed && sentCount < (this.#options.datagramsMax ?? channelLimits.datagramsMax);
   }
 
   #sendIn(channel: Channel, { to, cluster = 0, kind, body, streamedAt }: DatagramToSend): void {
@@ -519,7 +360,10 @@ export class SecureChannels {
     // here. We cannot rely on the next incoming datagram to correct it, because the remote process
     // may have switched to a different channel.
     channel.address = to;
-    if (channel.openMessage !== null) this.#outgoing.push({ to, bytes: channel.openMessage });
+    const { opening } = channel;
+    if (opening?.kind === "open") this.#outgoing.push({ to, bytes: opening.bytes });
+    if (opening?.kind === "confirm")
+      this.#outgoing.push({ to, bytes: this.#encrypt(channel, opening.code, opening.body) });
     if (streamedAt === undefined)
       this.#outgoing.push({ to, bytes: this.#encrypt(channel, codeOfKind(kind), body) });
     else if (!channel.hasStream) this.#options.onDropped?.("unsent-no-stream", to);
@@ -539,11 +383,11 @@ export class SecureChannels {
     packet: Uint8Array,
     { datagramBytes, isMtuProbe }: { readonly datagramBytes: number; readonly isMtuProbe: boolean },
   ): void {
-    if (this.#isExhausted(channel)) return;
+    if (!this.#canSend(channel)) return;
     channel.sentCount += 1;
     const bytes = this.#buffer.allocate(burstBytesOf(packet.length, datagramBytes));
     writeHeader(bytes, streamCodes.stream, channel.id, channel.sentCount);
-    const sealed = encrypt(channel.sendKey, nonceIn(bytes), packet);
+    const sealed = channel.cipher.seal(bytes, packet);
     writeBurst(bytes, sealed, datagramBytes);
     freeBytes(sealed.ciphertext);
     const to = channel.address;
@@ -561,31 +405,10 @@ export class SecureChannels {
       "a body that does not fit one datagram is streamed, or sent in chunks",
     );
     writeHeader(bytes, code, channel.id, channel.sentCount);
-    const { ciphertext, tag } = encrypt(channel.sendKey, nonceIn(bytes), body);
+    const { ciphertext, tag } = channel.cipher.seal(bytes, body);
     bytes.set(ciphertext, headerBytes);
     bytes.set(tag, headerBytes + body.length);
     return bytes;
-  }
-
-  #sendHello(link: Link): void {
-    if (link.nonce !== null && this.#now < addMs(link.helloAt, channelLimits.helloMs)) return;
-    if (link.nonce === null) {
-      link.nonce = this.#randomBytes(nonceBytes);
-      this.#pendingHandshakes.set(toBinaryString(link.nonce), link);
-    }
-    link.helloAt = this.#now;
-    const bytes = handshakeMessage(codes.hello, helloBytes);
-    bytes[handshakeAt] = roles.indexOf(roleInHandshake(this.#role));
-    bytes.set(link.nonce, handshakeAt + 1);
-    const keys = this.#options.keys.of(this.#role).slice(0, acceptedSecretsMax);
-    for (const [at, { id }] of keys.entries()) writeU32(bytes, keyIdsAt + 4 * at, id);
-    if (this.#options.streams !== undefined) bytes[helloFeaturesAt] = streamFeature;
-    const keyInfo = keys[0]?.keyInfo;
-    if (keyInfo !== undefined) {
-      bytes[helloFeaturesAt]! |= namedKeyFeature;
-      bytes.set(ticketOf(keyInfo), helloTicketAt);
-    }
-    this.#outgoing.push({ to: link.to, bytes });
   }
 
   // Receiving.
@@ -605,17 +428,27 @@ export class SecureChannels {
   }
 
   #onHandshakeMessage(from: Address, bytes: Uint8Array): DropReason | null {
+    const now = this.#now;
     switch (bytes[3]) {
       case codes.hello:
-        return this.#mayAnswer(from) ? this.#onHello(from, bytes) : "too-many-from-source";
+        if (!this.#mayAnswer(from)) return "too-many-from-source";
+        return this.#responder.onHello(now, from, bytes);
       case codes.challenge:
       case codes.challengeWithStream:
-        return this.#onChallenge(from, bytes);
+        return this.#initiator.onChallenge(now, from, bytes);
+      case codes.initiate:
+        if (!this.#mayAnswer(from)) return "too-many-from-source";
+        return this.#responder.onInitiate(now, from, bytes);
+      case codes.respond:
+        return this.#initiator.onRespond(now, bytes);
+      case codes.confirm:
+      case codes.confirmNamed:
+        return this.#onConfirm(from, bytes);
       case codes.open:
       case codes.openNamed:
         return this.#mayAnswer(from) ? this.#onOpen(from, bytes) : "too-many-from-source";
       case codes.unknown:
-        return this.#onUnknownChannel(bytes);
+        return this.#onUnknownChannel(readU48(bytes, handshakeAt));
       default:
         return "unknown-kind";
     }
@@ -633,16 +466,25 @@ export class SecureChannels {
   }
 
   #openChannel(id: number): Channel | null {
-    const channel = this.#channels.get(id);
+    const channel = this.#table.get(id);
     return channel === undefined || channel.isClosed ? null : channel;
   }
 
   #answerUnknown(to: Address, id: number): DropReason {
     if (!this.#mayAnswer(to)) return "too-many-from-source";
-    const answer = handshakeMessage(codes.unknown, unknownBytes);
-    writeU48(answer, handshakeAt, id);
-    this.#outgoing.push({ to, bytes: answer, isForUnauthenticated: true });
+    this.#outgoing.push({ to, bytes: encodeUnknown(id), isForUnauthenticated: true });
     return "unknown-channel";
+  }
+
+  /**
+   * Handles a datagram that fails authentication. If the two sides may have lost track of each
+   * other's keys, both treat the channel as unknown, so that one of them starts a new handshake.
+   */
+  #onWrongTag(channel: Channel, source: Address): DropReason {
+    if (!channel.cipher.mayBeOutOfStep(this.#now)) return "wrong-tag";
+    const dropped = this.#answerUnknown(source, channel.id);
+    if (dropped === "unknown-channel") this.#onUnknownChannel(channel.id);
+    return dropped;
   }
 
   #onDatagram(source: Address, bytes: Uint8Array): DropReason | null {
@@ -650,14 +492,15 @@ export class SecureChannels {
     const code = bytes[3]!;
     const kind = kindOfCode(code);
     const isAck = code === streamCodes["stream-ack"];
-    if (kind === null && code !== codes.accepted && !isAck) return "unknown-kind";
+    if (kind === null && !isAck && !encryptedHandshakeCodes.includes(code)) return "unknown-kind";
     const channel = this.#openChannel(readU48(bytes, 4));
     if (channel === null) return this.#answerUnknown(source, readU48(bytes, 4));
     const from = resolveAlias(channel, source);
     const number = readU32(bytes, 10);
     if (channel.received.isRepeated(number)) return "repeated";
-    const body = decryptSealed(channel.receiveKey, nonceIn(bytes), bytes, headerBytes);
-    if (body === null) return "wrong-tag";
+    const { cipher } = channel;
+    const body = cipher.unseal(this.#now, cipher.nonceOf(bytes, 0), bytes, headerBytes);
+    if (body === null) return this.#onWrongTag(channel, source);
     this.#onAuthentic(channel, from, number);
     if (isAck && channel.stream !== null) this.#streams.onAck(this.#now, channel.stream, body);
     if (kind === null) return null;
@@ -676,8 +519,9 @@ export class SecureChannels {
     if (channel.received.isRepeated(number)) return "repeated";
     const sealed = this.#bursts.add((channel.order % 2 ** 20) * 2 ** 32 + number, bytes, at);
     if (sealed === null) return null;
-    const packet = decryptSealed(channel.receiveKey, nonceIn(bytes, at), sealed, 0);
-    if (packet === null) return "wrong-tag";
+    const { cipher } = channel;
+    const packet = cipher.unseal(this.#now, cipher.nonceOf(bytes, at), sealed, 0);
+    if (packet === null) return this.#onWrongTag(channel, origin);
     this.#onAuthentic(channel, from, number);
     const source = sourceOf(channel, from);
     this.#streams.onPacket(this.#now, this.#streamOf(channel), packet, (code, body) => {
@@ -694,7 +538,7 @@ export class SecureChannels {
   #onAuthentic(channel: Channel, from: Address, number: number): void {
     channel.received.add(number);
     channel.usedAt = this.#now;
-    channel.openMessage = null;
+    channel.opening = null;
     if (!this.#isFrom(channel, from)) this.#bindToAddress(channel, from);
     // Send stream acknowledgements to the address that this datagram came from. The address that we
     // last sent to may be outdated.
@@ -717,11 +561,7 @@ export class SecureChannels {
   #isFrom(channel: Channel, from: Address): boolean {
     const { link } = channel;
     if (link === null || !addressesEqual(link.to, from)) return false;
-    return link.channel === channel || !this.#isClient(channel);
-  }
-
-  #isClient({ remote }: Channel): boolean {
-    return this.#options.me.node !== 0 && remote.role !== "peer";
+    return link.channel === channel || !this.#table.isClient(channel);
   }
 
   /**
@@ -732,13 +572,13 @@ export class SecureChannels {
    */
   #bindToAddress(channel: Channel, from: Address): void {
     const { node, role } = channel.remote;
-    this.#removeLink(channel);
-    const link = this.#linkTo(from, role === "peer" ? node : 0);
+    this.#table.removeLink(channel);
+    const link = this.#table.linkTo(from, role === "peer" ? node : 0);
     channel.link = link;
     channel.address = from;
     const current = link.channel;
     const isNewer = current?.remote.node === node && current.order < channel.order;
-    if (current === null || current.isClosed || isNewer || this.#isClient(channel))
+    if (current === null || current.isClosed || isNewer || this.#table.isClient(channel))
       this.#use(link, channel);
   }
 
@@ -748,7 +588,7 @@ export class SecureChannels {
    */
   #use(link: Link, channel: Channel): void {
     link.channel = channel;
-    this.#endHandshake(link);
+    this.#initiator.stop(link);
     const { waiting } = link;
     link.waiting = [];
     for (const { datagram, since } of waiting) {
@@ -756,133 +596,28 @@ export class SecureChannels {
     }
   }
 
-  #endHandshake(link: Link): void {
-    if (link.nonce !== null) this.#pendingHandshakes.delete(toBinaryString(link.nonce));
-    link.nonce = null;
-  }
-
   // The handshake.
 
-  #onHello(from: Address, bytes: Uint8Array): DropReason | null {
-    const { me, keys } = this.#options;
-    const role = roles[bytes[handshakeAt]!];
-    const hasTicket = (bytes[helloFeaturesAt]! & namedKeyFeature) !== 0;
-    const ticket = hasTicket ? bytes.subarray(helloTicketAt, helloTicketAt + ticketBytes) : null;
-    const known = role === undefined ? [] : acceptedKeys(keys, role, ticket).map(({ key }) => key);
-    const named = [readU32(bytes, keyIdsAt), readU32(bytes, keyIdsAt + 4)];
-    // If the two sides have no key in common, authenticate the answer with any of our keys. The
-    // initiator will then fail to verify the MAC and will report "wrong-key".
-    const key = known.find(({ id }) => named.includes(id)) ?? known[0];
-    if (me.node === 0 || key === undefined) return "wrong-receiver";
-    const nonce = bytes.subarray(handshakeAt + 1, handshakeAt + 1 + nonceBytes);
-    const hasStream =
-      this.#options.streams !== undefined && (bytes[helloFeaturesAt]! & streamFeature) !== 0;
-    const code = hasStream ? codes.challengeWithStream : codes.challenge;
-    const answer = handshakeMessage(code, challengeBytes);
-    answer.set(nonce, handshakeAt);
-    answer.set(cookieFor(this.#currentCookieKeys()[0], from, nonce), handshakeAt + nonceBytes);
-    writeEndpoint(answer, handshakeAt + nonceBytes + macBytes, me);
-    const macAt = challengeBytes - macBytes;
-    answer.set(computeMac(key.bytes, answer.subarray(0, macAt)), macAt);
-    this.#outgoing.push({ to: from, bytes: answer, isForUnauthenticated: true });
-    return null;
-  }
-
-  #onChallenge(from: Address, bytes: Uint8Array): DropReason | null {
-    const nonce = bytes.slice(handshakeAt, handshakeAt + nonceBytes);
-    const link = this.#pendingHandshakes.get(toBinaryString(nonce));
-    if (link === undefined) return "late-challenge";
-    const dropped = this.#answerChallenge(link, { from, nonce, bytes });
-    if (dropped !== null) this.#options.onDropped?.(dropped, link.to);
-    return null;
-  }
-
-  #answerChallenge(
-    link: Link,
-    {
-      from,
-      nonce,
-      bytes,
-    }: { readonly from: Address; readonly nonce: Uint8Array; readonly bytes: Uint8Array },
-  ): DropReason | null {
-    const { me, keys: roleKeys } = this.#options;
-    const macAt = challengeBytes - macBytes;
-    const roleKey = roleKeys
-      .of(this.#role)
-      .find((key) =>
-        isSameMac(computeMac(key.bytes, bytes.subarray(0, macAt)), bytes.subarray(macAt)),
-      );
-    // A challenge that does not announce stream support comes from an old release. We use this to
-    // detect releases that lack named keys, since none of them supports streams either.
-    const isOld = this.#options.streams !== undefined && bytes[3] === codes.challenge;
-    if (roleKey === undefined)
-      return isOld && this.#role === "named" ? "no-named-keys" : "wrong-key";
-    const cookieAt = handshakeAt + nonceBytes;
-    const responder = readEndpoint(bytes, cookieAt + macBytes);
-    if (link.receiver !== 0 && responder.cluster !== me.cluster) return "wrong-cluster";
-    if (link.receiver !== 0 && responder.node !== link.receiver) return "wrong-receiver";
-    const cookie = bytes.slice(cookieAt, cookieAt + macBytes);
-    const hasStream = this.#options.streams !== undefined && bytes[3] === codes.challengeWithStream;
-    const role = roleInHandshake(this.#role);
-    const { keyInfo } = roleKey;
-    const proof = { role, nonce, cookie, hasStream, knowsTimes: hasStream && me.node === 0 };
-    const keys = deriveKeys(roleKey, proof, { initiator: me, responder });
-    const channel = this.#addChannel(keys, {
-      remote:
-        keyInfo === undefined ? { ...responder, role } : { ...responder, role: "named", keyInfo },
-      roleKey,
-      holder: null,
-      sendKey: keys.toResponder,
-      receiveKey: keys.toInitiator,
-      openMessage: encodeOpen(keys, proof, me, keyInfo),
-      address: link.to,
-      alias: addressesEqual(from, link.to) ? null : { source: from, asked: link.to },
-      hasStream,
-      features: basicFeatures,
-    });
-    this.#use(link, channel);
-    return null;
+  #onConfirm(from: Address, bytes: Uint8Array): DropReason | null {
+    if (!this.#table.has(readU48(bytes, handshakeAt))) {
+      const dropped = this.#responder.onConfirm(this.#now, from, bytes);
+      if (dropped !== null) return dropped;
+    }
+    const channel = this.#openChannel(readU48(bytes, handshakeAt));
+    if (channel === null) return "unknown-channel";
+    return this.#onDatagram(from, bytes) ?? this.#sendAccepted(channel, from);
   }
 
   #onOpen(from: Address, bytes: Uint8Array): DropReason | null {
-    const { me, keys: roleKeys } = this.#options;
-    const { proof, initiator } = decodeOpen(bytes, me.cluster);
-    const { role, nonce, cookie } = proof;
-    if (me.node === 0 || role === undefined) return "wrong-receiver";
-    const isServer = initiator.node !== 0;
-    if (isServer !== (role === "peer") || initiator.node === me.node) return "wrong-sender";
-    const isValid = this.#currentCookieKeys().some((key) =>
-      isSameMac(cookieFor(key, from, nonce), cookie),
-    );
-    if (!isValid) return "wrong-cookie";
-    const ticket = ticketInOpen(bytes);
-    const [proven] = acceptedKeys(roleKeys, role, ticket).flatMap(({ key, roleKey }) => {
-      const keys = deriveKeys(key, { nonce, cookie }, { initiator, responder: me });
-      const verified = verifyOpen(keys, bytes);
-      return verified === null ? [] : [{ roleKey, keys, keyInfo: verified.keyInfo }];
-    });
-    if (proven === undefined) return "wrong-key";
-    const { roleKey, keys, keyInfo } = proven;
-    let channel = this.#channels.get(keys.id);
-    if (channel === undefined) {
-      if (role !== "peer" && !this.#makeRoom()) return "too-many-channels";
-      channel = this.#addChannel(keys, {
-        remote:
-          keyInfo === null ? { ...initiator, role } : { ...initiator, role: "named", keyInfo },
-        roleKey,
-        holder: isServer ? null : ticket === null ? role : toHex(ticket),
-        sendKey: keys.toInitiator,
-        receiveKey: keys.toResponder,
-        openMessage: null,
-        address: from,
-        alias: null,
-        hasStream: proof.hasStream && this.#options.streams !== undefined,
-        features: featuresOf(proof),
-      });
-      this.#bindToAddress(channel, from);
-    }
-    if (channel.isClosed || this.#isExhausted(channel)) return "unknown-channel";
-    this.#outgoing.push({ to: from, bytes: this.#encrypt(channel, codes.accepted, emptyBytes) });
+    const channel = this.#responder.onOpen(this.#now, from, bytes);
+    if (typeof channel === "string") return channel;
+    if (channel.link === null) this.#bindToAddress(channel, from);
+    return this.#sendAccepted(channel, from);
+  }
+
+  #sendAccepted(channel: Channel, to: Address): DropReason | null {
+    if (!this.#canSend(channel)) return "unknown-channel";
+    this.#outgoing.push({ to, bytes: this.#encrypt(channel, codes.accepted, emptyBytes) });
     return null;
   }
 
@@ -890,11 +625,11 @@ export class SecureChannels {
    * Handles an `unknown` message, which means that the other process has restarted or has dropped
    * the channel.
    */
-  #onUnknownChannel(bytes: Uint8Array): DropReason | null {
-    const channel = this.#channels.get(readU48(bytes, handshakeAt));
-    // Keep the channel if its `open` message has not been answered yet. The other process may
-    // simply have received one of our datagrams before the `open` message.
-    if (channel === undefined || channel.openMessage !== null) return "unknown-channel";
+  #onUnknownChannel(id: number): DropReason | null {
+    const channel = this.#table.get(id);
+    // Keep the channel if its opening message has not been answered yet. The other process may
+    // simply have received one of our datagrams before that message.
+    if (channel === undefined || channel.opening !== null) return "unknown-channel";
     for (const address of this.#stopSendingIn(channel)) this.#options.onChannelLost?.(address);
     return null;
   }
@@ -906,136 +641,43 @@ export class SecureChannels {
   #stopSendingIn(channel: Channel): readonly Address[] {
     const { me } = this.#options;
     const destinations: Address[] = [];
-    for (const link of this.#links.values()) {
+    for (const link of this.#table.links.values()) {
       if (link.channel !== channel) continue;
       link.channel = null;
       destinations.push(link.to);
-      if (me.node === 0 || link.receiver !== 0) this.#sendHello(link);
-      else this.#links.delete(link.to, link.receiver);
+      if (me.node === 0 || link.receiver !== 0) this.#initiator.advance(this.#now, link);
+      else this.#table.links.delete(link.to, link.receiver);
     }
     return destinations;
   }
-
-  #addChannel(
-    { id }: ChannelKeys,
-    parts: Pick<
-      Channel,
-      | "remote"
-      | "roleKey"
-      | "holder"
-      | "sendKey"
-      | "receiveKey"
-      | "openMessage"
-      | "address"
-      | "alias"
-      | "hasStream"
-      | "features"
-    >,
-  ): Channel {
-    this.#makeRoom();
-    this.#channelCount += 1;
-    const channel: Channel = {
-      id,
-      order: this.#channelCount,
-      ...parts,
-      received: new ReplayWindow(),
-      openedAt: this.#now,
-      usedAt: this.#now,
-      sentCount: 0,
-      link: null,
-      source: null,
-      idleRoute: null,
-      stream: null,
-      isClosed: false,
-    };
-    this.#channels.set(id, channel);
-    return channel;
-  }
-
-  /**
-   * Reports how close the number of channels is to `channelsMax`. Idle channels are not counted,
-   * because `#makeRoom` can evict them.
-   */
-  readonly limitUse = (now: Millis): MeasuredUse => {
-    const busy = [...this.#channels.values()].filter(
-      ({ usedAt }) => now < addMs(usedAt, 2 * channelLimits.cookieMs),
-    );
-    const findTop = () => findTopUser(busy, ({ remote, address }) => nameOfClient(remote, address));
-    return { limit: "channels", used: busy.length, max: channelLimits.channelsMax, findTop };
-  };
-
-  /**
-   * Evicts the least recently used channel if `channelsMax` has been reached. Returns true if there
-   * is space for a new channel.
-   *
-   * A channel is never evicted while its handshake cookie may still be valid. If it were, a
-   * replayed `open` could recreate the channel with the same keys and an empty `ReplayWindow`. The
-   * channel would then accept recorded datagrams a second time.
-   */
-  #makeRoom(): boolean {
-    if (this.#channels.size < channelLimits.channelsMax) return true;
-    let oldest: Channel | null = null;
-    for (const channel of this.#channels.values()) {
-      if (oldest === null || channel.usedAt < oldest.usedAt) oldest = channel;
-    }
-    if (oldest === null || this.#now < addMs(oldest.usedAt, 2 * channelLimits.cookieMs))
-      return false;
-    this.#removeLink(oldest);
-    this.#close(oldest);
-    this.#channels.delete(oldest.id);
-    return true;
-  }
-
-  /**
-   * If the channel belongs to a client, removes the `Link` entry that points to the channel. As a
-   * result, a server never has more client links than channels.
-   */
-  #removeLink(channel: Channel): void {
-    const { link } = channel;
-    if (link?.channel === channel && this.#isClient(channel))
-      this.#links.delete(link.to, link.receiver);
-  }
-
-  #currentCookieKeys(): readonly [current: Uint8Array, previous: Uint8Array] {
-    const ageMs = this.#now - this.#cookieKeysAt;
-    if (ageMs >= channelLimits.cookieMs) {
-      const [current] = this.#cookieKeys;
-      const isStillValid = ageMs < 2 * channelLimits.cookieMs;
-      const previous = isStillValid ? current : this.#randomBytes(32);
-      this.#cookieKeys = [this.#randomBytes(32), previous];
-      // Measure the new cookie key's age from when the rotation was due. If we measured it from
-      // now, a late rotation would extend the previous key's lifetime. `#makeRoom` relies on
-      // cookies expiring on time.
-      this.#cookieKeysAt = isStillValid
-        ? addMs(this.#cookieKeysAt, channelLimits.cookieMs)
-        : this.#now;
-    }
-    return this.#cookieKeys;
-  }
-
-  #randomBytes(length: number): Uint8Array {
-    const bytes = new Uint8Array(length);
-    for (let at = 0; at < length; at += 4) writeU32(bytes, at, this.#options.random.below(2 ** 32));
-    return bytes;
-  }
 }
 
-const roleInHandshake = (kind: Secret["kind"]): (typeof roles)[number] =>
-  kind === "named" ? "reader" : kind;
-
-/**
- * Returns the candidate keys that the initiator of a handshake might be using. If a candidate `key`
- * is a named key, `roleKey` is the local role key that it was derived from. For any other
- * candidate, the two fields are the same.
- */
-function acceptedKeys(
-  keys: RoleKeys,
-  role: (typeof roles)[number],
-  ticket: Uint8Array | null,
-): readonly { readonly key: RoleKey; readonly roleKey: RoleKey }[] {
-  if (ticket === null) return keys.of(role).map((key) => ({ key, roleKey: key }));
-  if (role !== roleInHandshake("named")) return [];
-  return keys.of("peer").map((roleKey) => ({ key: keyOfTicket(roleKey, ticket), roleKey }));
+function createHost(
+  options: SecureChannelsOptions,
+  table: ChannelTable,
+  send: HandshakeHost["send"],
+): HandshakeHost {
+  const { me, keys, random, legacyPolicy, supportsNoise = true } = options;
+  const randomBytes = (length: number): Uint8Array => {
+    const bytes = new Uint8Array(length);
+    for (let at = 0; at < length; at += 4) writeU32(bytes, at, random.below(2 ** 32));
+    return bytes;
+  };
+  return {
+    me,
+    keys,
+    table,
+    send,
+    randomBytes,
+    supportsNoise,
+    supportsStreams: options.streams !== undefined,
+    newEphemeralKey: options.newEphemeralKey ?? (() => ephemeralKeyOf(randomBytes(32))),
+    admitLegacy(peer) {
+      if (legacyPolicy === undefined || legacyPolicy.allows(peer.remote)) return true;
+      legacyPolicy.onRefused(peer);
+      return false;
+    },
+  };
 }
 
 const resolveAlias = ({ alias }: Channel, source: Address): Address =>
@@ -1053,24 +695,3 @@ function sourceOf(channel: Channel, from: Address): Address {
   channel.source = { host: from.host, port: from.port, holder };
   return channel.source;
 }
-
-/**
- * Decrypts `bytes` from offset `at`, where the ciphertext is followed by its tag. Returns null if
- * authentication fails.
- */
-function decryptSealed(
-  key: CipherKey,
-  nonce: Uint8Array,
-  bytes: Uint8Array,
-  at: number,
-): Uint8Array | null {
-  const tagAt = bytes.length - tagBytes;
-  for (let byte = 0; byte < tagBytes; byte++) receivedTag[byte] = bytes[tagAt + byte]!;
-  return decrypt(key, nonce, { ciphertext: sliceForReading(bytes, at, tagAt), tag: receivedTag });
-}
-
-/**
- * Scratch buffer for the authentication tag of a received datagram. The cipher keeps no reference
- * to the buffer, so all datagrams can share it.
- */
-const receivedTag = new Uint8Array(tagBytes);

@@ -243,7 +243,9 @@ describe("across machines, which rate-limit their port refusals", () => {
   });
 
   test("a busy leader is probed at a rate that follows its traffic, until its heartbeat is overdue", () => {
-    expect(probeTimes(startBusy(30))).toEqual([27, 34, 41, 48, 55, 62, 69, 76, 83, 90, 150, 210]);
+    expect(probeTimes(startBusy(30))).toEqual([
+      24, 30, 36, 42, 48, 54, 60, 66, 72, 78, 84, 90, 150, 210,
+    ]);
   });
 
   test("a leader that is not busy, or is on loopback, is probed only when its heartbeat is overdue", () => {

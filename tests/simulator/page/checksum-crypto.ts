@@ -5,6 +5,7 @@
  */
 
 import { computeCrc32 } from "#crc32";
+import { fromBinaryString } from "../../../src/base/bytes.ts";
 import { writeU32 } from "../../../src/base/little-endian.ts";
 
 const tagBytes = 16;
@@ -32,12 +33,32 @@ export function createHmac(_: "sha256", key: Uint8Array) {
   return hmac;
 }
 
+export const createHash = (algorithm: "sha256") => createHmac(algorithm, new Uint8Array(0));
+
 export const hkdfSync = (
   _: "sha256",
   ...[key, salt, info, length]: readonly [Uint8Array, Uint8Array, Uint8Array, number]
 ): Uint8Array => expand(length, key, salt, info);
 
-export const createSecretKey = (key: Uint8Array): Uint8Array => key;
+export const createSecretKey = (key: Uint8Array): Uint8Array => key.slice();
+
+// In place of X25519, a public key equals its private key, and the shared secret is their XOR.
+
+export const createPrivateKey = ({ key }: { readonly key: Uint8Array }): Uint8Array =>
+  key.slice(-32);
+
+export function createPublicKey(from: Uint8Array | { readonly key: { readonly x: string } }) {
+  const bytes =
+    "key" in from
+      ? fromBinaryString(atob(from.key.x.replaceAll("-", "+").replaceAll("_", "/")))
+      : from;
+  return { export: () => bytes };
+}
+
+export const diffieHellman = (keys: {
+  readonly privateKey: Uint8Array;
+  readonly publicKey: ReturnType<typeof createPublicKey>;
+}): Uint8Array => keys.publicKey.export().map((byte, at) => byte ^ keys.privateKey[at]!);
 
 export function createCipheriv(_: "aes-256-gcm", key: Uint8Array, nonce: Uint8Array) {
   let tag = new Uint8Array(0);
@@ -46,6 +67,7 @@ export function createCipheriv(_: "aes-256-gcm", key: Uint8Array, nonce: Uint8Ar
       tag = expand(tagBytes, key, nonce, plaintext) as typeof tag;
       return plaintext.slice();
     },
+    setAAD: () => {},
     final: () => {},
     getAuthTag: () => tag,
   };
@@ -54,6 +76,7 @@ export function createCipheriv(_: "aes-256-gcm", key: Uint8Array, nonce: Uint8Ar
 export function createDecipheriv(_: "aes-256-gcm", key: Uint8Array, nonce: Uint8Array) {
   let [expected, tag]: [Uint8Array, Uint8Array] = [new Uint8Array(0), new Uint8Array(0)];
   return {
+    setAAD: () => {},
     setAuthTag: (received: Uint8Array) => {
       expected = received;
     },

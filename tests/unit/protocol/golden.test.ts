@@ -31,35 +31,50 @@ for (const { kind, body } of samples) {
   });
 }
 
-test("the handshake datagrams and an encrypted heartbeat match the golden bytes", () => {
+/** Starts two servers. `release` selects the handshake and whether the channel has a stream. */
+function twoServers(release) {
   const wire = new Wire();
-  const one = wire.start(1, { node: 1 });
-  wire.start(2, { node: 2 });
-  const body = samples.find(({ kind }) => kind === "heartbeat")!.body;
-  one.channel.send(wire.now, [{ to: addressOf(2), receiver: 2 as never, kind: "heartbeat", body }]);
-  wire.deliver();
-  const names = ["hello", "challenge", "open", "encrypted-heartbeat", "accepted"];
-  expect(wire.recorded.map(({ bytes }, at) => [names[at]!, toHex(bytes)])).toEqual(
-    names.map((name) => [name, goldenHex.get(name)!]),
+  const [one, two] = [1, 2].map((node) => wire.start(node, { node, ...release }));
+  // The legacy bytes were recorded with a release that used 30 more random numbers at startup.
+  for (let count = 0; count < 30; count++) wire.random.below(2);
+  return { wire, one, two };
+}
+
+const heartbeat = samples.find(({ kind }) => kind === "heartbeat").body;
+
+const expectGolden = (sent, names: string[]) =>
+  expect(sent.map(({ bytes }, at) => [names[at], toHex(bytes)])).toEqual(
+    names.map((name) => [name, goldenHex.get(name)]),
   );
+
+test.each([
+  [
+    "Noise",
+    { hasStreams: true },
+    "noise-hello noise-challenge initiate respond confirm noise-heartbeat noise-accepted",
+  ],
+  ["legacy", { supportsNoise: false }, "hello challenge open encrypted-heartbeat accepted"],
+])("the %s handshake and an encrypted heartbeat match the golden bytes", (_, release, names) => {
+  const { wire, one } = twoServers(release);
+  one.channel.send(wire.now, [
+    { to: addressOf(2), receiver: 2, kind: "heartbeat", body: heartbeat },
+  ]);
+  wire.deliver();
+  expectGolden(wire.recorded, names.split(" "));
 });
 
 test("a stream handshake, a streamed heartbeat and its acknowledgment match the golden bytes", () => {
-  const wire = new Wire();
-  const one = wire.start(1, { node: 1, hasStreams: true });
-  const two = wire.start(2, { node: 2, hasStreams: true });
+  const { wire, one, two } = twoServers({ hasStreams: true, supportsNoise: false });
   one.send(addressOf(2), 2, "heartbeat");
   wire.deliver();
   const handshake = wire.recorded.splice(0).slice(0, 3);
-  one.stream(addressOf(2), 2, "heartbeat", samples.find(({ kind }) => kind === "heartbeat").body);
+  one.stream(addressOf(2), 2, "heartbeat", heartbeat);
   wire.deliver();
   wire.wait(10);
   two.channel.send(wire.now, []);
   wire.deliver();
   const names = ["stream-hello", "stream-challenge", "stream-open", "stream", "stream-ack"];
-  expect(
-    [...handshake, ...wire.recorded].map(({ bytes }, at) => [names[at], toHex(bytes)]),
-  ).toEqual(names.map((name) => [name, goldenHex.get(name)]));
+  expectGolden([...handshake, ...wire.recorded], names);
 });
 
 test("protocol.md quotes all of the golden bytes", () => {
@@ -75,7 +90,7 @@ const explained = [...protocol.matchAll(/^\| +\d+ \| `([0-9a-f ]+)` \|/gm)].map(
 );
 
 test("protocol.md explains every byte of the encrypted heartbeat", () => {
-  expect(explained.join("")).toBe(goldenHex.get("encrypted-heartbeat")!);
+  expect(explained.join("")).toBe(goldenHex.get("noise-heartbeat")!);
 });
 
 test("protocol.md states the current protocol version", () => {

@@ -3,8 +3,14 @@ import { expect, test } from "bun:test";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { formatSecret, parseSecret, parseSecrets } from "../../../src/platform/secret-text.ts";
-import { deriveChannelKeys, keysOf, roles } from "../../../src/protocol/encryption.ts";
-import { codes, encodeOpen, verifyOpen } from "../../../src/protocol/handshake.ts";
+import { codes } from "../../../src/protocol/channel/handshake.ts";
+import {
+  deriveLegacyKeys,
+  encodeOpen,
+  verifyOpen,
+} from "../../../src/protocol/channel/legacy-handshake.ts";
+import { decodeConfirm, encodeConfirm } from "../../../src/protocol/channel/noise-handshake.ts";
+import { keysOf, roles } from "../../../src/protocol/encryption.ts";
 import {
   deriveChildKey,
   deriveNamedKey,
@@ -12,6 +18,7 @@ import {
   ticketOf,
 } from "../../../src/protocol/named-keys.ts";
 import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
+import { handshakes } from "./wire.ts";
 
 const secretOf = (byte: number) =>
   ({ kind: "peer", bytes: new Uint8Array(32).fill(byte) }) as const;
@@ -71,43 +78,77 @@ function setUp(keys = nodeKeys, nodeOptions = { streams }) {
   return { wire, connect };
 }
 
-test("the node receives the key's name and rights, but they are not visible on the network", () => {
-  for (const secret of [named(1), childOf(named(1))]) {
-    const { wire, connect } = setUp();
-    expect(connect(secret).send().sender).toMatchObject({ role: "named", keyInfo: secret.keyInfo });
-    expect(wire.sent.map((bytes) => toBinaryString(bytes)).join()).not.toMatch(/key1|rights/);
-    expect(Math.max(...wire.sent.map(({ length }) => length))).toBeLessThan(1200);
-    expect(parseSecret(formatSecret(secret))).toEqual(secret);
-  }
-});
+test.each(handshakes)(
+  "the node receives the key's name and rights, but they are not visible on the network (%s)",
+  (_, release) => {
+    for (const secret of [named(1), childOf(named(1))]) {
+      const { wire, connect } = setUp(nodeKeys, { streams, ...release });
+      expect(connect(secret).send().sender).toMatchObject({
+        role: "named",
+        keyInfo: secret.keyInfo,
+      });
+      expect(wire.sent.map((bytes) => toBinaryString(bytes)).join()).not.toMatch(/key1|rights/);
+      expect(Math.max(...wire.sent.map(({ length }) => length))).toBeLessThan(1200);
+      expect(parseSecret(formatSecret(secret))).toEqual(secret);
+    }
+  },
+);
 
-test("a named key cannot impersonate a role, a sibling or its parent, and cannot be derived from a client role key", () => {
-  const [one, two] = [named(1), named(2)];
-  const child = childOf(one);
-  const clientRoles = roles.filter((role) => role !== "peer");
-  const forged = [
-    { ...two, bytes: one.bytes },
-    { ...one, bytes: child.bytes },
-    { ...childOf(one, encodeUtf8("more rights")), bytes: child.bytes },
-    childOf(child, encodeUtf8("more rights")),
-    ...clientRoles.map((kind) => ({ kind, bytes: one.bytes })),
-    ...clientRoles.map((role) => ({
-      ...one,
-      bytes: deriveNamedKey(nodeKeys.of(role)[0], one.keyInfo.id),
-    })),
-  ];
-  for (const secret of forged) expect(setUp().connect(secret).send()).toBeUndefined();
-});
+test.each(handshakes)(
+  "a named key cannot impersonate a role, a sibling or its parent, and cannot be derived from a client role key (%s)",
+  (_, release) => {
+    const [one, two] = [named(1), named(2)];
+    const child = childOf(one);
+    const clientRoles = roles.filter((role) => role !== "peer");
+    const forged = [
+      { ...two, bytes: one.bytes },
+      { ...one, bytes: child.bytes },
+      { ...childOf(one, encodeUtf8("more rights")), bytes: child.bytes },
+      childOf(child, encodeUtf8("more rights")),
+      ...clientRoles.map((kind) => ({ kind, bytes: one.bytes })),
+      ...clientRoles.map((role) => ({
+        ...one,
+        bytes: deriveNamedKey(nodeKeys.of(role)[0], one.keyInfo.id),
+      })),
+    ];
+    for (const secret of forged)
+      expect(
+        setUp(nodeKeys, { streams, ...release })
+          .connect(secret)
+          .send(),
+      ).toBeUndefined();
+  },
+);
 
 test("an open message is rejected if its key info does not match its ticket", () => {
-  const keys = deriveChannelKeys(new Uint8Array(32), new Uint8Array(32));
   const proof = { role: "reader", nonce: new Uint8Array(16), cookie: new Uint8Array(16) };
   const { keyInfo } = named(1);
-  const open = encodeOpen(keys, proof, { node: 0, incarnation: 1 }, keyInfo);
-  expect(verifyOpen(keys, open)).toEqual({ keyInfo });
+  const introduction = { node: 0, incarnation: 1, hasStream: true, knowsTimes: false, keyInfo };
+  const responder = { cluster: 1, node: 1, incarnation: 1 };
+  const keys = deriveLegacyKeys(named(1), { ...proof, responder }, introduction);
+  const open = encodeOpen(keys, proof, introduction);
+  expect(verifyOpen(keys, open)).toEqual(introduction);
   const at = toBinaryString(open).indexOf(toBinaryString(ticketOf(keyInfo)));
   open.set(ticketOf({ ...keyInfo, child: rights }), at);
   expect([open[3], verifyOpen(keys, open)]).toEqual([codes.openNamed, null]);
+});
+
+test("a confirm message is rejected unless it describes the key that was used for the handshake", () => {
+  const child = childOf(named(1)).keyInfo;
+  const introduce = (keyInfo) => ({
+    node: 0,
+    incarnation: 1,
+    hasStream: true,
+    knowsTimes: true,
+    keyInfo,
+  });
+  const claim = (keyInfo, ticket) => decodeConfirm(encodeConfirm(introduce(keyInfo)).body, ticket);
+  expect(claim(child, ticketOf(child))).toEqual(introduce(child));
+  expect(claim(null, null)).toEqual(introduce(null));
+  const moreRights = { ...child, child: encodeUtf8("more rights") };
+  for (const claimed of [null, named(1).keyInfo, moreRights, { ...child, name: "a b" }])
+    expect(claim(claimed, ticketOf(child))).toBeNull();
+  expect(claim(child, null)).toBeNull();
 });
 
 test("a message for one client is not delivered to a client with a different key at the same address", () => {

@@ -6,8 +6,9 @@ import { describe, expect, test } from "bun:test";
 import { concat } from "../../../src/base/bytes.ts";
 import { millis } from "../../../src/base/ids.ts";
 import { writeU32 } from "../../../src/base/little-endian.ts";
+import { codes } from "../../../src/protocol/channel/handshake.ts";
+import { channelLimits } from "../../../src/protocol/channel/limits.ts";
 import { kindOfDatagram } from "../../../src/protocol/datagram.ts";
-import { channelLimits } from "../../../src/protocol/secure-channels.ts";
 import {
   encodeAck,
   streamLimits,
@@ -15,12 +16,16 @@ import {
 } from "../../../src/protocol/stream/packets.ts";
 import { Streams, streamBudgets } from "../../../src/protocol/stream/streams.ts";
 import { bodyOf } from "./stream-path.ts";
-import { addressOf, Wire } from "./wire.ts";
+import { addressOf, handshakes, Wire } from "./wire.ts";
 
-function connect({ client: hasStreams = true, server: serverHasStreams = true } = {}) {
+function connect({
+  client: hasStreams = true,
+  server: serverHasStreams = true,
+  supportsNoise = true,
+} = {}) {
   const wire = new Wire();
   const server = wire.start(1, { node: 1, hasStreams: serverHasStreams });
-  const client = wire.start(9, { hasStreams });
+  const client = wire.start(9, { hasStreams, supportsNoise });
   client.send(addressOf(1), 0, "status-request");
   wire.deliver();
   server.received.length = 0;
@@ -62,7 +67,7 @@ describe("stream negotiation", () => {
     ["open", 0xf2, 10, 0],
   ])("detects a tampered announcement in the %s message", (_, code, at, changed) => {
     const wire = new Wire();
-    const server = wire.start(1, { node: 1, hasStreams: true });
+    const server = wire.start(1, { node: 1, hasStreams: true, supportsNoise: code !== codes.open });
     const client = wire.start(9, { hasStreams: true });
     client.send(addressOf(1), 0, "status-request");
     wire.deliver(({ bytes }) => {
@@ -122,19 +127,22 @@ describe("a burst", () => {
   });
 });
 
-test("a closed channel cannot be reopened by replaying its handshake", () => {
-  const { wire, server, client, capture } = connect();
-  const handshake = [...wire.recorded].filter(({ to }) => to.host === addressOf(1).host);
-  // The end of the message never arrives.
-  for (const sent of capture(bodyOf(20_000)).slice(0, 8)) server.receive(sent);
-  wire.wait(streamBudgets.silenceMsMax);
-  server.channel.send(wire.now, []);
-  expect(server.dropped).toEqual(["stream-failed"]);
-  for (const sent of [...handshake, ...capture(body)]) server.receive(sent);
-  client.send(addressOf(1), 0, "request-batch");
-  server.receive(wire.sent.at(-1));
-  expect(server.received).toEqual([]);
-});
+test.each(handshakes)(
+  "a closed channel cannot be reopened by replaying its handshake (%s)",
+  (_, release) => {
+    const { wire, server, client, capture } = connect(release);
+    const handshake = [...wire.recorded].filter(({ to }) => to.host === addressOf(1).host);
+    // The end of the message never arrives.
+    for (const sent of capture(bodyOf(20_000)).slice(0, 8)) server.receive(sent);
+    wire.wait(streamBudgets.silenceMsMax);
+    server.channel.send(wire.now, []);
+    expect(server.dropped).toEqual(["stream-failed"]);
+    for (const sent of [...handshake, ...capture(body)]) server.receive(sent);
+    client.send(addressOf(1), 0, "request-batch");
+    server.receive(wire.sent.at(-1));
+    expect(server.received).toEqual([]);
+  },
+);
 
 test("a cookie expires after two intervals at the latest, no matter when the cookie key is rotated", () => {
   const wire = new Wire();
@@ -165,22 +173,31 @@ describe("datagrams that the kernel has coalesced", () => {
     expect(server.received.map((message) => message.body)).toEqual([full, Uint8Array.of(7)]);
   });
 
-  test("are split correctly during a handshake and when the sender does not support streams", () => {
-    const wire = new Wire();
-    const server = wire.start(1, { node: 1, hasStreams: true });
-    const client = wire.start(9);
-    client.send(addressOf(1), 0, "request-batch", 1);
-    wire.wait(channelLimits.helloMs);
-    client.send(addressOf(1), 0, "request-batch", 2);
-    server.receive(join(wire.sent.splice(0)));
-    client.receive(wire.sent.pop());
-    // Each of the two request datagrams is preceded by an `open` datagram.
-    while (wire.sent[0]?.bytes[3] === 0xf2) server.receive(join(wire.sent.splice(0, 2)));
-    wire.deliver();
-    for (const content of [3, 4, 5]) client.send(addressOf(1), 0, "request-batch", content);
-    server.receive(join(wire.sent.splice(0)));
-    expect(server.contents).toEqual([1, 2, 3, 4, 5]);
-  });
+  test.each(handshakes)(
+    "are split correctly during a handshake and when the sender does not support streams (%s)",
+    (_, release) => {
+      const wire = new Wire();
+      const server = wire.start(1, { node: 1, hasStreams: true });
+      const client = wire.start(9, release);
+      client.send(addressOf(1), 0, "request-batch", 1);
+      wire.wait(channelLimits.helloMs);
+      client.send(addressOf(1), 0, "request-batch", 2);
+      server.receive(join(wire.sent.splice(0)));
+      client.receive(wire.sent.pop());
+      if (release.supportsNoise) {
+        server.receive(wire.sent.pop());
+        client.receive(wire.sent.pop());
+      }
+      // Each of the two request datagrams is preceded by a `confirm` or an `open` datagram.
+      expect(wire.sent).toHaveLength(4);
+      while ([codes.confirm, codes.open].includes(wire.sent[0]?.bytes[3]))
+        server.receive(join(wire.sent.splice(0, 2)));
+      wire.deliver();
+      for (const content of [3, 4, 5]) client.send(addressOf(1), 0, "request-batch", content);
+      server.receive(join(wire.sent.splice(0)));
+      expect(server.contents).toEqual([1, 2, 3, 4, 5]);
+    },
+  );
 
   test("trigger only one reply, which prevents amplification attacks", () => {
     const wire = new Wire();

@@ -11,7 +11,11 @@ import {
   type RoleKeys,
   type Secret,
 } from "../../../src/protocol/encryption.ts";
-import { type DropReason, SecureChannels } from "../../../src/protocol/secure-channels.ts";
+import {
+  type DropReason,
+  SecureChannels,
+  type SecureChannelsOptions,
+} from "../../../src/protocol/secure-channels.ts";
 
 export const cluster = 0x0a0b0c0d0e0f;
 /** Returns a cluster secret in which every byte is `content`. */
@@ -25,9 +29,18 @@ export const keysOfRole = (role: Exclude<Role, "peer">, secret = secretOf(7)): R
   keysOf({ kind: role, bytes: deriveRoleKey(secret.bytes, role) });
 export const addressOf = (host: number): Address => ({ host: `10.0.0.${host}`, port: 7101 });
 
+/** Rows for `test.each`: the name of a handshake, and the options of a process that uses it. */
+export const handshakes = [
+  ["Noise", { supportsNoise: true }],
+  ["legacy", { supportsNoise: false }],
+] as const;
+
 export type Sent = { readonly from: Address; readonly to: Address; readonly bytes: Uint8Array };
 
-type ProcessOptions = {
+type ProcessOptions = Pick<
+  SecureChannelsOptions,
+  "supportsNoise" | "legacyPolicy" | "newEphemeralKey" | "channelsMax"
+> & {
   readonly node?: number;
   readonly keys?: RoleKeys;
   readonly cluster?: number;
@@ -53,6 +66,10 @@ export class Process {
       me: { cluster: options.cluster ?? (node === 0 ? 0 : cluster), node, incarnation: 100 + node },
       keys: options.keys ?? keys,
       random: options.random,
+      supportsNoise: options.supportsNoise,
+      legacyPolicy: options.legacyPolicy,
+      newEphemeralKey: options.newEphemeralKey,
+      channelsMax: options.channelsMax,
       ...(options.datagramsMax === undefined ? {} : { datagramsMax: options.datagramsMax }),
       ...(options.hasStreams === true
         ? { streams: { sizes: { base: 1200, max: 1200 }, acceptsSegments: false } }
@@ -94,13 +111,13 @@ export class Wire {
   sent: Sent[] = [];
   /** All datagrams that were delivered. */
   readonly recorded: Sent[] = [];
-  readonly #random = seededRandom(1);
+  readonly random = seededRandom(1);
   readonly #processes = new Map<string, Process>();
 
   /** Starts a process on `host`, replacing any process that is already running there. */
   start(host: number, options: ProcessOptions = {}): Process {
     const address = addressOf(host);
-    const process = new Process(this, { ...options, address, random: this.#random });
+    const process = new Process(this, { ...options, address, random: this.random });
     this.#processes.set(formatAddress(address), process);
     return process;
   }

@@ -40,6 +40,9 @@ type Cost = {
   readonly datagrams: readonly string[];
 };
 
+/** Opening a channel takes two round trips. */
+const handshakeMs = 4 * networkMs;
+
 /** The costs for a client that already has a session and an open channel to the leader. */
 const requestCosts: readonly Cost[] = [
   {
@@ -63,7 +66,7 @@ const requestCosts: readonly Cost[] = [
 /** The seeds are chosen so that the client contacts the leader first. */
 const clusters = [
   { name: "a new cluster", rounds: 0, seed: 2 },
-  { name: "a cluster after faults", rounds: 3, seed: 17 },
+  { name: "a cluster after faults", rounds: 3, seed: 15 },
 ];
 
 describe.each(clusters)("in $name", ({ rounds, seed }) => {
@@ -96,7 +99,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
 
   test("the first write also registers a session", () => {
     expect(firstWrite).toEqual({
-      ms: 2 * (2 * networkMs + commitMs) + 2 * networkMs,
+      ms: handshakeMs + 2 * (2 * networkMs + commitMs),
       datagrams: ["4 append-request", "4 append-response", "2 response-batch"].sort(),
     });
   });
@@ -125,7 +128,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
   test("the first write after a leadership transfer is redirected, opens a channel and confirms the new leader", () => {
     transferLeadership();
     expect(steady.costOf(() => steady.request(put(10)))).toEqual({
-      ms: 2 * networkMs + 2 * networkMs + 4 * networkMs + 2 * networkMs + commitMs,
+      ms: 2 * networkMs + handshakeMs + 4 * networkMs + 2 * networkMs + commitMs,
       datagrams: [...commit, "3 response-batch"],
     });
   });
@@ -264,7 +267,7 @@ describe.each(clusters)("in $name", ({ rounds, seed }) => {
       expect(follower.repairer).not.toBeNull();
       return () => follower.replica !== null;
     });
-    expect(cost).toEqual({ ms: 4 * networkMs, datagrams: ["2 repair-response"] });
+    expect(cost).toEqual({ ms: handshakeMs + 2 * networkMs, datagrams: ["2 repair-response"] });
   });
 });
 

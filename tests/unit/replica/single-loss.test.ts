@@ -12,6 +12,8 @@ import { idleProblem } from "../../simulator/checkers/liveness.ts";
 
 const steady = new SteadyCluster(2);
 const { cluster } = steady;
+// The client's first round trip includes the handshake, and inflates its first retry timeouts.
+steady.write(3);
 
 /**
  * Starts a server that needs a repair. Returns a function that reports whether the repair has

@@ -1,0 +1,243 @@
+/**
+ * The initiator's side of the handshake. There are no timers. Each datagram that has to wait for a
+ * channel drives the handshake forward, and the layers above retry their datagrams.
+ */
+
+import { type Address, addressesEqual } from "../../base/address.ts";
+import { assert } from "../../base/assert.ts";
+import { toBinaryString } from "../../base/bytes.ts";
+import { distantPast, type Millis } from "../../base/ids.ts";
+import { readU48 } from "../../base/little-endian.ts";
+import type { Sender } from "../datagram.ts";
+import { keyKinds, type Role, type RoleKey, type Secret } from "../encryption.ts";
+import { basicFeatures } from "../peer-features.ts";
+import { ChannelCipher } from "./cipher.ts";
+import { announcesNoise } from "./cookies.ts";
+import {
+  type Challenge,
+  decodeChallenge,
+  encodeHello,
+  handshakeAt,
+  hasValidMac,
+  type Introduction,
+  nonceBytes,
+  roleOfNamedKeys,
+} from "./handshake.ts";
+import type { HandshakeHost } from "./host.ts";
+import { deriveLegacyKeys, encodeOpen } from "./legacy-handshake.ts";
+import { channelLimits, type DropReason } from "./limits.ts";
+import { channelIdOf, encodeConfirm, type Initiation, writeInitiate } from "./noise-handshake.ts";
+import type { Link, NewChannel } from "./table.ts";
+
+/** The part of a channel that is known once the challenge has been authenticated. */
+type Responder = Pick<NewChannel, "remote" | "roleKey" | "address" | "alias">;
+
+/**
+ * A handshake in progress. It is waiting for a challenge (`hello` is set) or for a `respond`
+ * (`exchange` is set). If the `respond` is overdue, the handshake starts over but keeps the
+ * exchange, so that it still completes on a path whose round trip is longer than `openMs`.
+ */
+type Attempt = {
+  readonly link: Link;
+  hello: { readonly nonce: Uint8Array; readonly startedAt: Millis } | null;
+  exchange: {
+    readonly id: number;
+    readonly initiation: Initiation;
+    readonly responder: Responder;
+    readonly startedAt: Millis;
+  } | null;
+  sentAt: Millis;
+};
+
+type InitiatorEvents = {
+  /** Called when the handshake with a destination has produced a channel. */
+  readonly onChannel: (link: Link, channel: NewChannel) => void;
+  /** Called when a destination's answer is rejected. */
+  readonly onRejected: (reason: DropReason, destination: Address) => void;
+};
+
+export class Initiator {
+  /** The kind of key that this process uses for the channels that it initiates. */
+  readonly keyKind: Secret["kind"];
+  readonly #role: Role;
+  readonly #host: HandshakeHost;
+  readonly #events: InitiatorEvents;
+  readonly #attempts = new Map<Link, Attempt>();
+  readonly #attemptsByNonce = new Map<string, Attempt>();
+  readonly #attemptsByChannelId = new Map<number, Attempt>();
+
+  constructor(host: HandshakeHost, events: InitiatorEvents) {
+    const isServer = host.me.node !== 0;
+    const keyKind = keyKinds.find(
+      (kind) => (kind === "peer") === isServer && host.keys.of(kind).length > 0,
+    );
+    assert(keyKind !== undefined, "a process has a key for the channels that it initiates");
+    this.keyKind = keyKind;
+    this.#role = keyKind === "named" ? roleOfNamedKeys : keyKind;
+    this.#host = host;
+    this.#events = events;
+  }
+
+  /** Starts a handshake with the link's destination, or repeats the last message if it is due. */
+  advance(now: Millis, link: Link): void {
+    const attempt = this.#attempts.get(link) ?? {
+      link,
+      hello: null,
+      exchange: null,
+      sentAt: distantPast,
+    };
+    this.#attempts.set(link, attempt);
+    if (now - attempt.sentAt < channelLimits.helloMs) return;
+    attempt.sentAt = now;
+    const { exchange } = attempt;
+    const isExchanging = exchange !== null && now - exchange.startedAt < channelLimits.openMs;
+    const bytes = isExchanging ? exchange.initiation.bytes : this.#writeHello(now, attempt);
+    this.#host.send({ to: link.to, bytes });
+  }
+
+  #writeHello(now: Millis, attempt: Attempt): Uint8Array {
+    const { keys, randomBytes, supportsStreams: hasStream } = this.#host;
+    if (attempt.hello === null || now - attempt.hello.startedAt >= channelLimits.cookieMs) {
+      this.#dropHello(attempt);
+      attempt.hello = { nonce: randomBytes(nonceBytes), startedAt: now };
+      this.#attemptsByNonce.set(toBinaryString(attempt.hello.nonce), attempt);
+    }
+    const { nonce } = attempt.hello;
+    return encodeHello({ role: this.#role, nonce, keys: keys.of(this.keyKind), hasStream });
+  }
+
+  /** Abandons the link's handshake, if there is one. */
+  stop(link: Link): void {
+    const attempt = this.#attempts.get(link);
+    if (attempt === undefined) return;
+    this.#attempts.delete(link);
+    this.#dropHello(attempt);
+    this.#dropExchange(attempt);
+  }
+
+  #dropHello(attempt: Attempt): void {
+    if (attempt.hello !== null) this.#attemptsByNonce.delete(toBinaryString(attempt.hello.nonce));
+    attempt.hello = null;
+  }
+
+  #dropExchange(attempt: Attempt): void {
+    if (attempt.exchange !== null) this.#attemptsByChannelId.delete(attempt.exchange.id);
+    attempt.exchange = null;
+  }
+
+  onChallenge(now: Millis, from: Address, bytes: Uint8Array): DropReason | null {
+    const attempt = this.#attemptsByNonce.get(toBinaryString(decodeChallenge(bytes).nonce));
+    // A nonce expires so that a challenge cannot be held back until its sender has been upgraded.
+    if (attempt?.hello == null || now - attempt.hello.startedAt >= 2 * channelLimits.cookieMs)
+      return "late-challenge";
+    const dropped = this.#answerChallenge(now, attempt, { from, bytes });
+    if (dropped !== null) this.#events.onRejected(dropped, attempt.link.to);
+    return null;
+  }
+
+  #answerChallenge(
+    now: Millis,
+    attempt: Attempt,
+    { from, bytes }: { readonly from: Address; readonly bytes: Uint8Array },
+  ): DropReason | null {
+    const { me, keys, supportsStreams, supportsNoise } = this.#host;
+    const { to, receiver } = attempt.link;
+    const challenge = decodeChallenge(bytes);
+    const roleKey = keys.of(this.keyKind).find((key) => hasValidMac(key, bytes));
+    // A challenge that does not announce stream support comes from an old release. We use this to
+    // detect releases that lack named keys, since none of them supports streams either.
+    const isOld = supportsStreams && !challenge.hasStream;
+    if (roleKey === undefined)
+      return isOld && this.keyKind === "named" ? "no-named-keys" : "wrong-key";
+    if (receiver !== 0 && challenge.responder.cluster !== me.cluster) return "wrong-cluster";
+    if (receiver !== 0 && challenge.responder.node !== receiver) return "wrong-receiver";
+    const { keyInfo } = roleKey;
+    const remote: Sender =
+      keyInfo === undefined
+        ? { ...challenge.responder, role: this.#role }
+        : { ...challenge.responder, role: "named", keyInfo };
+    const alias = addressesEqual(from, to) ? null : { source: from, asked: to };
+    const responder = { remote, roleKey, address: to, alias };
+    return supportsNoise && announcesNoise(challenge.cookie)
+      ? this.#startExchange(now, attempt, { challenge, responder })
+      : this.#openLegacyChannel(now, attempt.link, { challenge, responder });
+  }
+
+  #startExchange(
+    now: Millis,
+    attempt: Attempt,
+    { challenge, responder }: { readonly challenge: Challenge; readonly responder: Responder },
+  ): DropReason | null {
+    const { link } = attempt;
+    const id = channelIdOf(challenge.cookie);
+    this.#dropHello(attempt);
+    this.#dropExchange(attempt);
+    if (this.#attemptsByChannelId.has(id) || this.#host.table.has(id)) return "repeated";
+    const credential = { role: this.#role, key: responder.roleKey };
+    const initiation = writeInitiate(challenge, credential, this.#host.newEphemeralKey());
+    attempt.exchange = { id, initiation, responder, startedAt: now };
+    attempt.sentAt = now;
+    this.#attemptsByChannelId.set(id, attempt);
+    // The destination is alive, so the datagrams that are still waiting get another round trip.
+    link.waiting = link.waiting
+      .filter(({ since }) => now - since < channelLimits.waitingMsMax)
+      .map(({ datagram }) => ({ datagram, since: now }));
+    this.#host.send({ to: link.to, bytes: initiation.bytes });
+    return null;
+  }
+
+  onRespond(now: Millis, bytes: Uint8Array): DropReason | null {
+    const attempt = this.#attemptsByChannelId.get(readU48(bytes, handshakeAt));
+    if (attempt?.exchange == null) return "late-challenge";
+    const { id, initiation, responder } = attempt.exchange;
+    const finished = initiation.finish(bytes);
+    if (finished === null) return "wrong-tag";
+    if (this.#host.table.has(id)) return "repeated";
+    const { toResponder: send, toInitiator: receive } = finished.session;
+    const introduction = this.#introduce(responder.roleKey, finished);
+    this.#events.onChannel(attempt.link, {
+      ...responder,
+      id,
+      holder: null,
+      cipher: new ChannelCipher("noise", { send, receive }, now),
+      opening: { kind: "confirm", ...encodeConfirm(introduction) },
+      hasStream: introduction.hasStream,
+      features: basicFeatures,
+    });
+    return null;
+  }
+
+  #openLegacyChannel(
+    now: Millis,
+    link: Link,
+    { challenge, responder }: { readonly challenge: Challenge; readonly responder: Responder },
+  ): DropReason | null {
+    const { remote, address, roleKey } = responder;
+    if (!this.#host.admitLegacy({ remote, address, hasStream: challenge.hasStream }))
+      return "legacy-handshake";
+    const introduction = this.#introduce(roleKey, challenge);
+    const keys = deriveLegacyKeys(roleKey, challenge, introduction);
+    const bytes = encodeOpen(keys, { ...challenge, role: this.#role }, introduction);
+    this.#events.onChannel(link, {
+      ...responder,
+      id: keys.id,
+      holder: null,
+      cipher: new ChannelCipher(
+        "legacy",
+        { send: keys.toResponder, receive: keys.toInitiator },
+        now,
+      ),
+      opening: { kind: "open", bytes },
+      hasStream: introduction.hasStream,
+      features: basicFeatures,
+    });
+    return null;
+  }
+
+  #introduce({ keyInfo }: RoleKey, responder: { readonly hasStream: boolean }): Introduction {
+    const { node, incarnation } = this.#host.me;
+    const hasStream = this.#host.supportsStreams && responder.hasStream;
+    const knowsTimes = hasStream && node === 0;
+    return { node, incarnation, hasStream, knowsTimes, keyInfo: keyInfo ?? null };
+  }
+}

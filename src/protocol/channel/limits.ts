@@ -1,0 +1,73 @@
+/** The limits and timeouts of encrypted channels, and the reasons for dropping a datagram. */
+
+/**
+ * The reasons for which a datagram can be dropped. Drops are counted separately for each reason.
+ */
+export const dropReasons = [
+  "too-short",
+  "wrong-magic",
+  "wrong-version",
+  "wrong-length",
+  "unknown-kind",
+  "unknown-channel",
+  "repeated",
+  "wrong-tag",
+  "wrong-key",
+  "no-named-keys",
+  "wrong-cookie",
+  "wrong-cluster",
+  "wrong-sender",
+  "wrong-receiver",
+  "late-challenge",
+  "legacy-handshake",
+  "too-many-channels",
+  "too-many-from-source",
+  "unsent-no-channel",
+  "unsent-other-cluster",
+  "unsent-other-key",
+  "unsent-no-stream",
+  "unsent-stream-full",
+  "stream-failed",
+] as const;
+
+export type DropReason = (typeof dropReasons)[number];
+
+export const channelLimits = {
+  /**
+   * Maximum number of channels. At this limit, new clients are rejected until some channel has been
+   * idle for twice `cookieMs`.
+   */
+  channelsMax: 8192,
+  /** Maximum number of channels that are waiting for a `confirm`. The oldest is dropped first. */
+  halfOpenMax: 8192,
+  /**
+   * Maximum number of datagrams queued per destination while a handshake is in progress. On
+   * overflow, the oldest is dropped.
+   */
+  waitingMax: 32,
+  /** A datagram that has waited this long for one step of a handshake is dropped. */
+  waitingMsMax: 1000,
+  /**
+   * Minimum time before an unanswered `hello` or `initiate` is resent. The resend is triggered by
+   * the next outgoing datagram.
+   */
+  helloMs: 100,
+  /**
+   * If the responder has not answered an `initiate`, a `confirm` or an `open` within this time, the
+   * handshake starts over.
+   */
+  openMs: 500,
+  /** Rotation interval for the cookie key. The previous key stays valid for one more interval. */
+  cookieMs: 5000,
+  /** Interval between checks for role keys that are no longer accepted and keys due for renewal. */
+  keysMs: 1000,
+  /** Interval at which the cipher keys of a busy channel are replaced. */
+  rekeyMs: 120_000,
+  /** How long a replaced key is kept for datagrams that are still on their way. */
+  previousKeyMs: 10_000,
+  /**
+   * Maximum number of datagrams that a channel can carry in one direction. Datagram numbers must
+   * never repeat, so a new channel is needed after that.
+   */
+  datagramsMax: 2 ** 32 - 1,
+} as const;

@@ -1,0 +1,201 @@
+/**
+ * The responder's side of the handshake. The work that it does grows with what the initiator has
+ * proved:
+ *
+ * - A `hello` proves nothing. It gets a shorter answer and leaves no state behind.
+ * - An `initiate` is checked for a valid cookie and then for a valid key. Only if it has both does
+ *   the responder compute a key exchange, once per cookie, and store a half-open channel.
+ * - A `confirm` proves that the initiator has the channel's keys, and opens the channel.
+ */
+
+import type { Address } from "../../base/address.ts";
+import { toHex } from "../../base/bytes.ts";
+import type { Millis } from "../../base/ids.ts";
+import { readU48 } from "../../base/little-endian.ts";
+import { datagramLimits } from "../datagram.ts";
+import type { Role, RoleKey } from "../encryption.ts";
+import { keyOfTicket } from "../named-keys.ts";
+import { ChannelCipher } from "./cipher.ts";
+import { Cookies } from "./cookies.ts";
+import {
+  type Credential,
+  decodeHello,
+  encodeChallenge,
+  handshakeAt,
+  type Introduction,
+  roleOfNamedKeys,
+} from "./handshake.ts";
+import type { HandshakeHost } from "./host.ts";
+import { decodeOpen, deriveLegacyKeys, verifyOpen } from "./legacy-handshake.ts";
+import { channelLimits, type DropReason } from "./limits.ts";
+import { channelIdOf, decodeConfirm, decodeInitiate, writeRespond } from "./noise-handshake.ts";
+import type { Channel, NewChannel } from "./table.ts";
+
+/** A channel whose initiator has proved which key it holds. */
+type Authenticated = Pick<NewChannel, "id" | "roleKey" | "cipher"> & {
+  readonly role: Role;
+  readonly ticket: Uint8Array | null;
+};
+
+/** A Noise channel that is waiting for its `confirm`. */
+type HalfOpen = Authenticated & { readonly respond: Uint8Array; readonly createdAt: Millis };
+
+export class Responder {
+  readonly #host: HandshakeHost;
+  readonly #cookies: Cookies;
+  /** The half-open channels by ID, oldest first. */
+  readonly #halfOpen = new Map<number, HalfOpen>();
+
+  constructor(host: HandshakeHost) {
+    this.#host = host;
+    const { randomBytes, supportsNoise } = host;
+    this.#cookies = new Cookies({ newKey: () => randomBytes(32), supportsNoise });
+  }
+
+  onHello(now: Millis, from: Address, bytes: Uint8Array): DropReason | null {
+    const { me, supportsStreams } = this.#host;
+    const hello = decodeHello(bytes);
+    const known = this.#candidateKeys(hello).map(({ key }) => key);
+    // If the two sides have no key in common, authenticate the answer with any of our keys. The
+    // initiator will then fail to verify the MAC and will report "wrong-key".
+    const key = known.find(({ id }) => hello.keyIds.includes(id)) ?? known[0];
+    if (me.node === 0 || key === undefined) return "wrong-receiver";
+    const answer = encodeChallenge(key, {
+      nonce: hello.nonce,
+      cookie: this.#cookies.issue(now, from, hello.nonce),
+      responder: me,
+      hasStream: supportsStreams && hello.hasStream,
+    });
+    this.#host.send({ to: from, bytes: answer, isForUnauthenticated: true });
+    return null;
+  }
+
+  onInitiate(now: Millis, from: Address, bytes: Uint8Array): DropReason | null {
+    const { me, table } = this.#host;
+    const initiate = decodeInitiate(bytes);
+    const { role, ticket } = initiate;
+    if (me.node === 0 || role === undefined) return "wrong-receiver";
+    if (!this.#cookies.isValid(now, from, initiate)) return "wrong-cookie";
+    const id = channelIdOf(initiate.cookie);
+    if (table.has(id)) return "repeated";
+    const halfOpen = this.#halfOpen.get(id) ?? this.#exchangeKeys(now, { id, role, ticket }, bytes);
+    if (halfOpen === null) return "wrong-key";
+    this.#host.send({ to: from, bytes: halfOpen.respond });
+    return null;
+  }
+
+  #exchangeKeys(
+    now: Millis,
+    claimed: Pick<Authenticated, "id" | "role" | "ticket">,
+    initiate: Uint8Array,
+  ): HalfOpen | null {
+    const { me, supportsStreams: hasStream, newEphemeralKey } = this.#host;
+    for (const { key, roleKey } of this.#candidateKeys(claimed)) {
+      const answer = writeRespond(initiate, { me, key, hasStream }, newEphemeralKey);
+      if (answer === null) continue;
+      const { toInitiator: send, toResponder: receive } = answer.session;
+      const cipher = new ChannelCipher("noise", { send, receive }, now);
+      const halfOpen = { ...claimed, roleKey, cipher, respond: answer.bytes, createdAt: now };
+      if (this.#halfOpen.size >= channelLimits.halfOpenMax)
+        this.#halfOpen.delete(this.#halfOpen.keys().next().value!);
+      this.#halfOpen.set(claimed.id, halfOpen);
+      return halfOpen;
+    }
+    return null;
+  }
+
+  /** Handles a `confirm` for a channel that is not in the table yet, and adds the channel. */
+  onConfirm(now: Millis, from: Address, bytes: Uint8Array): DropReason | null {
+    const halfOpen = this.#halfOpen.get(readU48(bytes, handshakeAt));
+    if (halfOpen === undefined) return "unknown-channel";
+    const { cipher, role, ticket } = halfOpen;
+    const body = cipher.unseal(now, cipher.nonceOf(bytes, 0), bytes, datagramLimits.headerBytes);
+    if (body === null) return "wrong-tag";
+    const introduction = decodeConfirm(body, ticket);
+    if (introduction === null) return "wrong-key";
+    if (!this.#mayHaveRole(introduction, role)) return "wrong-sender";
+    const channel = this.#add(now, this.#describe(halfOpen, introduction, from));
+    if (typeof channel === "string") return channel;
+    this.#halfOpen.delete(channel.id);
+    return null;
+  }
+
+  /** Handles a legacy `open`. Returns its channel, which may have been in the table already. */
+  onOpen(now: Millis, from: Address, bytes: Uint8Array): Channel | DropReason {
+    const { me, table, admitLegacy } = this.#host;
+    const open = decodeOpen(bytes);
+    const { role, ticket } = open;
+    if (me.node === 0 || role === undefined) return "wrong-receiver";
+    if (!this.#mayHaveRole(open, role)) return "wrong-sender";
+    if (!this.#cookies.isValid(now, from, open)) return "wrong-cookie";
+    for (const { key, roleKey } of this.#candidateKeys(open)) {
+      const keys = deriveLegacyKeys(key, { ...open, responder: me }, open);
+      const introduction = verifyOpen(keys, bytes);
+      if (introduction === null) continue;
+      const { id, toInitiator: send, toResponder: receive } = keys;
+      const cipher = new ChannelCipher("legacy", { send, receive }, now);
+      const channel = this.#describe({ id, role, ticket, roleKey, cipher }, introduction, from);
+      if (!admitLegacy(channel)) return "legacy-handshake";
+      return table.get(id) ?? this.#add(now, channel);
+    }
+    return "wrong-key";
+  }
+
+  /** Discards the half-open channels whose cookie has expired or whose role key was retired. */
+  expire(now: Millis, isAccepted: (key: RoleKey) => boolean): void {
+    for (const { id, createdAt, roleKey } of this.#halfOpen.values()) {
+      if (now - createdAt >= 2 * channelLimits.cookieMs || !isAccepted(roleKey))
+        this.#halfOpen.delete(id);
+    }
+  }
+
+  invalidateCookies(): void {
+    this.#cookies.invalidateAll();
+  }
+
+  #mayHaveRole({ node }: Pick<Introduction, "node">, role: Role): boolean {
+    return (node !== 0) === (role === "peer") && node !== this.#host.me.node;
+  }
+
+  #describe(
+    { id, role, ticket, roleKey, cipher }: Authenticated,
+    { node, incarnation, keyInfo, hasStream, knowsTimes }: Introduction,
+    address: Address,
+  ): NewChannel {
+    const initiator = { cluster: this.#host.me.cluster, node, incarnation };
+    return {
+      id,
+      remote: keyInfo === null ? { ...initiator, role } : { ...initiator, role: "named", keyInfo },
+      roleKey,
+      holder: role === "peer" ? null : ticket === null ? role : toHex(ticket),
+      cipher,
+      opening: null,
+      address,
+      alias: null,
+      hasStream: hasStream && this.#host.supportsStreams,
+      features: { isFirstRelease: false, knowsTimes },
+    };
+  }
+
+  #add(now: Millis, channel: NewChannel): Channel | DropReason {
+    const { table } = this.#host;
+    if (channel.remote.role !== "peer" && !table.makeRoom(now)) return "too-many-channels";
+    return table.add(now, channel);
+  }
+
+  /**
+   * Returns the keys that the initiator of a handshake might be using. If a candidate `key` is a
+   * named key, `roleKey` is the local role key that it was derived from. For any other candidate,
+   * the two fields are the same.
+   */
+  #candidateKeys({
+    role,
+    ticket,
+  }: Credential): readonly { readonly key: RoleKey; readonly roleKey: RoleKey }[] {
+    const { keys } = this.#host;
+    if (role === undefined) return [];
+    if (ticket === null) return keys.of(role).map((key) => ({ key, roleKey: key }));
+    if (role !== roleOfNamedKeys) return [];
+    return keys.of("peer").map((roleKey) => ({ key: keyOfTicket(roleKey, ticket), roleKey }));
+  }
+}

@@ -1,0 +1,231 @@
+/**
+ * The channels of one process, and the links that say which channel to use for each destination.
+ * The table limits the number of channels.
+ */
+
+import type { Address } from "../../base/address.ts";
+import { AddressMap } from "../../base/address-map.ts";
+import { addMs, type Millis, type NodeId } from "../../base/ids.ts";
+import { findTopUser, type MeasuredUse, nameOfClient } from "../../machine/shared-limits.ts";
+import type { DatagramToSend, Sender } from "../datagram.ts";
+import type { RoleKey } from "../encryption.ts";
+import type { PeerFeatures } from "../peer-features.ts";
+import { ReplayWindow } from "../replay-window.ts";
+import type { Route } from "../stream/status.ts";
+import type { Stream } from "../stream/streams.ts";
+import type { ChannelCipher } from "./cipher.ts";
+import { channelLimits } from "./limits.ts";
+
+/** The message that opens a channel: a complete legacy `open`, or the body of a `confirm`. */
+export type Opening =
+  | { readonly kind: "open"; readonly bytes: Uint8Array }
+  | { readonly kind: "confirm"; readonly code: number; readonly body: Uint8Array };
+
+/** The part of a channel that its handshake determines. */
+export type NewChannel = {
+  readonly id: number;
+  readonly remote: Sender;
+  /**
+   * The role key that the channel depends on. The channel is closed when this process stops
+   * accepting that key. Named keys are derived from the key for the "peer" role, so a server stores
+   * that role key here if the client uses a named key.
+   */
+  readonly roleKey: RoleKey;
+  /**
+   * Identifies the client's credential (see `Address.holder`). It is set only on a server's channel
+   * to a client.
+   */
+  readonly holder: string | null;
+  readonly cipher: ChannelCipher;
+  /**
+   * The message that the initiator resends before every datagram until the responder answers. It is
+   * null after that, and is always null on the responder's side.
+   */
+  opening: Opening | null;
+  /**
+   * The destination for the channel's stream: the remote address of the last datagram sent or
+   * received.
+   */
+  address: Address;
+  /**
+   * Non-null if this process initiated the channel and the peer answered from a different address.
+   * `asked` is the address that the hello was sent to, and `source` is the address that the
+   * challenge came from.
+   */
+  readonly alias: { readonly source: Address; readonly asked: Address } | null;
+  readonly hasStream: boolean;
+  readonly features: PeerFeatures;
+};
+
+export type Channel = NewChannel & {
+  /** A sequence number that reflects the order in which channels were created. */
+  readonly order: number;
+  /** Caches an `Address` object that combines `holder` with the client's latest address. */
+  source: Address | null;
+  /** The numbers of the datagrams received so far, for dropping duplicates. */
+  readonly received: ReplayWindow;
+  readonly openedAt: Millis;
+  sentCount: number;
+  usedAt: Millis;
+  /** The `Link` entry for the address from which this channel's most recent datagram arrived. */
+  link: Link | null;
+  /** A placeholder route that is reported while `stream` is null. Created on demand. */
+  idleRoute: Route | null;
+  /** The channel's stream. Null until its first use. */
+  stream: Stream<Channel> | null;
+  /**
+   * A closed channel is treated as unknown. It stays in the table so that a replayed handshake
+   * cannot recreate it.
+   */
+  isClosed: boolean;
+};
+
+/** A destination, and the channel that is currently used for sending to it. */
+export type Link = {
+  readonly to: Address;
+  /**
+   * The ID of the node that is expected at address `to`. The value is 0 if the destination is a
+   * client, or if any node is acceptable.
+   */
+  readonly receiver: NodeId | 0;
+  channel: Channel | null;
+  /** The datagrams to send once the handshake is complete. */
+  waiting: { readonly datagram: DatagramToSend; readonly since: Millis }[];
+};
+
+type TableOptions = {
+  readonly isServer: boolean;
+  readonly channelsMax: number;
+  /** Called when a channel that has a stream is closed. */
+  readonly removeStream: (stream: Stream<Channel>) => void;
+};
+
+export class ChannelTable {
+  readonly #options: TableOptions;
+  readonly #channels = new Map<number, Channel>();
+  readonly links = new AddressMap<Link>();
+  #addedCount = 0;
+
+  constructor(options: TableOptions) {
+    this.#options = options;
+  }
+
+  /** Returns true if a channel has this ID, even if the channel is closed. */
+  readonly has = (id: number): boolean => this.#channels.has(id);
+
+  get(id: number): Channel | undefined {
+    return this.#channels.get(id);
+  }
+
+  all(): Iterable<Channel> {
+    return this.#channels.values();
+  }
+
+  add(now: Millis, parts: NewChannel): Channel {
+    this.makeRoom(now);
+    this.#addedCount += 1;
+    // The fields are listed one by one, so that all channels have the same hidden class.
+    const channel: Channel = {
+      id: parts.id,
+      remote: parts.remote,
+      roleKey: parts.roleKey,
+      holder: parts.holder,
+      cipher: parts.cipher,
+      opening: parts.opening,
+      address: parts.address,
+      alias: parts.alias,
+      hasStream: parts.hasStream,
+      features: parts.features,
+      order: this.#addedCount,
+      received: new ReplayWindow(),
+      openedAt: now,
+      usedAt: now,
+      sentCount: 0,
+      link: null,
+      source: null,
+      idleRoute: null,
+      stream: null,
+      isClosed: false,
+    };
+    this.#channels.set(channel.id, channel);
+    return channel;
+  }
+
+  close(channel: Channel): void {
+    channel.isClosed = true;
+    channel.cipher.erase();
+    if (channel.stream !== null) this.#options.removeStream(channel.stream);
+    channel.stream = null;
+  }
+
+  /** Closes a channel and forgets it. The cookie that opened the channel must be invalid. */
+  remove(channel: Channel): void {
+    this.close(channel);
+    this.#channels.delete(channel.id);
+  }
+
+  /**
+   * Evicts the least recently used channel if `channelsMax` has been reached. Returns true if there
+   * is space for a new channel.
+   *
+   * A channel is never evicted while its handshake cookie may still be valid. If it were, a
+   * replayed `open` could recreate the channel with the same keys and an empty `ReplayWindow`. The
+   * channel would then accept recorded datagrams a second time.
+   */
+  makeRoom(now: Millis): boolean {
+    if (this.#channels.size < this.#options.channelsMax) return true;
+    let oldest: Channel | null = null;
+    for (const channel of this.#channels.values()) {
+      if (oldest === null || channel.usedAt < oldest.usedAt) oldest = channel;
+    }
+    if (oldest === null || isBusy(oldest, now)) return false;
+    this.removeLink(oldest);
+    this.remove(oldest);
+    return true;
+  }
+
+  /**
+   * Reports how close the number of channels is to `channelsMax`. Idle channels are not counted,
+   * because `makeRoom` can evict them.
+   */
+  limitUse(now: Millis): MeasuredUse {
+    const busy = [...this.#channels.values()].filter((channel) => isBusy(channel, now));
+    const findTop = () => findTopUser(busy, ({ remote, address }) => nameOfClient(remote, address));
+    return { limit: "channels", used: busy.length, max: this.#options.channelsMax, findTop };
+  }
+
+  /** Returns the channels of the clients that have used the legacy handshake since `since`. */
+  legacyClients(since: Millis): readonly Channel[] {
+    return [...this.#channels.values()].filter(
+      (channel) =>
+        channel.cipher.handshake === "legacy" && channel.usedAt >= since && this.isClient(channel),
+    );
+  }
+
+  /** Returns true if this process is a server and the other end of the channel is a client. */
+  isClient({ remote }: Channel): boolean {
+    return this.#options.isServer && remote.role !== "peer";
+  }
+
+  /** Returns the link to a destination, and creates the link if necessary. */
+  linkTo(to: Address, receiver: NodeId | 0): Link {
+    const known = this.links.get(to, receiver);
+    if (known !== undefined) return known;
+    const link: Link = { to, receiver, channel: null, waiting: [] };
+    this.links.set(to, receiver, link);
+    return link;
+  }
+
+  /**
+   * If the channel belongs to a client, removes the `Link` entry that points to the channel. As a
+   * result, a server never has more client links than channels.
+   */
+  removeLink(channel: Channel): void {
+    const { link } = channel;
+    if (link?.channel === channel && this.isClient(channel))
+      this.links.delete(link.to, link.receiver);
+  }
+}
+
+const isBusy = ({ usedAt }: Channel, now: Millis): boolean =>
+  now < addMs(usedAt, 2 * channelLimits.cookieMs);
