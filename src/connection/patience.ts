@@ -65,6 +65,11 @@ export class Patience {
     return step;
   }
 
+  /** Starts the overall timeout again. */
+  restart(): void {
+    this.#deadline = this.#now() + this.#options.timeoutMs;
+  }
+
   /** Extends the deadline, so that time spent waiting for user input does not count. */
   extendBy(ms: number): void {
     this.#deadline += ms;

@@ -1,6 +1,6 @@
 /**
- * Tracks `--timeout` for a command that queries the nodes several times. All of the command's steps
- * share one deadline.
+ * Tracks `--timeout` for a command that queries the nodes several times. The command's steps share
+ * one deadline, unless the command restarts it.
  */
 import { Patience } from "../../../connection/patience.ts";
 import type { CommandContext } from "../../command.ts";

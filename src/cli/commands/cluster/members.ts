@@ -50,7 +50,11 @@ type MemberFlags = TargetFlags & { readonly timeout: number };
 type MemberInput = { readonly args: MemberFlags; readonly context: CommandContext };
 type MemberCall = MemberInput & CommandTimeout;
 
-/** Starts the command's timeout, and returns the input with that timeout attached. */
+/**
+ * Starts the command's timeout, and returns the input with that timeout attached. Each step that
+ * succeeds restarts the timeout. Otherwise, waiting for a leader or for the status of a dead node
+ * could use it up before the change is even sent.
+ */
 export const startChange = <Input extends MemberInput>(input: Input): Input & CommandTimeout => ({
   ...input,
   ...startTimeout(input, pollTiming.firstAttemptMs),
@@ -243,6 +247,7 @@ async function startNode(
   options: { readonly as: "voter" | "learner"; readonly replaces: NodeId | null },
 ): Promise<NodeId> {
   const { added } = await askSupervisor(call, { kind: "add", ...options });
+  call.patience.restart();
   const node = must(added, "the reply to `add` contains the id of the new node");
   await call.context.messages.printLine(`started node${node}, which now joins the cluster`);
   return node;
@@ -314,7 +319,10 @@ async function pollStatusUntil(
 ): Promise<ClusterStatus> {
   for (;;) {
     const status = await queryPatiently(await resolveTarget(args), patience, isQuorumKnown);
-    if (await isDone(status)) return status;
+    if (await isDone(status)) {
+      patience.restart();
+      return status;
+    }
     if (patience.isOver) throw timeoutError(args.timeout, null, advice);
     await Bun.sleep(pollTiming.intervalMs);
   }
@@ -334,7 +342,10 @@ async function waitForLeader({ args, patience, silenceMs }: MemberCall): Promise
   for (;;) {
     const target = await resolveTarget(args);
     const status = await queryPatiently(target, step, isQuorumKnown);
-    if (status.leader !== null) return status;
+    if (status.leader !== null) {
+      patience.restart();
+      return status;
+    }
     throwIfDenied(status);
     if (hasResponse(status)) {
       lastReached = status;
@@ -371,7 +382,7 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
       reported = reason;
     },
   });
-  if (outcome.kind === "done") return;
+  if (outcome.kind === "done") return patience.restart();
   if (outcome.kind === "timed-out") throw timeoutError(args.timeout, outcome.reason, retryAdvice);
   throw new OperatorError({
     code: outcome.reason,

@@ -31,6 +31,7 @@ export const upgradeCommand = command({
     const before = must(levelOf(status), "a leader is a member");
     const { level: from, possible: level, latest } = before;
     if (level === from && level < latest) throw heldBackError(before);
+    call.patience.restart();
     if (level > from) await requestChange(call, { kind: "upgrade", level });
     await call.context.output.print({
       text: () =>
