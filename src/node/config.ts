@@ -64,6 +64,7 @@ export type NodeConfig = {
   readonly heartbeatMs: number;
   readonly electionMsMin: number;
   readonly segmentBytesMax: number;
+  /** The value of `--snapshot-every`, which also selects the `SnapshotMode`. */
   readonly snapshotEntries: number;
   /**
    * Memory limit of the process. The node's budgets and the store's quota are derived from it
@@ -134,6 +135,19 @@ export const nodeDefaults = {
   snapshotEntries: defaultSnapshotSettings.everyEntries,
   logLevel: "info",
 } as const;
+
+/**
+ * How a node schedules its snapshots:
+ *
+ * - "adaptive": it also takes a snapshot whenever that shortens its startup, and keeps its log by
+ *   size (replica/snapshots/cost-policy.ts). This is the mode with the default `--snapshot-every`.
+ * - "fixed-interval": it takes a snapshot every `snapshotEntries` entries, and keeps at most that
+ *   many earlier ones. Any other value of the flag selects this mode.
+ */
+export type SnapshotMode = "adaptive" | "fixed-interval";
+
+export const snapshotModeOf = (config: Pick<NodeConfig, "snapshotEntries">): SnapshotMode =>
+  config.snapshotEntries === nodeDefaults.snapshotEntries ? "adaptive" : "fixed-interval";
 
 /** Memory set aside for each gateway process that shares a machine with the nodes. */
 const gatewayBytes = 80 * 2 ** 20;

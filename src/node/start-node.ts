@@ -33,6 +33,7 @@ import type { Configuration } from "../raft/types.ts";
 import { replayOptions } from "../replica/applier.ts";
 import type { AddressSettings } from "../replica/peer-addresses.ts";
 import { Replica, type ReplicaInput, type ReplicaSettings } from "../replica/replica.ts";
+import { defaultCostRule } from "../replica/snapshots/cost-policy.ts";
 import { checkNotCopied, isJournalDeleted, recordLocation } from "../storage/copy-detection.ts";
 import { extensionBytesDefault, type Journal } from "../storage/journal.ts";
 import { LocationRecorder } from "../storage/location-recorder.ts";
@@ -47,7 +48,7 @@ import { chooseStoreId } from "../store/operations/jump.ts";
 import { nodesInFolder } from "../upgrade/detect-format.ts";
 import { checkBootstrap, formatMembersWarning, guardRejection } from "./bootstrap-guard.ts";
 import { type CapacityMonitor, startCapacityMonitor } from "./capacity-monitor.ts";
-import { derivedClusterId, electionMsMaxFor, type NodeConfig } from "./config.ts";
+import { derivedClusterId, electionMsMaxFor, type NodeConfig, snapshotModeOf } from "./config.ts";
 import type { NodeClaim } from "./data-folder.ts";
 import { checkFirstStart } from "./first-start.ts";
 import { findBuildOutput, guardFolder, watchFolder } from "./folder-guard.ts";
@@ -580,6 +581,7 @@ const replicaSettings = (
   // After taking a snapshot, the node keeps the log entries since the previous snapshot, so that
   // lagging followers can still catch up from the log.
   snapshots: {
+    costRule: snapshotModeOf(config) === "adaptive" ? defaultCostRule : null,
     everyEntries: config.snapshotEntries,
     keptEntriesMax: config.snapshotEntries,
     everyBytes: budgets.logBytes,

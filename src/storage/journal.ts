@@ -97,8 +97,12 @@ export type ActiveSegmentState = {
  */
 export type JournalEnd = Pick<ActiveSegmentState, "segment"> & { readonly bytes: number };
 
-/** A closed segment's file name, and the last log index at the time it was closed. */
-export type ClosedSegment = { readonly name: string; readonly lastIndex: LogIndex };
+/** A closed segment's file name and size, and the last log index at the time it was closed. */
+export type ClosedSegment = {
+  readonly name: string;
+  readonly bytes: number;
+  readonly lastIndex: LogIndex;
+};
 
 /**
  * A sync in progress. When it completes, the journal is durable up to `position`, which corresponds
@@ -116,10 +120,12 @@ export class Journal {
   readonly identity: JournalIdentity;
   /** Optional limits that close a segment before it reaches `segmentBytesMax`. */
   segmentLimit: SegmentLimit | null = null;
+  /** How many of the journal's most recent bytes to keep even if they are obsolete. */
+  historyBytes = 0;
+  readonly segmentBytesMax: number;
   readonly #file: string;
   /** The number of times the journal has been opened. It is stored in every header. */
   readonly #openCount: number;
-  readonly #segmentBytesMax: number;
   readonly #extensionBytes: number;
   /**
    * The size to which the active segment was last padded with zeros, or 0. The file can be smaller
@@ -137,6 +143,7 @@ export class Journal {
   #activeSegment: ActiveSegmentState;
   /** The closed segments that are still on disk, oldest first. */
   readonly #closedSegments: ClosedSegment[];
+  #closedBytes: number;
   #bytesWritten = 0;
   /** All bytes of the active segment before this offset are durable. */
   #durableOffset: number;
@@ -170,12 +177,13 @@ export class Journal {
     this.identity = parts.identity;
     this.#file = activeSegmentName(parts.identity.node);
     this.#openCount = parts.openCount;
-    this.#segmentBytesMax = parts.segmentBytesMax;
+    this.segmentBytesMax = parts.segmentBytesMax;
     this.#extensionBytes = parts.extensionBytes ?? 0;
     this.#recorded = parts.state;
     this.#written = parts.state.copy();
     this.#activeSegment = { ...parts.activeSegment };
     this.#closedSegments = [...parts.closed];
+    this.#closedBytes = parts.closed.reduce((sum, { bytes }) => sum + bytes, 0);
     this.#durableOffset = parts.activeSegment.end;
     this.#durableJournalEnd = {
       segment: parts.activeSegment.segment,
@@ -270,7 +278,7 @@ export class Journal {
   /**
    * Returns the name of the oldest closed segment and stops tracking that segment, so that the
    * caller can remove the file. Returns null if no segment is closed, or if the oldest segment
-   * contains entries after `base`.
+   * contains entries after `base` or is needed for `historyBytes`.
    *
    * The caller must remove segments one at a time, so that a crash cannot leave a gap. A segment
    * may be removed only after a snapshot covers the segment's entries. The snapshot file and the
@@ -279,7 +287,10 @@ export class Journal {
   takeObsoleteSegment(base: LogIndex): string | null {
     const [oldest] = this.#closedSegments;
     if (oldest === undefined || oldest.lastIndex > base) return null;
+    const laterBytes = this.#closedBytes - oldest.bytes + this.#activeSegment.end;
+    if (laterBytes < this.historyBytes) return null;
     this.#closedSegments.shift();
+    this.#closedBytes -= oldest.bytes;
     return oldest.name;
   }
 
@@ -295,7 +306,7 @@ export class Journal {
     const limit = this.segmentLimit;
     const entries = this.#written.last.index - firstIndex + 1;
     const isAtLimit = limit !== null && (end >= limit.bytes || entries >= limit.entries);
-    if (isAtLimit || end >= this.#segmentBytesMax) effects.push(...this.cutZeros(), this.#rotate());
+    if (isAtLimit || end >= this.segmentBytesMax) effects.push(...this.cutZeros(), this.#rotate());
     const bytes = this.#batch.drain();
     effects.push(this.#append(bytes, known.commitIndex));
     if (this.#shouldExtend(bytes.length)) effects.push(this.#extend());
@@ -354,7 +365,7 @@ export class Journal {
 
   #shouldExtend(batchBytes: number): boolean {
     const { end } = this.#activeSegment;
-    if (end < this.#extendedSize || end >= this.#segmentBytesMax) return false;
+    if (end < this.#extendedSize || end >= this.segmentBytesMax) return false;
     return this.#extensionBytes > 0 && batchBytes <= extendingBatchBytesMax;
   }
 
@@ -364,7 +375,7 @@ export class Journal {
    */
   #extend(): DiskEffect {
     const { end } = this.#activeSegment;
-    const wanted = Math.min(end + this.#extensionBytes, this.#segmentBytesMax);
+    const wanted = Math.min(end + this.#extensionBytes, this.segmentBytesMax);
     this.#extendedSize = Math.ceil(wanted / extensionAlignment) * extensionAlignment;
     return { kind: "extend", file: this.#file, end, size: this.#extendedSize };
   }
@@ -403,7 +414,7 @@ export class Journal {
 
   #rotate(): SegmentRotation {
     const { node } = this.identity;
-    const { segment, previousChecksum, lastClosedNumber, firstIndex } = this.#activeSegment;
+    const { segment, previousChecksum, lastClosedNumber, firstIndex, end } = this.#activeSegment;
     const parts = this.#written.headerFields();
     const header = encodeSegmentHeader({
       ...parts,
@@ -415,8 +426,10 @@ export class Journal {
     const number = Math.max(firstIndex, lastClosedNumber + 1);
     this.#closedSegments.push({
       name: closedSegmentName(node, number),
+      bytes: end,
       lastIndex: parts.previous.index,
     });
+    this.#closedBytes += end;
     this.#activeSegment = {
       segment: segment + 1,
       lastClosedNumber: number,

@@ -3,8 +3,9 @@
  * rotation that was interrupted by a crash, and truncates a torn write. Opening fails if the
  * journal is damaged or belongs to another node or cluster.
  *
- * Nothing is changed until all files have been verified. Before any bytes other than zero padding
- * are truncated, they are durably saved to a backup file.
+ * Nothing is changed until all files have been verified, except for those that the node does not
+ * need (history-segments.ts). Before any bytes other than zero padding are truncated, they are
+ * durably saved to a backup file.
  */
 
 import { assert, must } from "../base/assert.ts";
@@ -44,6 +45,7 @@ import {
   temporarySegmentName,
   truncatedTailName,
 } from "./file-names.ts";
+import { countHistorySegments, isSufficient } from "./history-segments.ts";
 import { finishInterruptedInstall } from "./install-repaired.ts";
 import {
   type ActiveSegmentState,
@@ -199,7 +201,15 @@ function* openExisting<Content>(
   found: SegmentFiles,
 ): Steps<OpenedJournal<Content>> {
   const { disk, node } = options;
-  let scan = yield* scanKeeping(options, found, () => true);
+  let files: readonly SegmentFile[] = found.files.slice(
+    countHistorySegments(node, found.files, disk.list()),
+  );
+  let scan = yield* scanKeeping(options, files, () => true);
+  if (files.length < found.files.length && !isSufficient(node, scan)) {
+    files = found.files;
+    scan = { ...scan, log: null };
+    scan = yield* scanKeeping(options, files, () => true);
+  }
   const first = validateFiles(options, scan);
   const state = must(scan.state, "a valid journal has a state");
   const snapshot =
@@ -217,7 +227,7 @@ function* openExisting<Content>(
   ) {
     const replaying = beginReplay(replay, snapshot);
     scan = { ...scan, log: null };
-    scan = yield* scanKeeping(options, found, (entry) => {
+    scan = yield* scanKeeping(options, files, (entry) => {
       if (entry.index <= snapshotIndex) return true;
       const isApplied = replayEntry(replay, replaying, entry);
       if (isApplied) replaying.bytes += estimatedEntryBytes(entry);
@@ -285,7 +295,7 @@ function beginReplay<Content>(
  */
 function* scanKeeping(
   { replay }: JournalOpenOptions,
-  { files }: SegmentFiles,
+  files: readonly SegmentFile[],
   onDrop: (entry: Entry) => boolean,
 ): Steps<ScanResult> {
   const limit = replay === undefined ? {} : { limit: { bytesMax: replay.logBytesMax, onDrop } };
@@ -373,16 +383,20 @@ function removeUnusedSnapshots(disk: Disk, node: NodeId, current: SnapshotId | n
 
 /**
  * Lists the closed segments. Each segment's last index is taken from the header of the next
- * segment.
+ * segment. History segments were not scanned, and count as ending where the scan began.
  */
 function listClosedSegments(
   files: readonly SegmentFile[],
   scan: ScanResult,
 ): readonly ClosedSegment[] {
   const closed = files.filter(({ role }) => role === "closed");
-  return closed.map(({ name }, at) => {
-    const next = must(scan.headers[at + 1], "a closed file is followed by another file");
-    return { name, lastIndex: next.previous.index };
+  const historyCount = files.length - scan.headers.length;
+  return closed.map(({ name, source }, at) => {
+    const next = must(
+      scan.headers[Math.max(0, at + 1 - historyCount)],
+      "a closed file is followed by another file",
+    );
+    return { name, bytes: source.size, lastIndex: next.previous.index };
   });
 }
 

@@ -300,7 +300,6 @@ function drawCostRule(random: Random): CostRule {
     stopReplayFactor: pick(random, [0, 0, 0.01]),
     stopReplayUsMin: pick(random, [1, 30]),
     stopSnapshotUsMax: pick(random, [5100, 500_000, 500_000]),
-    soleKeptBytes: pick(random, [0, 500]),
     soleSegment: { entries: pick(random, [1, 5, 40]), bytes: pick(random, [600, 1 << 20]) },
   };
 }

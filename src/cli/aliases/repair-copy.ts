@@ -15,13 +15,17 @@ import { argument, option, text } from "../args/flag-values.ts";
 import { usageError } from "../args/usage-errors.ts";
 import { command } from "../command.ts";
 import {
-  closedLogFile,
+  createLogFile,
   type LogFile,
   type LogFiles,
   openLogs,
-  statOrNull,
 } from "../commands/inspect/log-files.ts";
-import { expectedSnapshot, type LogScan, scanLog } from "../commands/inspect/log-reader.ts";
+import {
+  expectedSnapshot,
+  type LogScan,
+  scanLog,
+  snapshotSource,
+} from "../commands/inspect/log-reader.ts";
 import { escapeControl, pluralize } from "../output/format-values.ts";
 import type { CommandResult } from "../output/output.ts";
 
@@ -97,9 +101,10 @@ function copyReadablePart(scan: LogScan, folder: string): CommandResult {
 }
 
 function snapshotParts(scan: LogScan): readonly CopiedPart[] {
-  const path = expectedSnapshot(scan)?.path;
-  if (path === undefined || statOrNull(path) === null) return [];
-  const file = closedLogFile(path);
+  const expected = expectedSnapshot(scan);
+  const source = expected && snapshotSource(expected);
+  if (expected === null || source === null) return [];
+  const file = createLogFile(expected.path, source);
   return [{ file, name: file.name, bytes: file.source.size }];
 }
 

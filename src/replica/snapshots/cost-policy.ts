@@ -32,14 +32,9 @@ export type CostRule = {
    */
   readonly stopSnapshotUsMax: number;
   /**
-   * How many bytes of log a single-node cluster keeps after a snapshot has made them redundant.
-   * They are kept for `inspect`. `soleSegment` is the journal segment size for such a cluster.
-   *
-   * At startup, a node reads every segment, even those that the snapshot covers, so old segments
-   * slow down startup. A single node has no followers that might need old segments, and therefore
-   * keeps very few.
+   * The journal segment size in a single-node cluster. At startup, such a node reads only the
+   * segments that its snapshot does not cover completely, so small segments speed up startup.
    */
-  readonly soleKeptBytes: number;
   readonly soleSegment: SegmentLimit;
 };
 
@@ -49,7 +44,6 @@ export const defaultCostRule: CostRule = {
   stopReplayFactor: 1 / 10,
   stopReplayUsMin: 10_000,
   stopSnapshotUsMax: 500_000,
-  soleKeptBytes: 128 << 10,
   soleSegment: { entries: 8192, bytes: 4 << 20 },
 };
 
@@ -110,10 +104,10 @@ export class CostPolicy {
   dueShare(costs: MachineCosts): number {
     return (costs.appliedUs - this.#appliedUsAtSnapshot) / this.#snapshotUs;
   }
+}
 
-  soleSegmentLimit(stateBytes: number): SegmentLimit {
-    const { entries, bytes } = this.rule.soleSegment;
-    const scale = Math.max(1, stateBytes / smallStateBytesMax);
-    return { entries: scale * entries, bytes: scale * bytes };
-  }
+export function soleSegmentLimit(rule: CostRule, stateBytes: number): SegmentLimit {
+  const { entries, bytes } = rule.soleSegment;
+  const scale = Math.max(1, stateBytes / smallStateBytesMax);
+  return { entries: scale * entries, bytes: scale * bytes };
 }

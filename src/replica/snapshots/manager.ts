@@ -16,7 +16,6 @@
 import { assert, must } from "../../base/assert.ts";
 import {
   addMs,
-  entryCount,
   type FeatureLevel,
   indexBefore,
   type LogIndex,
@@ -48,11 +47,10 @@ import {
 import type { Applier } from "../applier.ts";
 import type { Counters } from "../counters.ts";
 import { Backlog, type SnapshotWork } from "./backlog.ts";
-import { CostPolicy } from "./cost-policy.ts";
+import { soleSegmentLimit } from "./cost-policy.ts";
 import { FileLoader } from "./file-loader.ts";
 import { SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSenderPool } from "./sender.ts";
-import { ShrinkDetector } from "./shrink-detector.ts";
 import {
   ChunkReader,
   type SnapshotFile,
@@ -61,6 +59,7 @@ import {
   snapshotLimits,
   TemporaryFile,
 } from "./snapshot-file.ts";
+import { SnapshotPolicy, type SnapshotReason } from "./snapshot-policy.ts";
 import { SnapshotWriter } from "./writer.ts";
 
 /** A snapshot whose file is durable but whose journal record is not durable yet. */
@@ -92,10 +91,7 @@ type SnapshotManagerOptions = {
   readonly recovered: SnapshotFile | null;
   /** Size of the log entries that follow the recovered snapshot. */
   readonly bytesAfterSnapshot: number;
-  /**
-   * Returns true if the disk has space for another snapshot. If it does not, the server skips
-   * snapshots whose only purpose is a faster restart.
-   */
+  /** Returns true if the disk has space for another snapshot. */
   readonly hasDiskRoom: () => boolean;
   /** Called after a received snapshot has replaced the state machine. */
   readonly onInstalled: (upTo: LogIndex) => void;
@@ -137,8 +133,7 @@ export class SnapshotManager {
   #writtenStateBytes = 0;
   #incoming: IncomingSnapshot | null = null;
   #loader: FileLoader<StateMachine> | null = null;
-  readonly #shrinkDetector: ShrinkDetector;
-  readonly #costPolicy: CostPolicy | null;
+  readonly #policy: SnapshotPolicy;
   /** True if a shutdown is waiting for a running or requested snapshot to finish. */
   #isStopWaiting = false;
   /**
@@ -157,16 +152,8 @@ export class SnapshotManager {
    * if none is in flight.
    */
   #removalSync: number | null = null;
-  /**
-   * The value of `journal.bytesWritten` when the most recent snapshot was started. It is negative
-   * if that snapshot was taken before this process started.
-   */
-  #journalBytesAtSnapshot: number;
-  /**
-   * Log index that the next snapshot must cover, because a backup, a follower or a repair is
-   * waiting for it.
-   */
-  #requestedIndex: LogIndex = noIndex;
+  /** The number of the active segment when the history was last trimmed. */
+  #segment = 0;
   #isCleanupDue = true;
   /**
    * The time at which to retry removing an obsolete snapshot that a peer or backup was still
@@ -182,12 +169,16 @@ export class SnapshotManager {
     this.#nextOperationId = () => journal.nextOperationId();
     this.chunkReader = new ChunkReader(this.#nextOperationId);
     this.senders = new SnapshotSenderPool({ settings, state, counters, reader: this.chunkReader });
-    this.#journalBytesAtSnapshot = journal.bytesWritten - options.bytesAfterSnapshot;
     this.#currentFile = recovered;
-    this.#costPolicy = settings.costRule && new CostPolicy(settings.costRule);
-    this.#shrinkDetector = new ShrinkDetector({
-      snapshotBytes: recovered?.id.bytes ?? 0,
-      lostBytesMin: settings.everyBytes / 2,
+    const { applier, bytesAfterSnapshot, hasDiskRoom } = options;
+    const snapshotBytes = recovered?.id.bytes ?? 0;
+    this.#policy = new SnapshotPolicy({
+      settings,
+      applier,
+      journal,
+      snapshotBytes,
+      bytesAfterSnapshot,
+      hasDiskRoom,
     });
   }
 
@@ -221,8 +212,7 @@ export class SnapshotManager {
    * snapshot already covers `index`, or if the entry at `index` has not been applied yet.
    */
   request(index: LogIndex): void {
-    if (index > this.#requestedIndex && index <= this.#options.applier.applied)
-      this.#requestedIndex = index;
+    this.#policy.request(index, "request");
   }
 
   /**
@@ -230,12 +220,10 @@ export class SnapshotManager {
    * and its estimated cost must be low enough not to delay the shutdown for long.
    */
   get hasWorkBeforeStop(): boolean {
-    const { applier, hasDiskRoom } = this.#options;
-    const { costs } = applier.machine;
-    const policy = this.#costPolicy;
-    if (policy === null || costs === undefined || !policy.isCheapAtStop(costs)) return false;
-    if (this.#incoming !== null || this.#loader !== null || !hasDiskRoom()) return false;
-    return this.#writer !== null || this.#activation !== null || policy.isDueAtStop(costs);
+    const policy = this.#policy;
+    if (this.#incoming !== null || this.#loader !== null || !policy.isAffordableAtStop)
+      return false;
+    return this.#writer !== null || this.#activation !== null || policy.isDueAtStop;
   }
 
   /**
@@ -244,11 +232,10 @@ export class SnapshotManager {
    */
   prepareStop(): void {
     const { applier, counters } = this.#options;
-    const { costs } = applier.machine;
     this.#isStopWaiting = true;
-    if (costs === undefined || this.#costPolicy?.isDueAtStop(costs) !== true) return;
+    if (!this.#policy.isDueAtStop) return;
     counters.add("snapshots-at-stop");
-    this.request(applier.applied);
+    this.#policy.request(applier.applied, "shutdown");
   }
 
   /**
@@ -259,7 +246,7 @@ export class SnapshotManager {
     if (!this.#isStopWaiting) return false;
     if (this.#writer !== null || this.#activation !== null) return false;
     if (this.#isCleanupDue || this.#removalSync !== null) return false;
-    return this.#requestedIndex <= (this.#currentFile?.id.last.index ?? noIndex);
+    return !this.#policy.hasRequest(this.#currentFile?.id);
   }
 
   /**
@@ -285,6 +272,12 @@ export class SnapshotManager {
    * then be removed.
    */
   onDurable(position: JournalPosition): void {
+    // A new segment may have pushed the oldest one out of the history.
+    const { journal } = this.#options;
+    if (journal.historyBytes > 0 && journal.end.segment !== this.#segment) {
+      this.#segment = journal.end.segment;
+      this.#isCleanupDue = true;
+    }
     const activation = this.#activation;
     const currentFile = this.#currentFile;
     if (activation === null || activation.recordPosition === null) return;
@@ -431,8 +424,7 @@ export class SnapshotManager {
     const upTo = metadata.last.index;
     if (machine === true) this.#startLoading(snapshot, level);
     else applier.restore({ machine, applied: upTo, level });
-    this.#shrinkDetector.reset(0);
-    this.#costPolicy?.onSnapshotInstalled();
+    this.#policy.onInstalled();
     this.#options.step(state, now, { kind: "install-snapshot", metadata });
     this.#options.onInstalled(upTo);
   }
@@ -510,8 +502,8 @@ export class SnapshotManager {
     this.#followShrinking(now);
     // A discarded file may have the same name as the next snapshot, so wait until it has been
     // removed.
-    if (this.#writer === null && this.#discarded.length === 0 && this.isSnapshotDue())
-      this.#startWriter(now);
+    const reason = this.#writer === null && this.#discarded.length === 0 ? this.dueReason() : null;
+    if (reason !== null) this.#startWriter(now, reason);
     if (this.#writer !== null) effects.push(...this.#writer.advance(now, this.#dueSnapshotBytes));
     if (this.#incoming !== null) effects.push(...this.#incoming.file.drainDiskEffects());
     if (this.#isCleanupDue || now >= this.#cleanupAt) effects.push(...this.#collectGarbage(now));
@@ -522,7 +514,7 @@ export class SnapshotManager {
     const writeAt = this.#writer?.nextDeadline() ?? noDeadline;
     const cleanupAt = this.#isCleanupDue ? now : this.#cleanupAt;
     const sendAt = this.senders.nextDeadline();
-    return Math.min(writeAt, cleanupAt, sendAt, this.#shrinkDetector.dueAt) as Millis;
+    return Math.min(writeAt, cleanupAt, sendAt, this.#policy.deadline) as Millis;
   }
 
   get #stateBytes(): number {
@@ -531,10 +523,7 @@ export class SnapshotManager {
 
   #followShrinking(now: Millis): void {
     const bytes = this.#stateBytes;
-    this.#shrinkDetector.observe(now, bytes);
-    if (now < this.#shrinkDetector.dueAt) return;
-    this.#shrinkDetector.reset(bytes);
-    this.request(this.#options.applier.applied);
+    if (!this.#policy.observeSize(now, bytes)) return;
     // The state has shrunk by more than half since the snapshot in progress began, so cancel that
     // snapshot. If the snapshot continued, it would keep the deleted data in memory, only to be
     // replaced by a smaller snapshot right after finishing.
@@ -620,35 +609,25 @@ export class SnapshotManager {
     return senders.oldestNeededIndex(compactIndex);
   }
 
-  isSnapshotDue(): boolean {
-    const { settings, applier, journal, state } = this.#options;
-    const last = this.#currentFile?.id.last.index ?? noIndex;
-    const entries = entryCount(last, applier.applied);
-    const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot;
-    const isRequested = this.#requestedIndex > last;
-    const { costs } = applier.machine;
-    const isCostly =
-      costs !== undefined && this.#costPolicy?.isDue(costs) === true && this.#options.hasDiskRoom();
-    const isLong = entries >= settings.everyEntries || bytes >= settings.everyBytes;
-    if (!isRequested && !isCostly && !isLong) return false;
-    if (this.#loader !== null || !applier.isSettled) return false;
-    if (entries <= 0 || this.#activation !== null || this.#incoming !== null) return false;
-    // Do not rewrite a large store after only a few changes (dissertation 5.1.2).
-    const previousBytes = isRequested || isCostly ? 0 : (this.#currentFile?.id.bytes ?? 0);
-    if (previousBytes > settings.everyBytes && bytes < previousBytes) return false;
-    return memberIds(state.membership.configurationAt(applier.applied)).length > 0;
+  /** Returns why a snapshot is due, or null if none is due or none can be taken right now. */
+  dueReason(): SnapshotReason | null {
+    const reason = this.#policy.reason(this.#currentFile?.id);
+    if (reason === null) return null;
+    const { applier, state } = this.#options;
+    if (this.#loader !== null || !applier.isSettled) return null;
+    if (this.#activation !== null || this.#incoming !== null) return null;
+    return memberIds(state.membership.configurationAt(applier.applied)).length > 0 ? reason : null;
   }
 
   /** How many bytes of the in-progress snapshot should have been written by now. */
   get #dueSnapshotBytes(): number {
-    const { journal, settings, applier } = this.#options;
+    const { settings } = this.#options;
     const { bytesPerJournalByte, hurryFactor } = snapshotLimits;
     // The faster the journal grows, the faster the snapshot must be written. That pressure starts
     // only after the journal has grown by `everyBytes / 8` bytes, which gives a small snapshot time
     // to finish in slices of the normal size.
-    const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot - settings.everyBytes / 8;
-    const { costs } = applier.machine;
-    const dueShare = (costs && this.#costPolicy?.dueShare(costs)) ?? 0;
+    const bytes = this.#policy.bytesSinceSnapshot - settings.everyBytes / 8;
+    const { dueShare } = this.#policy;
     const dueBytes = Math.max(bytes * bytesPerJournalByte, dueShare * this.#writtenStateBytes);
     const isHurried = this.backlog.isLarge || this.#isStopWaiting;
     const sliceBytes = isHurried ? hurryFactor * settings.sliceBytes : 0;
@@ -659,18 +638,13 @@ export class SnapshotManager {
     return Math.max(Math.min(dueBytes, dueBytesMax), writtenBytes + sliceBytes);
   }
 
-  #startWriter(now: Millis): void {
-    const { settings, cluster, state, applier, journal } = this.#options;
+  #startWriter(now: Millis, reason: SnapshotReason): void {
+    const { settings, cluster, state, applier, counters } = this.#options;
     const { index, term, time } = state.log.entryAt(applier.applied);
     const configuration = state.membership.configurationAt(index);
-    this.#journalBytesAtSnapshot = journal.bytesWritten;
     this.#writtenStateBytes = this.#stateBytes;
-    this.#shrinkDetector.reset(this.#writtenStateBytes);
-    const { costs } = applier.machine;
-    if (costs !== undefined && this.#costPolicy !== null) {
-      if (this.#costPolicy.isDue(costs)) this.#options.counters.add("snapshots-by-cost");
-      this.#costPolicy.onSnapshotStarted(costs);
-    }
+    this.#policy.onStarted(this.#writtenStateBytes);
+    if (reason === "cost") counters.add("snapshots-by-cost");
     this.#writer = new SnapshotWriter({
       me: this.#me,
       cluster,
@@ -700,11 +674,12 @@ export class SnapshotManager {
    * removal is durable, because a crash must not leave a gap in the sequence of files.
    */
   #collectGarbage(now: Millis): readonly DiskEffect[] {
-    const { state, journal, counters } = this.#options;
+    const { settings, state, journal, counters } = this.#options;
     this.#isCleanupDue = false;
     const currentFile = this.#currentFile;
-    const policy = this.#isSoleMember ? this.#costPolicy : null;
-    journal.segmentLimit = policy?.soleSegmentLimit(this.#stateBytes) ?? null;
+    const soleRule = this.#isSoleMember ? settings.costRule : null;
+    journal.segmentLimit = soleRule && soleSegmentLimit(soleRule, this.#stateBytes);
+    journal.historyBytes = soleRule === null ? 0 : this.#historyBytes;
     if (currentFile === null) return noEffects;
     const compactIndex = this.#compactionIndex(currentFile.id.last.index);
     if (compactIndex > state.log.base.index) {
@@ -760,9 +735,21 @@ export class SnapshotManager {
     if (costRule === null) return { entries: keptEntriesMax, bytes: keptBytesMax };
     // With `costRule` enabled, snapshots are frequent, and each one is followed by a log
     // compaction. Followers and repairs may still need older entries, so keep as much of the log as
-    // `#limitLog` does. A single-node cluster has no peers and can keep much less.
-    const bytes = this.#isSoleMember ? costRule.soleKeptBytes : this.#keptLogBytes;
+    // `#limitLog` does. A single-node cluster has no peers and needs none of it in memory.
+    const bytes = this.#isSoleMember ? 0 : this.#keptLogBytes;
     return { entries: Number.POSITIVE_INFINITY, bytes };
+  }
+
+  /**
+   * How much of its journal a single-node cluster keeps on disk for `inspect`. This is the most
+   * that the journal would hold without the cost rule's frequent snapshots, so the disk budget
+   * covers it. If other files use up that budget, the history is given up.
+   */
+  get #historyBytes(): number {
+    const { settings, journal, hasDiskRoom } = this.#options;
+    if (!hasDiskRoom()) return 0;
+    const sinceSnapshot = Math.max(settings.everyBytes, this.#currentFile?.id.bytes ?? 0);
+    return sinceSnapshot + settings.keptBytesMax + journal.segmentBytesMax;
   }
 }
 

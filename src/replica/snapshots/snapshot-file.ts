@@ -93,12 +93,11 @@ export const defaultSnapshotSettings: SnapshotSettings = {
 };
 
 /**
- * Fills in defaults for missing settings. If the operator has set a custom `everyEntries`,
- * cost-based snapshots are disabled so that snapshots follow that interval.
+ * Fills in defaults for missing settings. The cost rule is enabled by default, unless
+ * `everyEntries` is given.
  */
 export function completeSnapshotSettings(given: Partial<SnapshotSettings> = {}): SnapshotSettings {
-  const { everyEntries } = defaultSnapshotSettings;
-  const costRule = (given.everyEntries ?? everyEntries) === everyEntries ? defaultCostRule : null;
+  const costRule = given.everyEntries === undefined ? defaultCostRule : null;
   return { ...defaultSnapshotSettings, costRule, ...given };
 }
 

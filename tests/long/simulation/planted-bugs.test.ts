@@ -138,7 +138,7 @@ describe("the checkers detect", () => {
     const found = failures(
       withEveryReplica((replica) => {
         // Disable snapshots, because a snapshot of these sessions would violate I17 first.
-        replica.snapshots.isSnapshotDue = () => false;
+        replica.snapshots.dueReason = () => null;
         const machine = replica.applier;
         const apply = machine.apply.bind(machine);
         machine.apply = (entry, listener) => {

@@ -52,6 +52,7 @@ const lasting = names(
   "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
   "Routes.#toFirstRelease.windowBytes Routes.#withoutChannel.windowBytes Stream.windowBytes",
   "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes Journal.#extensionBytes",
+  "Journal.#closedBytes Journal.historyBytes",
   "SecureChannels.#channels[].idleRoute.windowBytes SecureChannels.#channels[].link.channel.idleRoute.windowBytes",
 );
 

@@ -534,7 +534,7 @@ export function idleProblem({ id, disk, replica }: SimServer, absentCount: numbe
     "messages that wait for the disk": persister.durabilityGate.waitingCount,
     "committed entries that are not applied": state.commitIndex - replica.applied,
     "snapshots in progress": (taking === null ? 0 : 1) + (receiving === null ? 0 : 1),
-    "snapshots that are due": snapshots.isSnapshotDue() ? 1 : 0,
+    "snapshots that are due": snapshots.dueReason() === null ? 0 : 1,
     "transfers of snapshots": Math.max(0, snapshots.senders.targets.length - absentCount),
     "temporary snapshots": snapshotNames(id, disk.list()).length - complete.length,
     "obsolete snapshots": Math.max(0, complete.length - 1 - absentCount),

@@ -2,13 +2,14 @@
  * Tests a folder as a backup target, and the commands that read a folder with backups of several
  * stores.
  */
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-file.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { noRevision, revision } from "../../../src/base/ids.ts";
+import { PinnedFiles } from "../../../src/cli/commands/inspect/pinned-files.ts";
 import { changePageSchema } from "../../../src/store/operations/watch-messages.ts";
 import { keyVersion } from "../../harness/key-versions.ts";
 import { client } from "../cli/client-support.ts";
@@ -66,4 +67,14 @@ test("--verify picks the latest successor store, inspect lists the stores, and b
   const values = async (...words: string[]) => (await inspect(...words)).stdout.match(/v\d/g);
   expect(await values(...paths, "--store", "000000000002")).toEqual(["v5"]);
   expect(await values(paths[0]!, paths[2]!)).toEqual(["v2", "v4"]);
+  // A running backup may remove files while the earlier ones are being printed.
+  const { source } = PinnedFiles.prototype;
+  const reading = spyOn(PinnedFiles.prototype, "source").mockImplementation(function (path) {
+    rmSync(paths[2]!, { force: true });
+    return source.call(this, path);
+  });
+  expect(await values(paths[0]!, paths[2]!).finally(() => reading.mockRestore())).toEqual([
+    "v2",
+    "v4",
+  ]);
 });

@@ -164,6 +164,28 @@ describe("following a log", () => {
     },
   );
 
+  test.each([
+    ["only the segment that was being read", 14, false],
+    ["segments that have not been read", 40, true],
+  ])("continues if the node deletes %s", async (_, count, hasGap) => {
+    using folder = new Folder();
+    const log = logIn(folder, 4096).enterTerm(1).write(["leader", register]);
+    const following = new Following(folder);
+    await following.stdout.until("(index 2)");
+    for (let n = 0; n < count; n++) log.write([put("k", "v".repeat(300))]);
+    log
+      .advanceCommit()
+      .snapshot()
+      .write([put("k", "last")]);
+    expect(log.disk.list().filter((name) => name.endsWith(".log"))).toEqual(["node1.log"]);
+    await following.stdout.until('"last"');
+    expect(await following.interrupt()).toBe(130);
+    const { indexes, stderr } = following;
+    const next = indexes.find((index, at) => index !== at + 1);
+    expect([indexes.at(-1), next !== undefined]).toEqual([count + 3, hasGap]);
+    expect(stderr.text).toMatch(hasGap ? `the log continues at entry ${next};` : /^$/);
+  });
+
   test("waits until a partially written record is complete", async () => {
     using folder = new Folder();
     const complete = new LogWriter().enterTerm(1).write(["leader", register]);

@@ -20,7 +20,7 @@ import { encodeCommand } from "../../../src/store/operations/encoding.ts";
 import { restoreStore, storeSections } from "../../../src/store/snapshot-sections.ts";
 import { type RunResult, runArgv, type TestOptions } from "./support.ts";
 
-const members: Configuration = {
+const threeVoters: Configuration = {
   voters: [nodeId(1), nodeId(2), nodeId(3)],
   outgoing: [],
   learners: [],
@@ -50,6 +50,7 @@ export class LogWriter {
   #session = 0;
   #journal: Journal;
   readonly #entries: Entry[] = [];
+  readonly #members: Configuration;
   readonly #options: { cluster: number; segmentBytesMax: number; extensionBytes?: number };
 
   constructor(
@@ -59,9 +60,11 @@ export class LogWriter {
       segmentBytesMax?: number;
       extensionBytes?: number;
       disk?: Disk;
+      members?: Configuration;
     } = {},
   ) {
-    const { disk, ...rest } = options;
+    const { disk, members = threeVoters, ...rest } = options;
+    this.#members = members;
     this.node = node;
     this.disk = disk ?? new SimDisk({ folder: "data", onSyncStarted: () => {} });
     this.#options = { cluster: 0x4d2, segmentBytesMax: 1 << 20, ...rest };
@@ -110,14 +113,15 @@ export class LogWriter {
   }
 
   /** Takes a snapshot of the committed entries and deletes the segments that it replaces. */
-  snapshot(): this {
+  snapshot({ historyBytes = 0 } = {}): this {
+    this.#journal.historyBytes = historyBytes;
     const index = logIndex(this.commit);
     const node = nodeId(this.node);
     const replay = new Replay(null, 2, "memory");
     for (const entry of this.#entries.slice(0, index)) replay.apply(entry);
     const { term: lastTerm, time } = replay;
     const last = { index, term: lastTerm };
-    const header = { last, time, configuration: members, cluster: this.#options.cluster };
+    const header = { last, time, configuration: this.#members, cluster: this.#options.cluster };
     const { id, bytes } = encodeSnapshot(header, storeSections(replay.store));
     const file = snapshotName(node, index);
     const temporary = temporarySnapshotName(node, index, "made");
@@ -125,7 +129,7 @@ export class LogWriter {
     this.disk.sync(temporary);
     this.disk.rename(temporary, file);
     this.disk.syncFolder();
-    this.#journal.recordSnapshot(id, { log: "kept", configuration: members });
+    this.#journal.recordSnapshot(id, { log: "kept", configuration: this.#members });
     this.#flush();
     for (let old = this.#journal.takeObsoleteSegment(index); old !== null; ) {
       performDiskEffect(this.disk, { kind: "remove", file: old });
@@ -191,7 +195,7 @@ export class LogWriter {
       disk: this.disk,
       node: nodeId(this.node),
       cluster,
-      create: { incarnation: 0xa0 + this.node, configuration: members },
+      create: { incarnation: 0xa0 + this.node, configuration: this.#members },
       segmentBytesMax,
       extensionBytes,
     });

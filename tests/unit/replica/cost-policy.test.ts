@@ -3,7 +3,7 @@
  * when a server takes a snapshot and how much of its log it keeps.
  */
 
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { revision } from "../../../src/base/ids.ts";
 import { defaultCostRule } from "../../../src/replica/snapshots/cost-policy.ts";
@@ -13,6 +13,7 @@ import {
 } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
+import { fileSource, readFirstHeader } from "../../../src/storage/record-reader.ts";
 import {
   getOperation,
   type Operation,
@@ -29,8 +30,8 @@ class World {
   readonly client;
   #round = 0;
 
-  constructor(servers: number, snapshots: Partial<SnapshotSettings> = {}) {
-    const settings = { snapshots, damagedJournalPolicy: "repair" } as const;
+  constructor(servers: number, snapshots: Partial<SnapshotSettings> = {}, more = {}) {
+    const settings = { snapshots, damagedJournalPolicy: "repair", ...more } as const;
     this.cluster = new SimCluster({ seed: 11, servers, settings });
     this.cluster.start();
     this.client = this.cluster.client();
@@ -115,7 +116,7 @@ test("entries that are replayed after a restart count toward the next snapshot",
 });
 
 test("a custom snapshot interval disables cost-based snapshots, including the one at shutdown", () => {
-  expect(completeSnapshotSettings({ everyEntries: 500_000 }).costRule).toBe(defaultCostRule);
+  expect(completeSnapshotSettings({}).costRule).toBe(defaultCostRule);
   const world = new World(1, { everyEntries: 1000 });
   const server = world.leader;
   world.work(110);
@@ -136,8 +137,8 @@ test.each([
   world.stop(server);
   world.start(server);
   expect(snapshotIndexOf(server)).toBe(hasSnapshot ? applied : 0);
-  // The log is not compacted, so `inspect` can still show every command.
-  expect(replicaOf(server).state.log.base.index).toBe(0);
+  // The journal still begins with the first entry, so `inspect` can show every command.
+  expect(readFirstHeader(fileSource(server.disk, "node1.log")).record.previous.index).toBe(0);
 });
 
 test("earlier revisions can still be read and watched after a shutdown snapshot", () => {
@@ -165,24 +166,73 @@ const eager = {
   ...defaultCostRule,
   replayFactor: 0.5,
   replayUsMin: 1,
-  soleKeptBytes: 5000,
   soleSegment: { entries: 4, bytes: 1 << 20 },
 };
 
-test("a single-node cluster removes segments that a snapshot covers, but keeps its most recent commands", () => {
+const segmentSizesOf = ({ disk }: SimServer): number[] =>
+  disk
+    .list()
+    .filter((name) => name.endsWith(".log"))
+    .map((name) => disk.size(name));
+
+const history = { everyBytes: 50_000, keptBytesMax: 20_000 };
+const segmentBytesMax = 30_000;
+
+test.each([
+  ["frequent", eager],
+  ["rare", { ...eager, replayFactor: 1000 }],
+])(
+  "with %s snapshots, a single node keeps the most log that its limits allow, and no more",
+  (_, costRule) => {
+    const world = new World(1, { ...history, costRule }, { segmentBytesMax });
+    const server = world.leader;
+    world.work(80);
+    for (let cycle = 0; cycle < 8; cycle++) {
+      world.work(5);
+      // The history is trimmed by whole segments, each time that one is closed.
+      const sizes = segmentSizesOf(server);
+      const bytes = sizes.reduce((sum, size) => sum + size);
+      const historyBytes = Math.max(50_000, replicaOf(server).snapshots.current.id.bytes) + 50_000;
+      expect(bytes).toBeWithin(100_000, historyBytes + 2 * Math.max(...sizes));
+      if (cycle % 4 > 0) continue;
+      world.stop(server);
+      world.start(server);
+    }
+  },
+);
+
+test("a single node does not read its history at startup, even if that history is damaged", () => {
   const world = new World(1, { costRule: eager });
   const server = world.leader;
-  for (let cycle = 0; cycle < 2; cycle++) {
-    world.work(30);
-    world.stop(server);
-    world.start(server);
-    const kept = snapshotIndexOf(server) - replicaOf(server).state.log.base.index;
-    expect(kept).toBeGreaterThanOrEqual(3);
-    expect(kept).toBeLessThan(12);
-    expect(server.disk.list().filter((name) => name.endsWith(".log")).length).toBeLessThanOrEqual(
-      5,
-    );
-  }
+  world.work(30);
+  world.stop(server);
+  server.disk.overwrite("node1.000000000000001.log", 20, new Uint8Array(200).fill(7));
+  const read = spyOn(server.disk, "read");
+  world.start(server);
+  const segments = read.mock.calls.map(([name]) => name).filter((name) => name.endsWith(".log"));
+  expect(new Set(segments).size).toBeLessThanOrEqual(2);
+  expect(server.disk.list().length).toBeGreaterThan(8);
+  expect(world.run(getOperation("k0"))).toMatchObject({ value: new Uint8Array([29]) });
+});
+
+test("a single node reads its whole log if the journal does not refer to the snapshot", () => {
+  const world = new World(1, { costRule: { ...eager, replayUsMin: 1e9, stopReplayUsMin: 1e9 } });
+  const server = world.leader;
+  world.work(20);
+  world.stop(server);
+  server.disk.create("node1.000000000000020.snap", new Uint8Array(1));
+  world.start(server);
+  expect(replicaOf(server).state.log.base.index).toBe(0);
+  expect(world.run(getOperation("k0"))).toMatchObject({ value: new Uint8Array([19]) });
+});
+
+test("a member of a larger cluster reads the log that it keeps for its followers", () => {
+  const world = new World(3, { costRule: eager }, { segmentBytesMax: 4096 });
+  const server = world.leader;
+  world.work(30);
+  world.stop(server);
+  world.start(server);
+  expect([snapshotIndexOf(server) > 20, replicaOf(server).state.log.base.index]).toEqual([true, 0]);
 });
 
 test.each([

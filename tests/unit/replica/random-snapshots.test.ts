@@ -129,7 +129,7 @@ test("a follower ends up with the leader's store and exactly one snapshot, regar
     settle(() => !leader.isTransferring);
     leader.append(everyEntries);
     const { snapshots } = follower.replica;
-    settle(() => !snapshots.isSnapshotDue() && snapshots.inProgress.taking === null);
+    settle(() => snapshots.dueReason() === null && snapshots.inProgress.taking === null);
     for (let turn = 0; turn < 5; turn++) follower.wait(10);
     const { replica, disk, me } = follower;
     const last = replica.state.log.lastIndex;

@@ -215,12 +215,12 @@ describe("taking a snapshot", () => {
       server.journal.bytesWritten = 5000;
       server.take(10).journal.bytesWritten += bytes;
       if (entries > 0) server.applyUpTo(10 + entries);
-      expect(server.manager.isSnapshotDue()).toBe(isDue);
+      expect(server.manager.dueReason() !== null).toBe(isDue);
     },
   );
 
   test("counts journal bytes that were written before a restart", () => {
-    expect(new Server({ everyBytes: 1000 }, 1000).applyUpTo(1).manager.isSnapshotDue()).toBe(true);
+    expect(new Server({ everyBytes: 1000 }, 1000).applyUpTo(1).manager.dueReason()).toBe("bytes");
   });
 
   test("replaces the previous snapshot only after the new file and its journal record are synced", () => {

@@ -2,6 +2,7 @@
  * Implements `inspect` for files written by `cluster backup`. It prints each file's header,
  * followed by the key versions in each page.
  */
+import { statSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { type BackupBlock, formatTime, guardFileName } from "../../../backup/backup-file.ts";
 import type { BackupKey } from "../../../backup/encryption/key-file.ts";
@@ -15,10 +16,12 @@ import {
 import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type StoreId } from "../../../base/ids.ts";
+import type { ByteSource } from "../../../storage/record-reader.ts";
 import { type KeyVersion, noLease } from "../../../store/operations/command.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";
+import { PinnedFiles } from "./pinned-files.ts";
 import type { InspectPlan } from "./plan.ts";
 
 export const isBackupPath = (path: string): boolean =>
@@ -60,9 +63,12 @@ export async function inspectBackups(
   const { key = null, ...others } = plan.kind === "list" ? plan.options : {};
   const hasOtherFilter = Object.values(others).some((value) => value !== null);
   if (!["list", "summary", "verify"].includes(plan.kind) || hasOtherFilter) throw flagError();
+  // A running backup removes files when it merges them, and when they exceed its retention period.
+  using pinned = new PinnedFiles();
+  pinned.pin(paths.filter(isRegularFile));
   for (const path of paths) {
     let versions = 0;
-    for await (const block of readBlocks(path, backupKey)) {
+    for await (const block of readBlocks(path, pinned, backupKey)) {
       if (block.kind === "header") {
         if (plan.kind === "verify" || key !== null) continue;
         const { name, previous } = block;
@@ -104,12 +110,32 @@ export async function inspectBackups(
   return exitCodes.ok;
 }
 
-async function* readBlocks(path: string, key: BackupKey | undefined): AsyncGenerator<BackupBlock> {
+async function* readBlocks(
+  path: string,
+  pinned: PinnedFiles,
+  key: BackupKey | undefined,
+): AsyncGenerator<BackupBlock> {
   try {
-    yield* decodeStoredFile(readFileChunks(path), { path }, key);
+    const chunks = pinned.has(path) ? chunksOf(pinned.source(path)) : readFileChunks(path);
+    yield* decodeStoredFile(chunks, { path }, key);
   } catch (error) {
     throw error instanceof OperatorError ? error : new TargetError("read", path, error);
   }
+}
+
+/** Any other path, such as a pipe, is read as a stream, which also reports the errors. */
+function isRegularFile(path: string): boolean {
+  try {
+    return statSync(path).isFile();
+  } catch {
+    return false;
+  }
+}
+
+const chunkBytes = 2 << 20;
+
+async function* chunksOf({ size, read }: ByteSource): AsyncGenerator<Uint8Array> {
+  for (let at = 0; at < size; at += chunkBytes) yield read(at, Math.min(chunkBytes, size - at));
 }
 
 function formatVersion({ key, value, lease, expiresAt }: KeyVersion): string {

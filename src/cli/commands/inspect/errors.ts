@@ -136,6 +136,16 @@ export const unreadableCommandError = (path: string, index: number): OperatorErr
     exitCode: exitCodes.dataDamaged,
   });
 
+/** Creates the error for damage in the segments that a single node keeps only for `inspect`. */
+export const damagedHistoryError = ({ details }: OperatorError, lastPath: string): OperatorError =>
+  inspectError({
+    ...details,
+    suggestions: [
+      `the node can still start, because its snapshot covers ${lastPath} and all older segments`,
+      "check the disk; the node deletes these segments as its log grows",
+    ],
+  });
+
 export const noCommonEntryError = (a: string, b: string): OperatorError =>
   inspectError({
     code: "nothing-to-compare",

@@ -8,6 +8,7 @@ import { must, unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { idLimits } from "../../../base/ids.ts";
 import { DiskError } from "../../../storage/disk.ts";
+import { segmentRole } from "../../../storage/file-names.ts";
 import {
   countIn,
   filePath,
@@ -218,5 +219,6 @@ function searchScopeOf(plan: InspectPlan, paths: readonly string[]): SearchScope
   if (plan.kind !== "list" && plan.kind !== "follow") return "log";
   if (plan.view === "brief" && paths.length > 1) return "log";
   const { key, from, to, term } = plan.options;
-  return [key, from, to, term].every((condition) => condition === null) ? "file" : "log";
+  if ([key, from, to, term].some((condition) => condition !== null)) return "log";
+  return paths.every((path) => segmentRole(path) === "active") ? "recent" : "file";
 }

@@ -4,9 +4,6 @@
  */
 
 import { type Sexp, symbolOrString, tagged } from "../../../base/sexpr.ts";
-import type { OpenFile } from "../../../platform/disk.ts";
-import { unreadableJournalError } from "../../../storage/errors.ts";
-import { type ReadPosition, startOfFile } from "../../../storage/record-reader.ts";
 import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { noColors, type Output } from "../../output/output.ts";
@@ -14,16 +11,10 @@ import { formatForStdout } from "../../output/sexpr-printer.ts";
 import { pollUntilSignal, signalExitCode } from "../../signals.ts";
 import { BriefPrinter } from "./brief.ts";
 import { EntryTimes, withTimes } from "./entry-times.ts";
-import { logReplacedError, notFollowableError } from "./errors.ts";
+import { notFollowableError } from "./errors.ts";
 import { recordJson, recordSexp, type SelectedRecord } from "./format-record.ts";
-import {
-  closedLogFile,
-  createLogFile,
-  type LogFile,
-  type LogFiles,
-  openSegments,
-  statOrNull,
-} from "./log-files.ts";
+import type { LogFiles } from "./log-files.ts";
+import { LogFollower } from "./log-follower.ts";
 import {
   EntryTracker,
   type LoggedEntry,
@@ -236,6 +227,15 @@ export async function followLog(
     const signal = await pollUntilSignal(pollMs, async (isInterrupted) => {
       const count = await addRecords(printer, withTimes(records, times), isInterrupted);
       if (scan.error !== null) throw scan.error;
+      log.pinned.close();
+      if (follower.gap !== null) {
+        await printer.endLog();
+        await context.output.flush();
+        await context.messages.printLine(
+          `${escapeControl(log.path)}: the log continues at entry ${follower.gap.nextIndex}; the node has already deleted the entries before it`,
+        );
+        printer.startLog(log, null);
+      }
       quietPolls = count === 0 ? quietPolls + 1 : 0;
       if (quietPolls === idlePolls) await printer.onIdle?.();
       await context.output.flush();
@@ -245,63 +245,5 @@ export async function followLog(
     return signalExitCode(signal);
   } finally {
     follower.close();
-  }
-}
-
-/**
- * Reads new records for `inspect --follow`, even across segment rotations. After a rotation, it
- * first reads the rest of the file that was active before. It then reads any newer closed segments,
- * and finally the new active file.
- */
-class LogFollower {
-  readonly #path: string;
-  readonly #reader: LogReader;
-  readonly #first: OpenFile;
-  #active: OpenFile;
-
-  /** `reader` must have consumed the existing log before the first call to `newRecords`. */
-  constructor(path: string, active: OpenFile, reader: LogReader) {
-    this.#path = path;
-    this.#first = active;
-    this.#active = active;
-    this.#reader = reader;
-  }
-
-  /**
-   * Closes the active file, but only if this object opened the file itself after a rotation. The
-   * file that was passed to the constructor must be closed by the caller.
-   */
-  close(): void {
-    if (this.#active !== this.#first) this.#active.close();
-  }
-
-  *newRecords(): Generator<LogRecord> {
-    // Look up the path's inode before reading the file that we have open. If the inode has changed,
-    // the node has rotated the log and no longer writes to our file. The read below is then
-    // guaranteed to reach that file's last record.
-    const inode = statOrNull(this.#path)?.ino;
-    yield* this.#read(createLogFile(this.#path, this.#active.source()), this.#reader.end.position);
-    if (inode === this.#active.inode || statOrNull(this.#path) === null) return;
-    const { active, closed } = openSegments(this.#path, "log");
-    const previous = closed.findLastIndex((path) => statOrNull(path)?.ino === this.#active.inode);
-    this.close();
-    this.#active = active;
-    if (previous < 0) throw logReplacedError(this.#path);
-    let { position } = this.#reader.end;
-    for (const path of closed.slice(previous)) {
-      // A segment is synced before it is closed, so an incomplete record at its end indicates
-      // corruption.
-      yield* this.#read(closedLogFile(path), position);
-      position = startOfFile;
-    }
-    yield* this.#read(createLogFile(this.#path, active.source()), startOfFile);
-  }
-
-  *#read(file: LogFile, position: ReadPosition): Generator<LogRecord> {
-    if (file.source.size < position.offset) throw logReplacedError(this.#path);
-    yield* this.#reader.read(file, position);
-    const { problem, position: end } = this.#reader.end;
-    if (problem === null || problem.kind === "torn-write") return;
-    throw unreadableJournalError(file.path, problem, `the records before byte ${end.offset}`);
   }
 }

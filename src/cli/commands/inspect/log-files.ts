@@ -1,6 +1,7 @@
 /**
- * Finds a node's log files and opens them read-only. The node may keep writing to the files and may
- * rotate the log at any time. A reader sees only the bytes that existed when each file was opened.
+ * Finds a node's log files and opens them read-only. The node may keep writing to the files, rotate
+ * the log, and delete segments and snapshots at any time. A reader sees the files as they were when
+ * the log was opened.
  */
 import { existsSync, readdirSync, type Stats, statSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
@@ -8,18 +9,26 @@ import { bytesEqual, emptyBytes, fromBinaryString } from "../../../base/bytes.ts
 import { errorCode, type OperatorError } from "../../../base/error.ts";
 import { isNodeId, type NodeId } from "../../../base/ids.ts";
 import { diskError, type OpenFile, openFile, withDiskErrors } from "../../../platform/disk.ts";
+import { defaultCostRule } from "../../../replica/snapshots/cost-policy.ts";
 import { DiskError } from "../../../storage/disk.ts";
 import { activeSegmentMissingError } from "../../../storage/errors.ts";
 import {
   activeSegmentName,
   closedSegmentNames,
+  completeSnapshotNames,
   parseClosedSegmentName,
   segmentRole,
   temporarySegmentName,
 } from "../../../storage/file-names.ts";
-import type { JournalEnd } from "../../../storage/journal.ts";
+import { isOnlyMemberOf } from "../../../storage/history-segments.ts";
+import { type JournalEnd, segmentBytesDefault } from "../../../storage/journal.ts";
 import { frameBytes, type SegmentHeader } from "../../../storage/record.ts";
-import { type ByteSource, RecordReader } from "../../../storage/record-reader.ts";
+import {
+  type ByteSource,
+  findStartOfZeros,
+  RecordReader,
+  readFirstHeader,
+} from "../../../storage/record-reader.ts";
 import type { SegmentFile } from "../../../storage/scan.ts";
 import { type FolderFiles, recordedEnd } from "../../../upgrade/detect-format.ts";
 import {
@@ -29,6 +38,7 @@ import {
   notRegularFileError,
   truncatedTailError,
 } from "./errors.ts";
+import { PinnedFiles, withOpenFile } from "./pinned-files.ts";
 
 /** A log segment, together with its path as the user would type it. */
 export type LogFile = SegmentFile & { readonly path: string };
@@ -50,21 +60,31 @@ export type LogFiles = {
    * was not read.
    */
   readonly durableEnd: JournalEnd | null;
+  /** The closed segments and the snapshots that existed when the log was opened. */
+  readonly pinned: PinnedFiles;
   readonly close: () => void;
 };
 
 /**
  * Which files to open. "file" opens only the given files. "log" also opens the same node's older
- * segments, and opens each log only once.
+ * segments, and opens each log only once. "recent" is like "file", but also opens the segments that
+ * a single node has closed early (see `recentSegments`).
  */
-export type SearchScope = "file" | "log";
+export type SearchScope = "file" | "recent" | "log";
 
 export function openLogs(paths: readonly string[], scope: SearchScope): readonly LogFiles[] {
-  for (const path of paths) checkPath(path);
+  const unlessRemoved = (path: string, use: () => void): void => {
+    try {
+      use();
+    } catch (error) {
+      if (!wasRemovedByNode(path, paths)) throw error;
+    }
+  };
+  for (const path of paths) unlessRemoved(path, () => checkPath(path));
   const opened: LogFiles[] = [];
   try {
-    for (const path of scope === "file" ? paths : lastOfEachLog(paths))
-      opened.push(openLog(path, scope));
+    for (const path of scope === "log" ? lastOfEachLog(paths) : paths)
+      unlessRemoved(path, () => opened.push(openLog(path, scope)));
   } catch (error) {
     for (const log of opened) log.close();
     throw error;
@@ -72,49 +92,117 @@ export function openLogs(paths: readonly string[], scope: SearchScope): readonly
   return opened;
 }
 
-function openLog(path: string, scope: SearchScope): LogFiles {
+/**
+ * Returns whether `path` is an old segment that the node has deleted since the shell expanded a
+ * pattern such as `node*.log`. Such a pattern also matches the active segment, and a node deletes
+ * its oldest segment first.
+ */
+function wasRemovedByNode(path: string, paths: readonly string[]): boolean {
+  const node = nodeOfFile(path);
+  if (node === null || segmentRole(path) === "active") return false;
+  const active = resolve(dirname(path), activeSegmentName(node));
+  if (!paths.some((other) => resolve(other) === active)) return false;
+  return closedPaths(path).every((other) => isBefore(path, other));
+}
+
+export function openLog(path: string, scope: SearchScope): LogFiles {
   const node = nodeOfFile(path);
   // We read the log's synced end position before opening the segments. If we opened the segments
   // first, a running node could append and sync more data between the two steps. The log would then
   // appear truncated.
   const durableEnd =
-    node === null || scope === "file" ? null : recordedEnd(folderFiles(dirname(path)), node);
-  const { active, closed } =
-    segmentRole(path) === "active"
-      ? openSegments(path, scope)
-      : { active: null, closed: [...earlierSegments(path, scope), path] };
-  const close = (): void => active?.close();
+    node === null || scope !== "log" ? null : recordedEnd(folderFiles(dirname(path)), node);
+  const needsSnapshots = scope === "log";
+  const pinned = new PinnedFiles();
+  let active: OpenFile | null = null;
+  const close = (): void => {
+    active?.close();
+    pinned.close();
+  };
   try {
-    const files = closed.map(closedLogFile);
-    if (active !== null) files.push(createLogFile(active.path, active.source()));
-    if (node === null) files.forEach(checkMagic);
-    return { path, node, files, active, durableEnd, close };
+    for (let attempt = 1; ; attempt++) {
+      active?.close();
+      active = null;
+      if (segmentRole(path) === "active") active = openActiveFile(path);
+      const closed =
+        scope === "recent" && active !== null
+          ? recentSegments(path, active)
+          : [...earlierSegments(path, scope), ...(active === null ? [path] : [])];
+      const snapshots = needsSnapshots ? snapshotPaths(path) : [];
+      const isPinned = pinned.pin([...snapshots, ...closed]);
+      const last = active === null ? [] : [createLogFile(active.path, frozen(active.source()))];
+      // Start over if the node has rotated the log in the meantime, so that the opened file is no
+      // longer the active one.
+      if (active !== null && findFile(path)?.stat.ino !== active.inode) continue;
+      // Also start over if it has deleted a file or completed a snapshot, which the active segment
+      // may refer to. A file that stays missing is reported when it is read.
+      const isCurrent =
+        isPinned &&
+        (!needsSnapshots || snapshotPaths(path).every((one) => snapshots.includes(one)));
+      if (!isCurrent && attempt < openAttemptsMax) continue;
+      const files = [...closed.map((one) => createLogFile(one, pinned.source(one))), ...last];
+      if (node === null) files.forEach(checkMagic);
+      return { path, node, files, active, durableEnd, pinned, close };
+    }
   } catch (error) {
     close();
     throw error;
   }
 }
 
-const earlierSegments = (path: string, scope: SearchScope): readonly string[] =>
-  scope === "file" ? [] : closedPaths(path).filter((other) => isBefore(other, path));
+const openAttemptsMax = 100;
 
 /**
- * Opens the active log file and lists the closed segments that precede it. If the node rotates the
- * log between those two steps, the opened file is no longer the active one. In that case the
- * function retries, so the result is always consistent.
+ * Returns a view of the active segment in which the preallocated zeros stay zeros, even after the
+ * node has overwritten them. Later records could refer to a snapshot that was not pinned.
  */
-export function openSegments(
-  path: string,
-  scope: SearchScope,
-): { readonly active: OpenFile; readonly closed: readonly string[] } {
-  for (;;) {
-    const active = openActiveFile(path);
-    const closed = earlierSegments(path, scope);
-    const isUnchanged = findFile(path)?.stat.ino === active.inode;
-    if (isUnchanged && earlierSegments(path, scope).length === closed.length)
-      return { active, closed };
-    active.close();
+function frozen(source: ByteSource): ByteSource {
+  const { size } = source;
+  const end = findStartOfZeros(source, 0);
+  const read = (offset: number, length: number): Uint8Array => {
+    if (offset + length <= end || end === size) return source.read(offset, length);
+    const bytes = new Uint8Array(Math.max(0, Math.min(length, size - offset)));
+    if (offset < end) bytes.set(source.read(offset, end - offset));
+    return bytes;
+  };
+  return { size, read };
+}
+
+/** Returns the paths of the complete snapshots that belong to the log at `path`. */
+function snapshotPaths(path: string): readonly string[] {
+  const node = nodeOfFile(path);
+  if (node === null) return [];
+  const folder = dirname(path);
+  return completeSnapshotNames(node, folderFiles(folder).names).map((name) => join(folder, name));
+}
+
+const earlierSegments = (path: string, scope: SearchScope): readonly string[] =>
+  scope === "log" ? closedPaths(path).filter((other) => isBefore(other, path)) : [];
+
+/**
+ * The only member of a cluster closes its segments early, to start faster. Returns the segments
+ * that would otherwise still be part of the active file, so that listing that file shows as much as
+ * it does on any other node.
+ */
+function recentSegments(path: string, active: OpenFile): readonly string[] {
+  const header = readFirstHeader(active.source())?.record;
+  const node = nodeOfFile(path);
+  if (header === undefined || node === null || !isOnlyMemberOf(header.configuration, node))
+    return [];
+  const { soleSegment } = defaultCostRule;
+  const recent: string[] = [];
+  let nextIndex = header.previous.index + 1;
+  let totalBytes = 0;
+  for (const closed of closedPaths(path).toReversed()) {
+    const firstIndex = parseClosedSegmentName(node, basename(closed))!;
+    const bytes = statOrNull(closed)?.size ?? 0;
+    const isAtLimit = bytes >= soleSegment.bytes || nextIndex - firstIndex >= soleSegment.entries;
+    totalBytes += bytes;
+    if (!isAtLimit || totalBytes >= segmentBytesDefault) break;
+    recent.unshift(closed);
+    nextIndex = firstIndex;
   }
+  return recent;
 }
 
 function openActiveFile(path: string): OpenFile {
@@ -169,18 +257,6 @@ export const createLogFile = (path: string, source: ByteSource): LogFile => ({
 });
 
 /**
- * Returns a `LogFile` for a closed segment. A log can have more segments than a process may keep
- * open, so the file is reopened for every read. Reopening is safe because a closed segment never
- * changes.
- */
-export function closedLogFile(path: string): LogFile {
-  const size = withOpenFile(path, (source) => source.size);
-  const read = (offset: number, length: number) =>
-    withOpenFile(path, (source) => source.read(offset, length));
-  return createLogFile(path, { size, read });
-}
-
-/**
  * Provides read access to the files in a folder. A file that cannot be read, for example because
  * the running node has deleted it, is treated as empty.
  */
@@ -200,15 +276,6 @@ export function folderFiles(folder: string): FolderFiles {
       read: (offset, length) => readOr(name, emptyBytes, ({ read }) => read(offset, length)),
     }),
   };
-}
-
-function withOpenFile<T>(path: string, use: (source: ByteSource) => T): T {
-  const file = openFile(path);
-  try {
-    return use(file.source());
-  } finally {
-    file.close();
-  }
 }
 
 /**

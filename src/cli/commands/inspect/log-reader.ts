@@ -8,7 +8,7 @@
  * use is independent of the log's size.
  */
 
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { must, unreachable } from "../../../base/assert.ts";
 import type { OperatorError } from "../../../base/error.ts";
 import {
@@ -29,6 +29,7 @@ import {
   unreadableJournalError,
 } from "../../../storage/errors.ts";
 import { snapshotName } from "../../../storage/file-names.ts";
+import { countHistorySegments, isSufficient } from "../../../storage/history-segments.ts";
 import { isOnlyMember } from "../../../storage/only-member.ts";
 import { frameBytes } from "../../../storage/record.ts";
 import {
@@ -71,13 +72,8 @@ import {
 } from "../../../upgrade/format1-store.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { FileValues } from "./file-values.ts";
-import {
-  closedLogFile,
-  folderFiles,
-  type LogFile,
-  type LogFiles,
-  statOrNull,
-} from "./log-files.ts";
+import { folderFiles, type LogFile, type LogFiles, statOrNull } from "./log-files.ts";
+import type { PinnedFiles } from "./pinned-files.ts";
 
 export type LogScan = {
   readonly log: LogFiles;
@@ -112,6 +108,16 @@ export type UnreadablePart = {
 
 export const scanLog = (log: LogFiles, from: ScanOptions["from"] = "any-segment"): LogScan =>
   toLogScan(log, scanJournal(log.files, { from, keep: "nothing" }));
+
+/** Scans only the segments that the node would read at startup (see history-segments.ts). */
+export function scanAsAtStartup(log: LogFiles): LogScan {
+  const { node, files, pinned } = log;
+  const names = pinned.paths.map((path) => basename(path));
+  const count = node === null ? 0 : countHistorySegments(node, files, names);
+  const scan = scanLog({ ...log, files: files.slice(count) }, "first-segment");
+  if (node === null || count === 0 || isSufficient(node, scan.result)) return scan;
+  return scanLog(log, "first-segment");
+}
 
 /**
  * Yields a log's records while scanning it, so that the first records are available immediately.
@@ -530,7 +536,11 @@ export function loadMatchingSnapshot(
   return loaded?.kind === "loaded" ? loaded : null;
 }
 
-type ExpectedSnapshot = { readonly id: SnapshotId; readonly path: string };
+type ExpectedSnapshot = {
+  readonly id: SnapshotId;
+  readonly path: string;
+  readonly pinned: PinnedFiles;
+};
 
 /**
  * Returns the ID and path of the snapshot that the log refers to, or null if the log does not need
@@ -540,13 +550,22 @@ export function expectedSnapshot({ log, result }: LogScan): ExpectedSnapshot | n
   const id = result.state?.snapshot ?? null;
   const node = result.first?.identity.node ?? null;
   if (id === null || node === null) return null;
-  return { id, path: join(dirname(log.path), snapshotName(node, id.last.index)) };
+  return {
+    id,
+    path: join(dirname(log.path), snapshotName(node, id.last.index)),
+    pinned: log.pinned,
+  };
 }
 
+/** Returns the contents of a snapshot file, or null if the file is missing. */
+export const snapshotSource = ({ path, pinned }: ExpectedSnapshot): ByteSource | null =>
+  pinned.has(path) || statOrNull(path) !== null ? pinned.source(path) : null;
+
 export function loadExpectedSnapshot(
-  { id, path }: ExpectedSnapshot,
+  expected: ExpectedSnapshot,
   location: ValueLocation = "files",
 ): StartSnapshot | SnapshotLoadFailure {
-  if (statOrNull(path) === null) return { kind: "invalid", offset: 0, reason: "missing" };
-  return loadAnySnapshot(closedLogFile(path).source, id, location);
+  const source = snapshotSource(expected);
+  if (source === null) return { kind: "invalid", offset: 0, reason: "missing" };
+  return loadAnySnapshot(source, expected.id, location);
 }

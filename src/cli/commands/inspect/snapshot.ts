@@ -17,8 +17,9 @@ import type { CommandContext, CommandExit } from "../../command.ts";
 import { escapeControl, jsonToSexpFields, pluralize } from "../../output/format-values.ts";
 import { formatForStdout } from "../../output/sexpr-printer.ts";
 import { damagedSnapshotError, logOnlyFlagError, otherSnapshotIndexError } from "./errors.ts";
-import { closedLogFile, type LogFile } from "./log-files.ts";
+import { createLogFile, type LogFile } from "./log-files.ts";
 import { loadAnySnapshot, Replay, type StartSnapshot } from "./log-reader.ts";
+import { PinnedFiles } from "./pinned-files.ts";
 import type { InspectPlan } from "./plan.ts";
 import { printState } from "./state.ts";
 import { countsOf, formatRows, identityRows } from "./summary.ts";
@@ -33,7 +34,10 @@ export async function inspectSnapshots(
   context: CommandContext,
 ): Promise<CommandExit> {
   let exit: CommandExit = exitCodes.ok;
-  for (const path of paths) exit = await inspectSnapshot(plan, closedLogFile(path), context);
+  using pinned = new PinnedFiles();
+  pinned.pin(paths);
+  for (const path of paths)
+    exit = await inspectSnapshot(plan, createLogFile(path, pinned.source(path)), context);
   return exit;
 }
 

@@ -15,7 +15,7 @@ import {
 import { isOnlyMember } from "../../../storage/only-member.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";
-import { unreadableCommandError } from "./errors.ts";
+import { damagedHistoryError, unreadableCommandError } from "./errors.ts";
 import type { LogFiles } from "./log-files.ts";
 import {
   decodeCommandOf,
@@ -23,6 +23,7 @@ import {
   finalEntries,
   type LogScan,
   loadExpectedSnapshot,
+  scanAsAtStartup,
   scanLog,
 } from "./log-reader.ts";
 
@@ -34,7 +35,7 @@ export async function verifyLogs(
   let firstError: OperatorError | null = null;
   for (const log of logs) {
     const scan = scanLog(log, isComplete(log) ? "first-segment" : "any-segment");
-    const error = findStartError(scan) ?? findCommandError(scan);
+    const error = findHistoryError(scan) ?? findStartError(scan) ?? findCommandError(scan);
     firstError ??= error;
     const { last, commitIndex: commit, unreadable: problem } = scan;
     // The verdict is "unfinished" if the log ends in an incomplete write. A node can start with
@@ -65,6 +66,15 @@ export async function verifyLogs(
  * be complete. However, a closed segment or a renamed copy can be verified on its own.
  */
 const isComplete = (log: LogFiles): boolean => log.node !== null && log.active !== null;
+
+/** Returns an error if the log is damaged only in segments that the node does not read. */
+function findHistoryError({ log, error }: LogScan): OperatorError | null {
+  if (error === null || !isComplete(log)) return null;
+  const needed = scanAsAtStartup(log);
+  const history = log.files.slice(0, log.files.length - needed.log.files.length);
+  if (history.length === 0) return null;
+  return findStartError(needed) ?? damagedHistoryError(error, history.at(-1)!.path);
+}
 
 /**
  * Returns the error that would keep a node from starting with this log, or null if it would start.

@@ -1,0 +1,59 @@
+/** Tests which reason the snapshot policy gives for each of its triggers. */
+import { expect, test } from "bun:test";
+import { snapshotModeOf } from "../../../src/node/config.ts";
+import { defaultCostRule } from "../../../src/replica/snapshots/cost-policy.ts";
+import { SnapshotPolicy } from "../../../src/replica/snapshots/snapshot-policy.ts";
+
+const active = { last: { index: 10 }, bytes: 500 };
+
+function server({ applied = 11, bytes = 0, appliedUs = 0, hasDiskRoom = true }) {
+  return new SnapshotPolicy({
+    settings: { everyEntries: 100, everyBytes: 1000, costRule: defaultCostRule },
+    applier: { applied, machine: { costs: { appliedUs, snapshotUs: () => 5000 } } },
+    journal: { bytesWritten: 0 },
+    snapshotBytes: 2000,
+    bytesAfterSnapshot: bytes,
+    hasDiskRoom: () => hasDiskRoom,
+  });
+}
+
+test.each([
+  [{ applied: 109, bytes: 999, appliedUs: 99_999 }, null],
+  [{ applied: 110 }, "entries"],
+  [{ bytes: 1000 }, "bytes"],
+  [{ appliedUs: 100_000 }, "cost"],
+  [{ appliedUs: 100_000, hasDiskRoom: false }, null],
+  [{ applied: 10, bytes: 1000, appliedUs: 100_000 }, null],
+])("with %j, the reason is %p", (state, reason) => {
+  expect(server(state).reason(active)).toBe(reason);
+});
+
+test.each(["request", "shutdown"])(
+  "the reason %p lasts until a snapshot covers its index",
+  (reason) => {
+    const policy = server({ applied: 20 });
+    policy.request(21, reason);
+    expect(policy.reason(active)).toBeNull();
+    policy.request(15, reason);
+    expect([policy.reason(active), policy.reason({ ...active, last: { index: 15 } })]).toEqual([
+      reason,
+      null,
+    ]);
+  },
+);
+
+test("a state that has shrunk gets a snapshot after a delay", () => {
+  const policy = server({});
+  expect([policy.observeSize(0, 100), policy.reason(active)]).toEqual([false, null]);
+  expect([policy.observeSize(policy.deadline, 100), policy.reason(active)]).toEqual([
+    true,
+    "shrinking",
+  ]);
+});
+
+test("only the default of --snapshot-every selects the adaptive mode", () => {
+  const modes = [499_999, 500_000, 500_001].map((snapshotEntries) =>
+    snapshotModeOf({ snapshotEntries }),
+  );
+  expect(modes).toEqual(["fixed-interval", "adaptive", "fixed-interval"]);
+});
