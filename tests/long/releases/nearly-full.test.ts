@@ -1,0 +1,52 @@
+/** Checks that a nearly full store of 0.4.0 keeps every record when its feature level is raised. */
+import { afterAll, expect, test } from "bun:test";
+import { rmSync } from "node:fs";
+import { acceptCopiedData, open } from "../../../src/embedded.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { expectApplicationData } from "../../harness/application-data.ts";
+import { memoryBytes, readMetric, unpackNearlyFull } from "../../harness/nearly-full-data.ts";
+import { eventually, temporaryFolder } from "../../harness/real-cluster.ts";
+
+const data = temporaryFolder();
+afterAll(() => rmSync(data, { recursive: true }));
+
+/** Waits until the leader's timer has deleted a key, so that its other work has been due as well. */
+async function letTimePass(boat) {
+  await boat.put("timer", "", { ttlMs: 1500 });
+  await eventually("a key expires", async () => ((await boat.get("timer")) ? null : true));
+}
+
+test("a nearly full store keeps every record after the upgrade, until a write needs the space", async () => {
+  const recorded = unpackNearlyFull(data);
+  await acceptCopiedData({ data });
+  const lines = [];
+  await using boat = await open({ data, memoryBytes, log: ({ message }) => lines.push(message) });
+  expect(lines.filter((line) => line.includes("feature level"))).toContainEqual(
+    expect.stringContaining(`from 4 to ${latestLevel}`),
+  );
+  const expectAllRecords = async () => {
+    await letTimePass(boat);
+    const { revision } = await boat.list({ prefix: "timer" });
+    await expectApplicationData(boat, { ...recorded, revision }, { hasRevisions: true });
+  };
+  await expectAllRecords();
+
+  // The new level may allow a larger quota. Fill it again, up to the first write that drops data.
+  const withoutData = async () =>
+    (await boat.list({ prefix: "queue/" })).filter(
+      (entry) => entry.text().includes('"result"') && !entry.text().includes('"data"'),
+    ).length;
+  const freeBytes =
+    (await readMetric(boat, "quota_bytes")) - (await readMetric(boat, "store_bytes"));
+  let count = 0;
+  while (count < freeBytes / 1e6 - 3) await boat.put(`filler/${count++}`, "x".repeat(1e6));
+  while ((await withoutData()) === 0) await boat.put(`filler/${count++}`, "x".repeat(100_000));
+  const jobs = await withoutData();
+  expect(jobs).toBeLessThanOrEqual(25);
+  await letTimePass(boat);
+  expect([await withoutData(), await readMetric(boat, "job_data_dropped_total")]).toEqual([
+    jobs,
+    jobs,
+  ]);
+  expect(lines).toContainEqual(expect.stringContaining(`dropped the data of ${jobs} completed`));
+});
