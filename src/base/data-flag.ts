@@ -4,10 +4,10 @@
  * must therefore name the node's data folder.
  */
 
+import { shellQuote } from "./command-line.ts";
 import { formatReferences } from "./references.ts";
 
-export const shellQuote = (text: string): string =>
-  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+export { shellQuote };
 
 /**
  * Formats the `--data` flag, quoted for a shell. Windows paths are put in double quotes, because

@@ -20,8 +20,20 @@ export type Audience = {
   readonly clusterFlags?: (command: string) => readonly string[];
 };
 
-/** Matches a span in backticks, or a flag with an optional placeholder. */
-const referencePattern = /`([^`]*)`|(?<=^|[ (])--([a-z-]+)(?: [A-Z][A-Z:]*\b)?/g;
+/**
+ * Matches a span in backticks. The quoted words of a complete command may contain backticks of their
+ * own.
+ */
+export const codeSpanPattern = /`rusty-boat (?:'[^']*'|\\.|[^`'\\])*`|`[^`]*`/;
+
+/** Matches a name in double quotes. It is the user's text, so it contains no references. */
+export const quotedNamePattern = /"(?:\\.|[^"\\\n])*"/;
+
+/** Matches a quoted name, a span in backticks, or a flag with an optional placeholder. */
+const referencePattern = new RegExp(
+  `${quotedNamePattern.source}|(${codeSpanPattern.source})|(?<=^|[ (])--([a-z-]+)(?: [A-Z][A-Z:]*\\b)?`,
+  "g",
+);
 
 /** Matches the commands that connect to a running node. */
 const clusterCommandPattern =
@@ -30,8 +42,20 @@ const clusterCommandPattern =
 export const formatReferences = (text: string, { formatFlag, clusterFlags }: Audience): string =>
   text.replaceAll(referencePattern, (reference, code?: string, flagName?: string) => {
     if (flagName !== undefined) return formatFlag?.(reference, flagName) ?? reference;
-    const command = clusterCommandPattern.exec(code ?? "")?.[1];
+    const command = clusterCommandPattern.exec(code?.slice(1, -1) ?? "")?.[1];
     if (command === undefined || /--(data|nodes)\b/.test(command)) return reference;
     const flags = clusterFlags?.(command) ?? [];
     return flags.length === 0 ? reference : `\`rusty-boat ${command} ${flags.join(" ")}\``;
   });
+
+/** Splits a message into its text and its spans in backticks, which are at the odd indexes. */
+export function splitAtCode(text: string): string[] {
+  const parts: string[] = [];
+  let from = 0;
+  for (const { index, 1: code } of text.matchAll(referencePattern)) {
+    if (code === undefined) continue;
+    parts.push(text.slice(from, index), code.slice(1, -1));
+    from = index + code.length;
+  }
+  return [...parts, text.slice(from)];
+}

@@ -135,7 +135,7 @@ export const errorTable = {
     library: "group-full",
     commandLine: "group-full",
     exitCode: negative,
-    advice: "add the job later, raise that limit, or cancel jobs in the group",
+    advice: "add the job later, raise that limit, or cancel or discard jobs in the group",
   },
   done: { library: "done", commandLine: "cancelled", exitCode: negative },
 } as const satisfies Record<string, ErrorRow>;
@@ -397,7 +397,7 @@ function explainFullGroup(reply: Reply, operation: Operation | undefined): strin
   if (step?.kind !== "schedule" || step.group === undefined) return null;
   const quote = (name: string): string =>
     JSON.stringify(decodeUtf8(fromBinaryString(name)) ?? name);
-  return `group ${quote(parseGroup(step.group))} in queue ${quote(queueNameOf(step.prefix) ?? "")} has reached its \`waitingPerGroup\` limit`;
+  return `group ${quote(parseGroup(step.group))} in queue ${quote(queueNameOf(step.prefix) ?? "")} has reached its \`waitingPerGroup\` or \`bytesPerGroup\` limit`;
 }
 
 /** Advice for a "store-full" reply, keyed by the resource whose limit was reached. */

@@ -3,6 +3,7 @@
  * of command-line flags.
  */
 
+import { formatCommand } from "../base/command-line.ts";
 import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
 import { formatReferences } from "../base/references.ts";
@@ -65,12 +66,13 @@ function formatSuggestion(suggestion: Suggestion, folder: string): readonly stri
     return [purpose === undefined ? how : `${purpose}: ${how}`];
   }
   if (command.startsWith("cluster restart ")) return [`${purpose}: call \`open\` again`];
-  const words = [command, ...dataFiles.map((file) => `${folder}/${file}`), ...args, ...flags];
-  if (command.startsWith("cluster ") && !words.some((word) => word.startsWith("--data")))
-    words.push(dataFlag(folder));
-  return [
-    `${purpose === undefined ? "" : `${withOptionNames(purpose)}: `}rusty-boat ${words.join(" ")}`,
-  ];
+  const needsFolder =
+    command.startsWith("cluster ") && !flags.some((flag) => flag.startsWith("--data"));
+  const line = formatCommand(command, {
+    args: [...dataFiles.map((file) => `${folder}/${file}`), ...args],
+    flags: needsFolder ? [...flags, dataFlag(folder)] : flags,
+  });
+  return [purpose === undefined ? line : `${withOptionNames(purpose)}: ${line}`];
 }
 
 /** Converts a node failure to a `BoatError` with the same error code that the CLI would report. */

@@ -131,6 +131,7 @@ export class Boat {
         writablePrefixes: namedKeys.writablePrefixes(calls),
         supports: (feature) => calls.connection.supports(feature),
         unixMs: machine.unixMs ?? Date.now,
+        dataFolder: () => calls.dataFolder,
         latches: new Latches(),
         workers: { running: new Set(), isDisposing: false },
       };

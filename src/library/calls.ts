@@ -176,6 +176,11 @@ export class Calls {
     return id === undefined ? null : (this.#target.nodes.find((node) => node.id === id) ?? null);
   }
 
+  /** The data folder of this client's embedded node. */
+  get dataFolder(): string | undefined {
+    return this.#node?.folder;
+  }
+
   get backupStatus(): EmbeddedNode["backupStatus"] {
     return this.#node?.backupStatus;
   }

@@ -11,15 +11,20 @@ import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError, replyError } from "./errors.ts";
 import { reader } from "./reads.ts";
 
-type ReplyKinds = {
-  readonly usage: "queues-measured";
-  readonly groups: "groups-listed";
-} & Readonly<Record<"waiting" | "delayed" | "failed", "listed">>;
+const replyKinds = {
+  usage: "queues-measured",
+  groups: "groups-listed",
+  "sized-groups": "groups-measured",
+  "largest-groups": "groups-measured",
+  waiting: "listed",
+  delayed: "listed",
+  failed: "listed",
+} as const satisfies Record<QueueQuery["topic"], Reply["kind"]>;
 
 /** @internal */
 export type QueryReply<Topic extends QueueQuery["topic"]> = Extract<
   Reply,
-  { kind: ReplyKinds[Topic] }
+  { kind: (typeof replyKinds)[Topic] }
 >;
 
 /** @internal */
@@ -35,9 +40,7 @@ export function queryQueue<Topic extends QueueQuery["topic"]>(
   { topic, prefix, limit, group = "", after = "" }: Query<Topic>,
   options: CallOptions,
 ): Promise<QueryReply<Topic>> {
-  const kind =
-    topic === "usage" ? "queues-measured" : topic === "groups" ? "groups-listed" : "listed";
-  const read = reader(calls, options, kind);
+  const read = reader<Reply["kind"]>(calls, options, replyKinds[topic]);
   return read({ kind: "queue-query", topic, prefix, group, after, limit }) as Promise<
     QueryReply<Topic>
   >;

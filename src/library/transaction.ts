@@ -162,6 +162,8 @@ export type TxnTimedStep =
       readonly rate?: { readonly jobs: number; readonly windowMs: number } | undefined;
       /** @internal */
       readonly suspects?: { readonly crashes: number; readonly jobs: number } | undefined;
+      /** @internal */
+      readonly needsLevel6?: true | undefined;
     }
   /**
    * Counts a call against a rate limit, unless the call would exceed the limit. `admit` is the name
@@ -473,6 +475,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       "withGroups",
       "rate",
       "suspects",
+      "needsLevel6",
     );
     const { listKeysMax } = storeLimits;
     const limit =
@@ -492,6 +495,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       rateWindowMs: step.rate?.windowMs,
       suspectCrashes: step.suspects?.crashes,
       suspectsMax: step.suspects?.jobs,
+      needsLevel6: step.needsLevel6,
     };
   }
   allow(

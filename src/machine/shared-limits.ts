@@ -4,6 +4,7 @@
  * `doctor` commands, the metrics and the web UI all read the data from those reports.
  */
 import { formatBytes } from "../base/byte-size.ts";
+import { type Advice, isAdvice } from "../base/command-line.ts";
 import {
   getIntegerField,
   getListField,
@@ -109,7 +110,15 @@ export type TopUser = {
   readonly used: number;
   /** The queue that is filling up the consumer's quota. Set only if the consumer is a named key. */
   readonly queue?: TopUser;
+  /** How to free the space. Set only if the consumer is a queue. */
+  readonly remedy?: Advice;
 };
+
+/** Returns the remedy for a consumer or for the queue that fills its quota, as a whole sentence. */
+export function remedyOf(top: TopUser | null | undefined): Advice | null {
+  const remedy = (top?.queue ?? top)?.remedy;
+  return remedy === undefined ? null : ["To free space: ", ...remedy, "."];
+}
 
 export type LimitUse = {
   readonly limit: SharedLimit;
@@ -205,17 +214,21 @@ export const limitUseToSexp = ({ limit, used, max, top }: LimitUse): Sexp =>
     ...(top === null ? [] : [userToSexp("top", top)]),
   );
 
-const userToSexp = (tag: string, { name, used, queue }: TopUser): Sexp =>
+const userToSexp = (tag: string, { name, used, queue, remedy }: TopUser): Sexp =>
   tagged(
     tag,
     tagged("name", withoutLists(name)),
     tagged("used", used),
     ...(queue === undefined ? [] : [userToSexp("queue", queue)]),
+    ...(remedy === undefined && !name.includes("(")
+      ? []
+      : [tagged("exact", JSON.stringify({ name, remedy }).replaceAll("(", "\\u0028"))]),
   );
 
 /**
  * Escapes the opening parentheses in a name. Clients look for certain s-expressions in the status
- * text with a plain text search, so an unescaped name could produce a false match.
+ * text with a plain text search, so an unescaped name could produce a false match. This escape
+ * cannot be undone, so the field `exact` repeats such a name as JSON, where it can.
  */
 const withoutLists = (name: string): string => name.replaceAll("(", "\\x28");
 
@@ -235,5 +248,16 @@ function userOfSexp(user: ReturnType<typeof getListField>): TopUser | null {
   const name = getTextField(user, "name");
   if (name === null) return null;
   const queue = userOfSexp(getListField(user, "queue"));
-  return { name, used: getIntegerField(user, "used") ?? 0, ...(queue === null ? {} : { queue }) };
+  const used = getIntegerField(user, "used") ?? 0;
+  const exact = parseExact(getTextField(user, "exact") ?? "{}");
+  return { name, used, ...(queue === null ? {} : { queue }), ...exact };
+}
+
+function parseExact(json: string): Partial<Pick<TopUser, "name" | "remedy">> {
+  try {
+    const { name, remedy } = JSON.parse(json);
+    return { ...(typeof name === "string" && { name }), ...(isAdvice(remedy) && { remedy }) };
+  } catch {
+    return {};
+  }
 }

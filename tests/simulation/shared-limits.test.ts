@@ -83,7 +83,7 @@ test("the session limit warns only while the sessions' clients have been active 
 });
 
 test("the store's largest prefix is found even if measuring takes several steps", () => {
-  const { send, statuses } = startCluster({ memoryBytes: 3_000_000 });
+  const { send, messages, statuses } = startCluster({ memoryBytes: 3_000_000 });
   send(
     batch(measuredKeysMax, (at) => put(`a/${at}`, 0)),
     batch(2000, (at) => put(`b (level 9)/${at}`, 300)),
@@ -92,7 +92,8 @@ test("the store's largest prefix is found even if measuring takes several steps"
     'The largest is prefix "a/", with 1.6 MiB.',
   );
   send({ kind: "delete-range", prefix: "a/", from: "", to: "" }, put("b (level 9)/", 1_500_000));
-  expect(statuses()[0]!.limits[0]!.top?.name).toBe('prefix "b \\x28level 9)/"');
+  expect(statuses()[0]!.limits[0]!.top?.name).toBe('prefix "b (level 9)/"');
+  expect(messages()[0]!.activity.status).not.toContain("(level 9)");
 });
 
 test("the space for rate limits triggers a warning before it runs out", () => {
@@ -186,7 +187,7 @@ test.each([
   [
     "fills",
     900,
-    /^the quota of key "web" is 9\d % used \(.* of 1 MiB; queue "web\/q" \[mostly failed jobs: `rusty-boat client queue discard web\/q --all` .*\] has 90\d KiB\)\.$/,
+    /^the quota of key "web" is 9\d % used \(.* of 1 MiB; queue "web\/q" \[mostly failed jobs\] has 90\d KiB\)\.$/,
   ],
   ["barely uses", 50, /^the quota of key "web" is 9\d % used \(\d+ KiB of 1 MiB\)\.$/],
 ])(

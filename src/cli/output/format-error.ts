@@ -4,6 +4,7 @@
  */
 import { join, resolve } from "node:path";
 import { AssertionError } from "../../base/assert.ts";
+import { type Advice, formatAdvice, formatCommand } from "../../base/command-line.ts";
 import {
   appliedState,
   errorMessage,
@@ -155,11 +156,7 @@ function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
   const hasFolder = flags.includes("--data");
   const allFlags = [...(hasFolder ? [] : clusterFlags(command, target)), ...flags];
   const words = [...dataFiles.map((name) => join(target.data, name)), ...args];
-  const quoted = words.map(shellQuote);
-  const ordered = words.some((word) => word.startsWith("-"))
-    ? [...allFlags, "--", ...quoted]
-    : [...quoted, ...allFlags];
-  const line = ["rusty-boat", command, ...ordered].join(" ");
+  const line = formatCommand(command, { args: words, flags: allFlags });
   return purpose === undefined ? line : `${purpose}: ${line}`;
 }
 
@@ -169,6 +166,10 @@ function formatSuggestion(suggestion: Suggestion, target: TargetFlags): string {
  */
 export const withClusterFlags = (text: string, target: TargetFlags): string =>
   formatReferences(text, { clusterFlags: (command) => clusterFlags(command, target) });
+
+/** Formats advice for a terminal, and adds the cluster selection flags to its commands. */
+export const formatAdviceFor = (advice: Advice, target: TargetFlags): string =>
+  escapeControl(formatAdvice(advice, (command) => clusterFlags(command, target)));
 
 /**
  * Determines which flags a suggested command inherits from the failed command. The first matching

@@ -2,6 +2,7 @@
  * Fits text to the width of the terminal. Piped output is not wrapped, so that `grep` sees whole
  * lines.
  */
+import { codeSpanPattern, quotedNamePattern } from "../../base/references.ts";
 import type { CommandContext } from "../command.ts";
 
 export const unlimited = Number.POSITIVE_INFINITY;
@@ -31,9 +32,12 @@ export function wrapWords(words: readonly string[], columns: number): string[] {
 
 /**
  * Matches one word for the purpose of line wrapping. A whole command counts as a single word, so
- * that the user can copy and paste the command without line breaks.
+ * that the user can copy and paste the command without line breaks. So does a quoted name.
  */
-const wordPattern = /`[^`]*`\S*|rusty-boat (?:client|cluster|inspect|node)\b.*|\S+/g;
+const wordPattern = new RegExp(
+  `(?:${codeSpanPattern.source}|${quotedNamePattern.source})\\S*|rusty-boat (?:client|cluster|inspect|node)\\b.*|\\S+`,
+  "g",
+);
 
 /**
  * Wraps text to `columns`, starting every line after the first with `margin`. The caller must put a

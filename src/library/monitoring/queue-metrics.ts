@@ -134,6 +134,11 @@ export const queueMetricTable: readonly QueueMetric[] = [
     samples: ofEach(({ limits }) => limits?.waitingPerGroup),
   },
   {
+    name: "rusty_boat_queue_limit_bytes_per_group",
+    help: "Maximum size of a group's jobs in all states, if the queue has this limit.",
+    samples: ofEach(({ limits }) => limits?.bytesPerGroup),
+  },
+  {
     name: "rusty_boat_queue_limit_rate_jobs",
     help: "Maximum number of jobs that start in one window, if the queue has a rate limit.",
     samples: ofEach(({ limits }) => limits?.rate?.jobs),

@@ -2,7 +2,9 @@
  * Components that display keys and values from the store. Stored data is always rendered as text
  * nodes, never as HTML, and escaped or omitted parts are visibly marked.
  */
+
 import { formatBytes } from "../../base/byte-size.ts";
+import { splitAtCode } from "../../base/references.ts";
 import type { Preview } from "../model/folders.ts";
 import {
   formatHex,
@@ -79,6 +81,6 @@ export function ValuePreview({ preview }: { readonly preview: Preview | null }) 
 /** Displays a message, formatting the parts between backticks as code. */
 export function WithCommands({ text }: { readonly text: string }) {
   return (
-    <>{text.split("`").map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>
+    <>{splitAtCode(text).map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>
   );
 }

@@ -4,6 +4,7 @@
  */
 import { useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
+import { formatAdvice } from "../../base/command-line.ts";
 import { clusterLimits } from "../../client/status/limit-warnings.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import { type PrefixSizes, readPrefixSizes } from "../../connection/prefix-sizes.ts";
@@ -12,6 +13,8 @@ import {
   formatTopUser,
   isNearLimit,
   limitKind,
+  remedyOf,
+  type TopUser,
 } from "../../machine/shared-limits.ts";
 import { rightsOf } from "../../store/operations/rights.ts";
 import { remainderOf } from "../../store/operations/sizes.ts";
@@ -34,6 +37,12 @@ export function Meter(props: {
       <span style={{ width: `${Math.min(100, (100 * used) / Math.max(1, of))}%` }} />
     </span>
   );
+}
+
+/** Says how to free the space that a queue takes, if the largest consumer of a limit is one. */
+export function Remedy({ top }: { readonly top: TopUser | null | undefined }) {
+  const remedy = remedyOf(top);
+  return remedy === null ? null : <WithCommands text={` ${formatAdvice(remedy)} `} />;
 }
 
 export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] }) {
@@ -61,6 +70,7 @@ export function Limits({ statuses }: { readonly statuses: readonly NodeStatus[] 
               <p class="error">
                 {top === null ? "" : `${upperFirst(formatTopUser(use)!)}. `}
                 <WithCommands text={advice} />
+                <Remedy top={top} />
               </p>
             ) : null}
           </div>

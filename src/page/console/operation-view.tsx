@@ -15,7 +15,7 @@ import { formatCount, formatNodes, formatNumber, formatSpan } from "../format.ts
 import { messagesAt } from "../model/recording.ts";
 import { currentSource } from "../state.ts";
 import { columnHeader } from "./controls.tsx";
-import { Limits, Meter, Sizes } from "./limits-view.tsx";
+import { Limits, Meter, Remedy, Sizes } from "./limits-view.tsx";
 import { NamedKeys, OwnKey } from "./named-keys-view.tsx";
 import { liveCluster } from "./store.ts";
 
@@ -173,6 +173,7 @@ function Space({ statuses }: Pick<Reports, "statuses">) {
               ? ""
               : `The quota is set by the ${space.resource} of ${formatNodes(space.limitedBy)}. `}
             {formatLargest(space)}
+            <Remedy top={space.top} />
             <WithCommands text={formatSpaceAdvice(space)} />
           </p>
         </>

@@ -5,7 +5,7 @@
 
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
 import { distantPast, type Millis } from "../../base/ids.ts";
-import { toSafeMessage } from "../../base/safe-message.ts";
+import { formatJson, toSafeMessage } from "../../base/safe-message.ts";
 import { formatSexp, stringOrBytes } from "../../base/sexpr.ts";
 import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota.ts";
 import {
@@ -18,13 +18,14 @@ import { measurePrefixes } from "../keys/prefix-sizes.ts";
 import { rateLimitIntervals } from "../keys/range-sizes.ts";
 import type { Lease } from "../leases/leases.ts";
 import { rateLimitPrefix, rateLimitShares, reserveLevel } from "../operations/limits.ts";
-import { parseGroup, queuesPrefix } from "../operations/queue-keys.ts";
+import { parseGroup, queueKeysOf, queuesPrefix } from "../operations/queue-keys.ts";
 import { totalBytes } from "../operations/queue-operations.ts";
 import { explainUsage } from "../operations/queue-usage.ts";
 import { covers, type Intervals, prefixInterval } from "../operations/rights.ts";
 import { groupOf, LargestPrefixes } from "../operations/sizes.ts";
+import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { reportedKeyBytes, reportedStoreBytes } from "../queues/payloads.ts";
-import { largestGroup, largestQueues } from "../queues/queries.ts";
+import { largestQueues, measureGroups } from "../queues/queries.ts";
 import type { Store } from "../store.ts";
 
 /**
@@ -49,19 +50,15 @@ const fillingShareMin = 0.1;
 function describeLargestQueue(store: Store, within: Intervals): TopUser | null {
   const [usage] = largestQueues(store, (prefix) => covers(within, prefixInterval(prefix)), 1);
   if (usage === undefined) return null;
-  const textOf = (name: string): string =>
-    toSafeMessage(decodeUtf8(fromBinaryString(name)) ?? name);
-  const largest = largestGroup(store.queues.indexOf(usage.queue));
-  const backlog = largest && {
-    group: textOf(parseGroup(largest.name)),
-    jobs: largest.ready + largest.later,
-  };
+  const textOf = (name: string): string => decodeUtf8(fromBinaryString(name)) ?? name;
+  const query = { topic: "largest-groups", group: "", limit: 1 } as const;
+  const [group] = measureGroups(store, usage.queue, query, 0).items;
+  const largest = group && { ...group, group: textOf(parseGroup(group.group)) };
+  const limits = decodeLimits(store.keys.peek(queueKeysOf(usage.queue).limits)?.value);
   const queue = textOf(usage.queue);
-  const { content, remedy } = explainUsage({ ...usage, queue }, backlog);
-  return {
-    name: `queue ${JSON.stringify(queue)} [${content}: ${remedy}]`,
-    used: totalBytes(usage),
-  };
+  const { content, remedy } = explainUsage({ ...usage, queue, limits, largest });
+  const name = toSafeMessage(`queue ${formatJson(queue)} [${content}]`);
+  return { name, used: totalBytes(usage), remedy };
 }
 
 /**

@@ -165,6 +165,7 @@ export function effectOnJobs(
   keys: StoredKeys,
   level: number,
 ): "move" | "control" | "growth" {
+  const { knowsShortEnds } = queueRulesAt(level);
   const isBookkeepingKey = bookkeepingAt(level, keys);
   let isControl = true;
   let isBookkeeping = true;
@@ -178,6 +179,9 @@ export function effectOnJobs(
       hasRemovedJob ||= isJob && stored !== undefined;
       continue;
     }
+    // A job that fails in a full store gives up its pointer to make space for its finish time.
+    if (knowsShortEnds && write.value.length === 0 && parseQueueKey(key)?.kind === "id")
+      valueGrowthBytes -= stored?.length ?? 0;
     isControl &&= isControlKey(key, level);
     if (isJob) isBookkeeping &&= key.length <= jobKeyBytesMax;
     else if (stored === undefined || write.value.length > stored.length)

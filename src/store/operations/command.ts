@@ -18,6 +18,7 @@ import type { IdentityOperation, IdentityReply, StoreIdCommand } from "./identit
 import type { IncrementError } from "./increment.ts";
 import { storeLimits } from "./limits.ts";
 import type {
+  GroupSizesReply,
   GroupsReply,
   QueueQuery,
   SweepStep,
@@ -698,6 +699,7 @@ export type Reply =
   | TimedReply
   | SweptReply
   | GroupsReply
+  | GroupSizesReply
   | UsageReply
   | IdentityReply
   | SizesReply

@@ -210,7 +210,15 @@ const operationFields = {
   "queue-query": [
     101,
     {
-      topic: oneOf({ usage: 0, groups: 1, waiting: 2, delayed: 3, failed: 4 }),
+      topic: oneOf({
+        usage: 0,
+        groups: 1,
+        waiting: 2,
+        delayed: 3,
+        failed: 4,
+        "sized-groups": 5,
+        "largest-groups": 6,
+      }),
       prefix: key,
       group: key,
       after: key,
@@ -256,6 +264,7 @@ export const operationSchema: Schema<Operation> = union({
       // The next two fields require feature level 5.
       suspectCrashes: optional(uint),
       suspectsMax: optional(uint),
+      needsLevel6: optional(isSet),
     },
   ],
 }).convert<Operation>(
@@ -409,6 +418,15 @@ const txnRefusal = oneOf<TxnRefusal>({
   aborted: 5,
 });
 
+const groupCountFields = {
+  group: key,
+  waiting: uint,
+  delayed: uint,
+  running: uint,
+  failed: uint,
+  isPaused: boolean,
+} as const;
+
 export const replySchema: Schema<Reply> = union({
   ...operationReplies,
   registered: [8, { session: uint }],
@@ -477,21 +495,18 @@ export const replySchema: Schema<Reply> = union({
   "groups-listed": [
     101,
     {
-      items: array(
-        struct({
-          group: key,
-          waiting: uint,
-          delayed: uint,
-          running: uint,
-          failed: uint,
-          isPaused: boolean,
-        }),
-        listKeysMax,
-      ),
+      items: array(struct(groupCountFields), listKeysMax),
       open: uint,
       full: uint,
       paused: uint,
       oldestWaitingMs: uint,
+    },
+  ],
+  "groups-measured": [
+    103,
+    {
+      items: array(struct({ ...groupCountFields, bytes: uint }), listKeysMax),
+      hasLimit: boolean,
     },
   ],
   "queues-measured": [

@@ -188,6 +188,17 @@ export class RecordFields {
 export const isCompletedRecord = (value: Uint8Array): boolean => value[0] === openBrace;
 
 /**
+ * If a full store has no space for a completed job's record, its `id/ID` key holds an *end note*:
+ * this mark, followed by an object with the fields `group` and `end`. The mark keeps the note from
+ * counting as a record, for which the store might have to create the queue's `totals` key.
+ */
+export const endNoteMark = "~";
+
+/** Returns the fields of an end note, or null for any other value. */
+export const parseEndNote = (value: Uint8Array): RecordFields | null =>
+  value[0] === endNoteMark.charCodeAt(0) ? new RecordFields(value.subarray(1)) : null;
+
+/**
  * A completed job's data is only worth dropping if it is at least this large. Dropping less would
  * not save enough space to justify the write.
  */

@@ -16,7 +16,9 @@
  *    `waitingPerGroup`, and queue totals. The data of completed jobs is dropped when space runs low
  *    (queues/).
  * 6. The data of completed jobs is dropped only for a write that needs the space
- *    (queues/make-space.ts).
+ *    (queues/make-space.ts). The memory of queues and groups counts toward the store's quota
+ *    (queues/index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
+ *    in "take", and `failedAt` and end notes in "sweep".
  *
  * queue-rules.ts lists the rules for queues at each level.
  */
@@ -31,7 +33,13 @@ import {
   type StoreCommand,
 } from "./command.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
-import { hasFifthLevelField, hasFourthLevelField, hasThirdLevelField } from "./timed-command.ts";
+import type { QueueQuery } from "./queue-operations.ts";
+import {
+  hasFifthLevelField,
+  hasFourthLevelField,
+  hasSixthLevelField,
+  hasThirdLevelField,
+} from "./timed-command.ts";
 import { operandsOf, validateOperation } from "./validation.ts";
 
 const operationLevels: Readonly<Record<Operation["kind"], number>> = {
@@ -70,6 +78,8 @@ const operationLevels: Readonly<Record<Operation["kind"], number>> = {
   sweep: 5,
   "queue-query": 5,
 };
+
+const sixthLevelTopics: readonly QueueQuery["topic"][] = ["sized-groups", "largest-groups"];
 
 export type LevelTable = {
   /** The limits for each level, starting with level 1. */
@@ -153,6 +163,8 @@ function levelOfFields(operation: Operation): number {
   if (operation.kind === "access-read" && operation.query.kind === "users")
     return operation.query.query.kind === "hash" ? 3 : 2;
   if (operation.kind === "time") return operation.withShifts === undefined ? 3 : 4;
+  if (operation.kind === "queue-query" && sixthLevelTopics.includes(operation.topic)) return 6;
+  if (hasSixthLevelField(operation)) return 6;
   if (hasFifthLevelField(operation)) return 5;
   if (hasFourthLevelField(operation)) return 4;
   if (hasThirdLevelField(operation)) return 3;

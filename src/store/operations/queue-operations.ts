@@ -47,7 +47,15 @@ export type SweptReply = {
   readonly continueAfter: string | null;
 };
 
-export const queueTopics = ["usage", "groups", "waiting", "delayed", "failed"] as const;
+export const queueTopics = [
+  "usage",
+  "groups",
+  "waiting",
+  "delayed",
+  "failed",
+  "sized-groups",
+  "largest-groups",
+] as const;
 
 /**
  * A read of the in-memory queue index (queues/queries.ts) at the current revision. The result
@@ -55,6 +63,8 @@ export const queueTopics = ["usage", "groups", "waiting", "delayed", "failed"] a
  *
  * - "usage": the `limit` largest queues whose keys start with `prefix`.
  * - "groups": the counts for `group`, or for the `limit` groups with the largest backlogs.
+ * - "sized-groups": the same groups with their sizes. "largest-groups" is the same, but chooses the
+ *   groups by size. Both require a release that supports feature level 6.
  * - A job state: a page of the jobs in that state, as a "listed" reply. "delayed" and "failed"
  *   require a `group`.
  *
@@ -91,6 +101,15 @@ export type GroupsReply = {
   readonly paused: number;
   /** The longest time that any group's next job has been waiting since it became due. */
   readonly oldestWaitingMs: number;
+};
+
+/** The reply to a "sized-groups" or "largest-groups" query. */
+export type GroupSizesReply = {
+  readonly kind: "groups-measured";
+  /** `bytes` is the size of the group's jobs in all states, as `bytesPerGroup` counts it. */
+  readonly items: readonly (GroupCounts & { readonly bytes: number })[];
+  /** Whether the queue has a `bytesPerGroup` limit. */
+  readonly hasLimit: boolean;
 };
 
 /**

@@ -28,6 +28,13 @@ export type QueueRules = {
   readonly dropsData: "never" | "above-threshold" | "on-demand";
   /** Whether the queues' memory counts toward the store's quota (queues/index-charges.ts). */
   readonly chargesIndex: boolean;
+  /** Whether the store enforces `bytesPerGroup` (queues/group-cap.ts). */
+  readonly limitsGroupBytes: boolean;
+  /**
+   * Whether the store knows the short forms in which a full store keeps a job's finish time: the
+   * field `failedAt` of a failed job, and the end note of a completed one (job-record.ts).
+   */
+  readonly knowsShortEnds: boolean;
   /** Matches the keys that hold jobs, and captures the path that names the job's state. */
   readonly jobPattern: RegExp;
   /** Matches the keys that control a queue's workers: pauses, signals, limits and rate windows. */
@@ -40,6 +47,8 @@ const firstLevelRules: QueueRules = {
   groupIndex: "stored",
   dropsData: "never",
   chargesIndex: false,
+  limitsGroupBytes: false,
+  knowsShortEnds: false,
   jobPattern: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
   controlPattern: /^queue\/.*?\/:(waiting\/!paused|signal|signal\/restored|limit\/\d+)$/s,
 };
@@ -66,6 +75,8 @@ const sixthLevelRules: QueueRules = {
   ...fifthLevelRules,
   dropsData: "on-demand",
   chargesIndex: true,
+  limitsGroupBytes: true,
+  knowsShortEnds: true,
 };
 
 /** The rules of each level, starting with level 1. */

@@ -2,46 +2,84 @@
  * Explains what is using a queue's space and how to free it. The "store-full" error, `doctor`,
  * `client queue` and the web UI all use this wording.
  */
-import type { QueueUsage } from "./queue-operations.ts";
+import type { Advice } from "../../base/command-line.ts";
+import { formatJson } from "../../base/safe-message.ts";
+import type { GroupCounts, QueueUsage } from "./queue-operations.ts";
+import type { QueueLimits } from "./throttling/queue-limits.ts";
 
-export type Backlog = { readonly group: string; readonly jobs: number };
+/** The names are regular strings, not binary strings. */
+type MeasuredQueue = QueueUsage & {
+  readonly queue: string;
+  readonly limits: QueueLimits;
+  /** The group that takes the most space. */
+  readonly largest: (GroupCounts & { readonly bytes?: number }) | undefined;
+};
 
-const quoteForShell = (text: string): string =>
-  /^[\w./:@=+][\w./:@=+-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+/** A group is blamed for the failed jobs only if it takes at least this share of their space. */
+const namedShareMin = 1 / 10;
 
-/**
- * Describes what takes up most of a queue's space and suggests a remedy. `largest` is the group
- * with the most waiting and delayed jobs. Names must be regular strings, not binary strings.
- */
-export function explainUsage(
-  usage: QueueUsage & { readonly queue: string },
-  largest: Backlog | undefined,
-): { readonly content: string; readonly remedy: string } {
-  const { open, failed, completed, other } = usage;
-  const queue = quoteForShell(usage.queue);
+/** Describes what takes up most of a queue's space and suggests a remedy. */
+export function explainUsage(measured: MeasuredQueue): {
+  readonly content: string;
+  readonly remedy: Advice;
+} {
+  const { queue, limits, largest, open, failed, completed, other } = measured;
+  // No shell can pass a NUL character. It would cut the name short, and thereby select the jobs of
+  // another queue or group.
+  const run = (verb: string, options: Record<string, string | true>): Advice[number] =>
+    [queue, ...Object.values(options)].join().includes("\0")
+      ? `the library's \`${verb}\``
+      : { command: `client queue ${verb}`, args: [queue], options };
+  const { group = "", waiting = 0, delayed = 0, failed: failedJobs = 0 } = largest ?? {};
+  const inGroup = (jobs: number): string => `, ${jobs} of them in group ${formatJson(group)}`;
   const most = Math.max(open, failed, completed, other);
-  if (most === failed)
-    return {
-      content: "mostly failed jobs",
-      remedy: `\`rusty-boat client queue discard ${queue} --all\` deletes them, and \`keepFailedMs\` makes them expire`,
-    };
+  if (most === failed) {
+    const expiry = ", and `keepFailedMs` makes them expire";
+    return failedJobs === 0 || (largest?.bytes ?? failed) < namedShareMin * failed
+      ? {
+          content: "mostly failed jobs",
+          remedy: [run("discard", { all: true }), ` deletes them${expiry}`],
+        }
+      : {
+          content: `mostly failed jobs${inGroup(failedJobs)}`,
+          remedy: [
+            run("discard", { group }),
+            ` deletes those${expiry}${suggestLimit(limits, "failed")}`,
+          ],
+        };
+  }
   if (most === completed)
     return {
       content: "mostly completed jobs",
-      remedy: `\`rusty-boat client queue discard ${queue} --state completed\` deletes them, and a lower \`keepIdMs\` keeps fewer`,
+      remedy: [
+        run("discard", { state: "completed" }),
+        " deletes them, and a lower `keepIdMs` keeps fewer",
+      ],
     };
   if (most === other)
     return {
       content: "mostly schedules and settings",
-      remedy: `\`rusty-boat client queue remove ${queue}\` deletes all of it`,
+      remedy: [run("remove", {}), " deletes all of it"],
     };
-  if (largest === undefined || largest.jobs === 0)
+  if (waiting + delayed === 0)
     return {
       content: "mostly waiting and delayed jobs",
-      remedy: `more workers would clear them, and \`rusty-boat client queue cancel ${queue} --state waiting\` deletes them`,
+      remedy: [
+        "more workers would clear them, and ",
+        run("cancel", { state: "waiting" }),
+        " deletes them",
+      ],
     };
   return {
-    content: `mostly waiting and delayed jobs, ${largest.jobs} of them in group ${JSON.stringify(largest.group)}`,
-    remedy: `\`rusty-boat client queue cancel ${queue} --group ${quoteForShell(largest.group)}\` deletes those, and the limit \`waitingPerGroup\` caps each group`,
+    content: `mostly waiting and delayed jobs${inGroup(waiting + delayed)}`,
+    remedy: [run("cancel", { group }), ` deletes those${suggestLimit(limits, "waiting")}`],
   };
+}
+
+/** Names the limits that would have capped a group's jobs in this state, unless they are set. */
+function suggestLimit(limits: QueueLimits, state: "waiting" | "failed"): string {
+  if (limits.bytesPerGroup !== undefined) return "";
+  return state === "waiting" && limits.waitingPerGroup === undefined
+    ? "; the limit `waitingPerGroup` or `bytesPerGroup` caps each group"
+    : "; the limit `bytesPerGroup` caps the size of each group";
 }

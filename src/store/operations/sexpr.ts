@@ -311,6 +311,7 @@ const syntaxes: Readonly<
       "rate-window": ["rateWindowMs", ttlMs],
       "suspect-crashes": ["suspectCrashes", integerField("number of crashes")],
       suspects: ["suspectsMax", integerField("number of jobs")],
+      "needs-level-6": ["needsLevel6", flagField],
       ...timeScaleOptions,
     },
     defaults: { delayMs: 0, limit: 1 },
@@ -885,6 +886,13 @@ export function replyToSexp(reply: Reply): Sexp {
       const states = ["waiting", "delayed", "running", "failed"] as const;
       const items = reply.items.map((item) =>
         tagged("group", keyToSexp(item.group), ...numberFields(item, states)),
+      );
+      return tagged(kind, ...items);
+    }
+    case "groups-measured": {
+      const fields = ["waiting", "delayed", "running", "failed", "bytes"] as const;
+      const items = reply.items.map((item) =>
+        tagged("group", keyToSexp(item.group), ...numberFields(item, fields)),
       );
       return tagged(kind, ...items);
     }

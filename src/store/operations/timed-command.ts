@@ -102,6 +102,11 @@ export type TimedStep =
        */
       readonly suspectCrashes?: number | undefined;
       readonly suspectsMax?: number | undefined;
+      /**
+       * Has no effect, except that the step requires feature level 6. Requires `withGroups`. A
+       * client adds such a step to writes that only the rules of that level give a meaning.
+       */
+      readonly needsLevel6?: true | undefined;
     }
   /**
    * Checks a request against a rate limit (rate-window.ts). The step records `cost` in the rate
@@ -198,6 +203,10 @@ export const hasFifthLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) &&
   step.kind === "take" &&
   (step.suspectCrashes ?? step.suspectsMax) !== undefined;
+
+/** Returns true if the step uses a field that requires feature level 6. */
+export const hasSixthLevelField = (step: { readonly kind: string }): boolean =>
+  isTimedStep(step) && step.kind === "take" && step.needsLevel6 === true;
 
 export const labelBytesMax = 200;
 /**

@@ -34,6 +34,7 @@ import {
   groupedArrivalBytesMax,
   hasFifthLevelField,
   hasFourthLevelField,
+  hasSixthLevelField,
   hasThirdLevelField,
   isTimedStep,
   keysOfTimedStep,
@@ -234,7 +235,8 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
     if (step.group !== undefined && !isValidGroup(step)) return "invalid-queue-step";
     return arrival.length > arrivalMax ? "key-too-long" : validateValue(step.value, limits);
   }
-  const isOfQueue = hasFourthLevelField(step) || hasFifthLevelField(step);
+  const isOfQueue =
+    hasFourthLevelField(step) || hasFifthLevelField(step) || hasSixthLevelField(step);
   if (isOfQueue && !isValidQueueTake(step, limits)) return "invalid-queue-step";
   if ((step.label ?? "").length > labelBytesMax) return "key-too-long";
   return step.limit === 0 ? null : validateLimit(step.limit, limits);

@@ -590,7 +590,7 @@ export class JobIndex {
     }
   }
 
-  countDelayed({ name, later }: Group, time: string): number {
+  countDelayed({ name, later }: Pick<Group, "name" | "later">, time: string): number {
     if (later === 0) return 0;
     let count = 0;
     for (const rank of suffixesUnder(this.#sets.lanes, `${this.#scope}${name}~`)) {

@@ -14,12 +14,15 @@ import {
   turnPrefix,
 } from "../operations/queue-keys.ts";
 import {
+  type GroupCounts,
+  type GroupSizesReply,
   type GroupsReply,
   type QueueQuery,
   totalBytes,
   type UsageReply,
 } from "../operations/queue-operations.ts";
 import { queueRulesAt } from "../operations/queue-rules.ts";
+import { decodeLimits } from "../operations/throttling/queue-limits.ts";
 import { formatDue, readClock } from "../operations/timed-command.ts";
 import { laterTime, type Now } from "../schedule.ts";
 import { realTime, type StoreClock } from "../time/clock.ts";
@@ -52,6 +55,8 @@ export function answerQueueQuery(
   const cluster = readClock(table.peek(keys.clock), time).now;
   const now = { cluster, real: realTime(clock, time), clock };
   if (topic === "groups") return listGroups(index, query, now);
+  if (topic === "sized-groups" || topic === "largest-groups")
+    return measureGroups(store, keys.name, query, laterTime(now));
 
   const selection = { table, keys, index, group: query.group || undefined, after, now };
   const { revision } = table;
@@ -114,15 +119,49 @@ export function largestQueues(
   });
 }
 
-const byBacklog = (a: Group, b: Group): number =>
+/** The part of a `Group` that listings show. */
+type ListedGroup = Pick<Group, "name" | "ready" | "later" | "running" | "failed" | "isPaused">;
+
+const byBacklog = (a: ListedGroup, b: ListedGroup): number =>
   b.ready + b.later - a.ready - a.later || b.failed - a.failed || byName(a, b);
 
 function* ordinaryGroups(index: JobIndex): Generator<Group> {
   for (const group of index.namedGroups()) if (!isGroupOfSchedule(group.name)) yield group;
 }
 
-export const largestGroup = (index: JobIndex | null): Group | undefined =>
-  index === null ? undefined : firstOf(ordinaryGroups(index), 1, byBacklog)[0];
+function countJobs(index: JobIndex | null, group: ListedGroup, time: number): GroupCounts {
+  const { name, ready, later, running, failed, isPaused } = group;
+  const delayed = index?.countDelayed(group, formatDue(time)) ?? 0;
+  return { group: name, waiting: ready + later - delayed, delayed, running, failed, isPaused };
+}
+
+const withoutJobs = { ready: 0, later: 0, running: 0, failed: 0, isPaused: false } as const;
+
+/** Answers a "sized-groups" or "largest-groups" query. */
+export function measureGroups(
+  { keys, queues }: Keyspace,
+  queue: string,
+  { topic, group: wanted, limit }: Pick<QueueQuery, "topic" | "group" | "limit">,
+  time: number,
+): GroupSizesReply {
+  const { index = null, completedGroups = null } = queues.byName.get(queue) ?? {};
+  const hasLimit = "bytesPerGroup" in decodeLimits(keys.peek(queueKeysOf(queue).limits)?.value);
+  const bytesOf = ({ name }: ListedGroup): number => queues.groupBytes(queue, name);
+  const bySize = (a: ListedGroup, b: ListedGroup): number =>
+    bytesOf(b) - bytesOf(a) || byName(a, b);
+  function* allGroups(): Generator<ListedGroup> {
+    if (index !== null) yield* ordinaryGroups(index);
+    // A group that has only completed jobs is of interest only if they can fill its limit.
+    for (const name of (hasLimit && completedGroups?.keys()) || [])
+      if (index?.group(name) === undefined) yield { name, ...withoutJobs };
+  }
+  const groups =
+    wanted === ""
+      ? firstOf(allGroups(), limit, topic === "largest-groups" ? bySize : byBacklog)
+      : [index?.group(wanted) ?? { name: wanted, ...withoutJobs }];
+  const items = groups.map((one) => ({ ...countJobs(index, one, time), bytes: bytesOf(one) }));
+  return { kind: "groups-measured", items, hasLimit };
+}
 
 /**
  * Emulates the `turn/open/` and `turn/full/` keys for clients of release 0.4.0. The `summary`
@@ -161,11 +200,7 @@ function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): Groups
   const none = { kind: "groups-listed", open: 0, full: 0, paused: 0, oldestWaitingMs: 0 } as const;
   if (index === null) return { ...none, items: [] };
   const time = laterTime(now);
-  const countsOf = (group: Group) => {
-    const { name, ready, later, running, failed, isPaused } = group;
-    const delayed = index.countDelayed(group, formatDue(time));
-    return { group: name, waiting: ready + later - delayed, delayed, running, failed, isPaused };
-  };
+  const countsOf = (group: Group): GroupCounts => countJobs(index, group, time);
   if (query.group !== "") {
     const group = index.group(query.group);
     return { ...none, items: group === undefined ? [] : [countsOf(group)] };

@@ -9,6 +9,7 @@ import {
   finishedAtOf,
   groupOf,
   isCompletedRecord,
+  parseEndNote,
   parseStrings,
   RecordFields,
   rankOf,
@@ -168,7 +169,7 @@ class SweptPage {
     // `id/ID` key instead.
     const idKey = hasIdKey && state !== "failed" ? this.#view.peek(keys.id + id) : undefined;
     const since = idKey?.created ?? (state === "running" ? 0 : stored.revision);
-    if (since > untilRevision || !this.#isOldEnough(record)) return;
+    if (since > untilRevision || !this.#isOldEnough(record, state)) return;
     // A value without a `failures` field was not written by the library. Retrying the job would
     // rewrite the value and lose any part that cannot be parsed, so skip the job.
     if (action === "retry" && record.number("failures") === undefined) return;
@@ -189,12 +190,15 @@ class SweptPage {
     if (action === "retry") this.#enqueue(record, hasIdKey ? keys.id + id : "");
   }
 
-  #isOldEnough(record: RecordFields): boolean {
+  #isOldEnough(record: RecordFields, state: SweptState): boolean {
     const { olderThanMs } = this.#step;
     if (olderThanMs === undefined) return true;
+    // An earlier release keeps `failedAt` when it retries a job, so only a failed job's field counts.
+    const hasFailedAt = state === "failed" && this.#view.rules.knowsShortEnds;
+    const failedAt = hasFailedAt ? record.number("failedAt") : undefined;
     // A job with neither `finishedAt` nor `addedAt` was written by an older release, so it is
     // treated as older than every job with a timestamp.
-    const since = finishedAtOf(record) ?? record.number("addedAt") ?? 0;
+    const since = finishedAtOf(record) ?? failedAt ?? record.number("addedAt") ?? 0;
     return since <= this.#times.unixMs - olderThanMs;
   }
 
@@ -211,6 +215,7 @@ class SweptPage {
       end: undefined,
       progress: undefined,
       runAt: undefined,
+      ...(this.#view.rules.knowsShortEnds && { failedAt: undefined }),
     });
     const step = {
       kind: "schedule" as const,
@@ -267,10 +272,11 @@ class SweptPage {
     const { action, group } = this.#step;
     const stored = this.#read(idKey);
     if (stored === undefined) return true;
-    const record = new RecordFields(stored.value);
-    const own = isCompletedRecord(stored.value) ? record.text("group") : undefined;
+    const note = this.#view.rules.knowsShortEnds ? parseEndNote(stored.value) : null;
+    const record = note ?? new RecordFields(stored.value);
+    const own = note !== null || isCompletedRecord(stored.value) ? record.text("group") : undefined;
     if (group !== undefined && formatGroup(own ?? "") !== group) return false;
-    if (!this.#isOldEnough(record)) return false;
+    if (!this.#isOldEnough(record, "completed")) return false;
     this.jobs += 1;
     if (action !== "count") this.#delete(idKey);
     return true;

@@ -32,7 +32,7 @@ test("a group that floods a queue can be found, capped, paused and cancelled", a
   await run("pause hooks --group acme");
   const [, first, second] = (await run("groups hooks")).stdout.split("\n");
   expect([first, second.includes("\x1b")]).toEqual([
-    "       3        0        0        0  acme  (paused)",
+    "       3        0        0        0  1.4 KiB  acme  (paused)",
     false,
   ]);
   expect(JSON.parse((await run("show hooks --group acme --json")).stdout)).toMatchObject({
@@ -48,6 +48,19 @@ test("a group that floods a queue can be found, capped, paused and cancelled", a
   expect((await run("cancel hooks --group acme --yes")).stdout).toBe("ok  3 jobs cancelled\n");
   await run("resume hooks --group acme");
   expect(await queue.groups()).toMatchObject([{ group: "b\x1b", waiting: 1 }]);
+});
+
+test("`limits` sets and removes the size limit for groups, and keeps it when another limit changes", async () => {
+  const { queue, run } = await flood();
+  expect((await run("limits hooks --bytes-per-group 1KiB")).stdout).toBe("ok  1 KiB per group\n");
+  await run("limits hooks --running 3");
+  expect(await queue.limits()).toEqual({ running: 3, bytesPerGroup: 1024 });
+  expect((await run("add hooks 1 --group acme")).stderr).toContain("error[group-full]");
+  expect((await run("limits hooks --bytes-per-group 1KB")).stderr).toContain("KiB");
+  await run("limits hooks --bytes-per-group none");
+  const [{ bytes }] = await queue.groups();
+  expect(JSON.parse((await run("groups hooks --json")).stdout).groups[0].bytes).toBe(bytes);
+  expect(JSON.parse((await run("show hooks --group acme --json")).stdout).bytes).toBe(bytes);
 });
 
 test.each(["limits hoks", "limits hoks --running 1"])(

@@ -45,6 +45,7 @@ import {
   limitLines,
   limitsJson,
   lostCommitLines,
+  remedyLines,
   restoreJson,
   restoreLines,
   spaceLines,
@@ -111,7 +112,9 @@ export const doctorCommand = command({
           ...levelLines(level),
           ...bootstrapping.map(formatBootstrapNote),
         ]
-          .map((line) => wrapLine(withClusterFlags(line, args), columnsOf(context, context.output)))
+          .map((line) => withClusterFlags(line, args))
+          .concat(remedyLines(limits, args))
+          .map((line) => wrapLine(line, columnsOf(context, context.output)))
           .join("\n"),
       json: () => ({
         ...diagnosis,

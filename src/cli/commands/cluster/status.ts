@@ -39,7 +39,7 @@ import {
   type QuorumProblem,
 } from "../../../client/status/quorum-problems.ts";
 import { hasDenied, queryCluster } from "../../../connection/node-client.ts";
-import { isNearLimit, limitKind } from "../../../machine/shared-limits.ts";
+import { isNearLimit, limitKind, remedyOf } from "../../../machine/shared-limits.ts";
 import {
   combineLostCommits,
   explainLostCommits,
@@ -55,7 +55,7 @@ import {
   targetArgs,
 } from "../../args/target.ts";
 import { command } from "../../command.ts";
-import { withClusterFlags } from "../../output/format-error.ts";
+import { formatAdviceFor, withClusterFlags } from "../../output/format-error.ts";
 import { escapeControl, shellQuote } from "../../output/format-values.ts";
 import { columnsOf, formatColumns, unlimited, wrapLine } from "../../output/layout.ts";
 import type { Colors, CommandResult } from "../../output/output.ts";
@@ -311,6 +311,18 @@ export const limitLines = (limits: readonly ClusterLimit[]): readonly string[] =
     limitKind(use.limit).advice,
   ]);
 
+/**
+ * Returns the advice for the queues that fill a quota. These lines are finished: their commands
+ * already have the flags for the cluster.
+ */
+export function remedyLines(
+  limits: readonly ClusterLimit[],
+  flags: TargetFlags,
+): readonly string[] {
+  const remedies = limits.map(({ top }) => remedyOf(top)).filter((remedy) => remedy !== null);
+  return [...new Set(remedies.map((remedy) => formatAdviceFor(remedy, flags)))];
+}
+
 export const limitsJson = (limits: readonly ClusterLimit[]): readonly object[] =>
   limits.map((use) => ({ ...use, warning: isNearLimit(use) }));
 
@@ -373,6 +385,7 @@ function statusText(view: StatusView): string {
     ...body,
     ...footer.map(colors.dim),
     ...warnings.map((line) => colors.yellow(fit(line))),
+    ...remedyLines(limitsOf(status), flags).map((line) => colors.yellow(wrapLine(line, columns))),
     ...levelLines(levelOf(status)).map(fit),
   ].join("\n");
 }

@@ -113,6 +113,7 @@ export async function resolveFailedJob(
     expiries: 0,
     error: undefined,
     end: undefined,
+    failedAt: undefined,
     progress: undefined,
   };
   const steps: AnyTxnStep[] = [
@@ -142,7 +143,7 @@ export async function* resolveFailedOneByOne(
       : (await boat.readTime(options)).unixMs - olderThanMs;
   const isSelected = (entry: Entry): boolean => {
     const { record } = failedJob(keys, entry);
-    const since = record.end?.finishedAt ?? record.addedAt ?? 0;
+    const since = record.end?.finishedAt ?? record.failedAt ?? record.addedAt ?? 0;
     return (group === undefined || record.group === group) && since <= until;
   };
   // The loop terminates even if a retried job fails again. The job's new key sorts before `from`,

@@ -5,6 +5,8 @@
  * The key of a waiting job can be derived from the stamp. The key of a running job still contains
  * the arrival number. A scan is only needed if a client at feature level 2 added or moved the job.
  */
+
+import { finishedAtOf, parseEndNote } from "../../../store/operations/job-record.ts";
 import {
   arrivalOfStamp,
   type JobPosition,
@@ -20,7 +22,7 @@ import { realTimeMin } from "../../../store/operations/time.ts";
 import { formatDue } from "../../../store/operations/timed-command.ts";
 import { checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts";
-import type { Entry, ListedKey } from "../../entry.ts";
+import { decodeKey, type Entry, type ListedKey } from "../../entry.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import { atOneRevision } from "../../reads.ts";
 import { describeJob, type JobInfo, type StoredJob } from "./job-types.ts";
@@ -108,19 +110,18 @@ export function completedJob(entry: Entry): StoredJob | null {
 
 /**
  * @internal Returns a placeholder for a completed job whose record was not kept. Workers at feature
- * level 2 keep only the ID of a completed job.
+ * level 2 keep only the ID of a completed job, and a full store only its group and finish time.
  */
-export const bareCompletedJob = (id: string, entry: Entry): StoredJob => ({
-  place: "completed",
-  entry,
-  record: {
-    id,
-    failures: 0,
-    expiries: 0,
-    data: undefined,
-    lostResult: "its worker has an earlier release, or the store was full",
-  },
-});
+export function bareCompletedJob(id: string, entry: Entry): StoredJob {
+  const note = parseEndNote(entry.bytes);
+  const finishedAt = note === null ? undefined : finishedAtOf(note);
+  const end = finishedAt === undefined ? undefined : { finishedAt };
+  const name = note?.text("group");
+  const group = name === undefined ? undefined : decodeKey(name);
+  const lostResult = "its worker has an earlier release, or the store was full";
+  const record = { id, failures: 0, expiries: 0, group, end, data: undefined, lostResult };
+  return { place: "completed", entry, record };
+}
 
 /** @internal */
 export const failedJob = (keys: QueueKeys, entry: Entry): StoredJob => ({

@@ -120,12 +120,13 @@ export function describeJob(
   // a label. (The label is the part of a running job's key that holds the start time and the
   // worker's name.)
   const waitMs = now === null || due === 0 ? null : msUntil(due, now);
+  const failedAt = record.failedAt === undefined ? {} : { finishedAt: record.failedAt };
   const run =
     place === "running"
       ? parseRunning(keys, entry.key).start
       : place === "queued"
         ? {}
-        : record.end;
+        : (record.end ?? failedAt);
   const { worker, ...times }: Partial<NonNullable<JobRecord["end"]>> = run ?? {};
   // Workers at feature level 2 store only the message of the last error.
   const {

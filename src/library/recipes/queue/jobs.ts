@@ -158,6 +158,11 @@ export type JobRecord = {
   /** Details of the last run. Present only in failed and completed jobs. */
   readonly end?: JobEnd | undefined;
   /**
+   * When the job failed, if the store had no space for its key under `failure/`. Such a job has no
+   * `end`, because all releases look for the jobs with an `end` under `failure/`.
+   */
+  readonly failedAt?: number | undefined;
+  /**
    * The handler's return value. Only completed jobs have this field. If the value could not be
    * stored, `lostResult` explains why.
    */
@@ -492,6 +497,12 @@ export const needsLevel4 = (keys: QueueKeys): AnyTxnStep => ({
 export const needsLevel5 = (keys: QueueKeys): AnyTxnStep => ({
   ...needsLevel4(keys),
   suspects: { crashes: 1, jobs: 0 },
+});
+
+/** @internal Like `needsLevel5`, but for feature level 6. */
+export const needsLevel6 = (keys: QueueKeys): AnyTxnStep => ({
+  ...needsLevel4(keys),
+  needsLevel6: true,
 });
 
 /**

@@ -1,15 +1,21 @@
 /** Reports a queue's groups and its space usage, using the index that nodes keep in memory. */
 
 import { formatBytes } from "../../../base/byte-size.ts";
+import { type Advice, formatAdvice } from "../../../base/command-line.ts";
+import { dataFlag } from "../../../base/data-flag.ts";
+import { formatJson, toSafeMessage } from "../../../base/safe-message.ts";
 import { ifSupported } from "../../../connection/features.ts";
 import { storeLimits } from "../../../store/operations/limits.ts";
 import { parseGroup, queuesPrefix } from "../../../store/operations/queue-keys.ts";
-import { totalBytes } from "../../../store/operations/queue-operations.ts";
+import { type GroupCounts, totalBytes } from "../../../store/operations/queue-operations.ts";
 import { explainUsage } from "../../../store/operations/queue-usage.ts";
+import { decodeLimits } from "../../../store/operations/throttling/queue-limits.ts";
 import { checkCount, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import { decodeKey, encodeKey } from "../../entry.ts";
 import type { KeyCalls } from "../../key-calls.ts";
+import type { Query } from "../../queue-requests.ts";
+import type { Host } from "../host.ts";
 import { encodeGroup } from "./job-selector.ts";
 import { isFullError, keysOfQueue, type QueueCalls, type QueueKeys } from "./jobs.ts";
 
@@ -22,6 +28,11 @@ export type GroupInfo = {
   readonly failed: number;
   /** True if this group is paused. This is independent of whether the whole queue is paused. */
   readonly isPaused: boolean;
+  /**
+   * The size of the group's jobs in all states, as the `bytesPerGroup` limit counts it. Missing if
+   * the node runs an earlier release. The property is enumerable only if the queue has that limit.
+   */
+  readonly bytes?: number;
 };
 
 /** Options for `groups`. */
@@ -40,11 +51,27 @@ export async function listGroups(
   checkOptions(options, ["limit", ...callOptions], call);
   const { limit = 100, ...limits } = options;
   checkCount(limit, { call, name: "limit" }, storeLimits.listKeysMax);
-  const { items } = await root.queryQueue(
-    { topic: "groups", prefix: encodeKey(keys.all), limit },
-    limits,
+  return await queryGroups(root, { prefix: encodeKey(keys.all), limit }, limits);
+}
+
+/** Reads groups with their sizes, or without them if the node runs an earlier release. */
+async function queryGroups(
+  root: KeyCalls,
+  query: Omit<Query<"groups">, "topic">,
+  options: CallOptions,
+  topic: "sized-groups" | "largest-groups" = "sized-groups",
+): Promise<GroupInfo[]> {
+  const withName = (counts: GroupCounts): GroupInfo => ({
+    ...counts,
+    group: parseGroup(decodeKey(counts.group)),
+  });
+  const sized = await ifSupported(root.queryQueue({ ...query, topic }, options));
+  if (sized === null)
+    return (await root.queryQueue({ ...query, topic: "groups" }, options)).items.map(withName);
+  // Applications that were written before groups had sizes compare them for deep equality.
+  return sized.items.map(({ bytes, ...counts }) =>
+    Object.defineProperty(withName(counts), "bytes", { value: bytes, enumerable: sized.hasLimit }),
   );
-  return items.map((item) => ({ ...item, group: parseGroup(decodeKey(item.group)) }));
 }
 
 /** @internal Returns the counts for one group. They are all zero if the group has no jobs. */
@@ -55,8 +82,8 @@ export async function readGroup(
   options: CallOptions,
 ): Promise<GroupInfo> {
   const query = { prefix: encodeKey(keys.all), group: encodeGroup(group), limit: 1 };
-  const [item] = (await root.queryQueue({ topic: "groups", ...query }, options)).items;
-  return { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, ...item, group };
+  const [info] = await queryGroups(root, query, options);
+  return info ?? { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, group };
 }
 
 /** @internal */
@@ -74,9 +101,13 @@ export async function readLargestQueue(root: KeyCalls, prefix: string): Promise<
   const usage = (await ifSupported(root.queryQueue(query, {})))?.items[0];
   if (usage === undefined) return null;
   const queue = decodeKey(usage.queue);
-  const [top] = await listGroups(root, keysOfQueue(queue), { limit: 1 });
-  const backlog = top && { group: top.group, jobs: top.waiting + top.delayed };
-  return { queue, bytes: totalBytes(usage), ...explainUsage({ ...usage, queue }, backlog) };
+  const keys = keysOfQueue(queue);
+  const [[largest], stored] = await Promise.all([
+    queryGroups(root, { prefix: encodeKey(keys.all), limit: 1 }, {}, "largest-groups"),
+    root.get(keys.limits),
+  ]);
+  const limits = decodeLimits(stored?.bytes);
+  return { queue, bytes: totalBytes(usage), ...explainUsage({ ...usage, queue, limits, largest }) };
 }
 
 /**
@@ -88,7 +119,7 @@ const explanationMs = 1000;
 const explainedBytesMin = 64 << 10;
 const explanations = new WeakMap<
   QueueKeys,
-  { readonly at: number; readonly text: Promise<string> }
+  { readonly at: number; readonly advice: Promise<Advice> }
 >();
 
 /**
@@ -96,34 +127,39 @@ const explanations = new WeakMap<
  * advice on freeing that queue's space. Other errors are left unchanged.
  */
 export async function explainFullStore(
-  { root, unixMs }: QueueCalls,
+  { root, unixMs, dataFolder }: QueueCalls & Pick<Host, "dataFolder">,
   keys: QueueKeys,
   error: unknown,
 ): Promise<void> {
   if (!isFullError(error)) return;
   let known = explanations.get(keys);
   if (known === undefined || Math.abs(unixMs() - known.at) > explanationMs) {
-    known = { at: unixMs(), text: describeFillingQueue(root, keys) };
+    known = { at: unixMs(), advice: describeFillingQueue(root, keys) };
     explanations.set(keys, known);
   }
-  error.message += await known.text;
+  const folder = dataFolder?.();
+  const flags = folder === undefined ? [] : [dataFlag(folder)];
+  error.message += toSafeMessage(formatAdvice(await known.advice, () => flags));
 }
 
 /**
  * @internal Returns a sentence about the largest queue, to be appended to a "store-full" error.
- * Returns an empty string if the client finds no queue large enough to mention.
+ * The sentence is empty if the client finds no queue large enough to mention.
  */
-export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<string> {
+export function describeFillingQueue(root: KeyCalls, keys: QueueKeys): Promise<Advice> {
   return (
     readLargestQueue(root, queuesPrefix)
       // Reading all queues can fail if the client's credential is limited to this queue. Fall back
       // to reading just this one.
       .catch(() => readLargestQueue(root, keys.all))
-      .then(describeSpace, () => "")
+      .then(describeSpace, () => [])
   );
 }
 
-const describeSpace = (space: QueueSpace | null): string =>
+const describeSpace = (space: QueueSpace | null): Advice =>
   space === null || space.bytes < explainedBytesMin
-    ? ""
-    : `. Queue ${JSON.stringify(space.queue)} uses ${formatBytes(space.bytes)}, ${space.content}: ${space.remedy}`;
+    ? []
+    : [
+        `. Queue ${formatJson(space.queue)} uses ${formatBytes(space.bytes)}, ${space.content}: `,
+        ...space.remedy,
+      ];

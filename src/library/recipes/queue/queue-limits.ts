@@ -11,6 +11,7 @@ import {
 import type { GroupsReply } from "../../../store/operations/queue-operations.ts";
 import {
   decodeLimits,
+  groupSizeMax,
   type QueueLimits,
   queueLimitMax,
 } from "../../../store/operations/throttling/queue-limits.ts";
@@ -21,7 +22,7 @@ import { type CallOptions, callOptions, type ReadOptions } from "../../calls.ts"
 import type { KeyCalls } from "../../key-calls.ts";
 import type { Range } from "../../range.ts";
 import { signalStep } from "./job-changes.ts";
-import { needsLevel4, needsLevel5, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import { needsLevel4, needsLevel5, needsLevel6, type QueueCalls, type QueueKeys } from "./jobs.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };
@@ -46,12 +47,18 @@ const countLimits = ["running", "runningPerGroup", "waitingPerGroup"] as const;
 
 function checkLimits(limits: QueueLimits): QueueLimits {
   const call = "setLimits";
-  checkFields(limits, [...countLimits, "rate"], call, "the limits");
+  checkFields(limits, [...countLimits, "bytesPerGroup", "rate"], call, "the limits");
   const checked: { -readonly [Name in keyof QueueLimits]: QueueLimits[Name] } = {};
   for (const name of countLimits)
     if (limits[name] !== undefined && limits[name] !== Number.POSITIVE_INFINITY)
       checked[name] = checkCount(limits[name] ?? 0, { call, name }, queueLimitMax);
-  const { rate } = limits;
+  const { bytesPerGroup, rate } = limits;
+  if (bytesPerGroup !== undefined && bytesPerGroup !== Number.POSITIVE_INFINITY)
+    checked.bytesPerGroup = checkCount(
+      bytesPerGroup ?? 0,
+      { call, name: "bytesPerGroup" },
+      groupSizeMax,
+    );
   if (rate === undefined) return checked;
   checkFields(rate, ["jobs", "windowMs"], call, "`rate`");
   const jobs = checkCount(rate.jobs ?? 0, { call, name: "rate.jobs" }, queueLimitMax);
@@ -73,7 +80,8 @@ export async function setLimits(
   // When a rate limit is set, make workers requeue their prefetched jobs. Those jobs were not
   // counted against the limit, so the queue could exceed the limit if the workers started them.
   const signal = value.rate === undefined ? [] : [signalStep(keys, { isPaused: true })];
-  const guard = value.waitingPerGroup === undefined ? needsLevel4(keys) : needsLevel5(keys);
+  const olderGuard = value.waitingPerGroup === undefined ? needsLevel4 : needsLevel5;
+  const guard = value.bytesPerGroup === undefined ? olderGuard(keys) : needsLevel6(keys);
   await root.txn(
     { do: [change, { put: keys.wake, value: "" }, ...signal], else: [guard] },
     options,

@@ -2,6 +2,7 @@
  * Text shared by the web UI and `client queue` for describing limits, blocked queues, job
  * selections and schedules.
  */
+import { formatBytes } from "../../../base/byte-size.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import type { Selection } from "./job-selector.ts";
 import type { QueueSummary } from "./queue-admin.ts";
@@ -53,11 +54,12 @@ export function describeBlock({
  * `10 starts in 1s`.
  */
 export function describeLimits({ limits = {} }: Pick<QueueSummary, "limits">): string[] {
-  const { running, runningPerGroup, waitingPerGroup, rate } = limits;
+  const { running, runningPerGroup, waitingPerGroup, bytesPerGroup, rate } = limits;
   const parts: string[] = [];
   if (running !== undefined) parts.push(`${running} running`);
   if (runningPerGroup !== undefined) parts.push(`${runningPerGroup} running per group`);
   if (waitingPerGroup !== undefined) parts.push(`${waitingPerGroup} waiting per group`);
+  if (bytesPerGroup !== undefined) parts.push(`${formatBytes(bytesPerGroup)} per group`);
   if (rate !== undefined) {
     const starts = rate.jobs === 1 ? "1 start" : `${rate.jobs} starts`;
     parts.push(`${starts} in ${formatDuration(rate.windowMs)}`);

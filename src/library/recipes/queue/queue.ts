@@ -233,7 +233,8 @@ export class Queue<Data = unknown, Result = unknown> {
    * the limits.
    *
    * Jobs that are held back by a limit stay in the "waiting" state. Lowering a limit does not
-   * interrupt running jobs. Requires feature level 4, or level 5 with `waitingPerGroup`.
+   * interrupt running jobs. Requires feature level 4, level 5 with `waitingPerGroup`, or level 6
+   * with `bytesPerGroup`.
    */
   setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
     return setLimits(this.#host, this.#keys, limits, options);

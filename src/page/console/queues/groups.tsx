@@ -2,6 +2,7 @@
  * Table of the job groups that have the largest backlogs in a queue. It includes buttons to pause
  * and resume each group.
  */
+import { formatBytes } from "../../../base/byte-size.ts";
 import { ifSupported } from "../../../connection/features.ts";
 import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
@@ -45,6 +46,7 @@ export function Groups({ queue }: { readonly queue: string }) {
                 {upperFirst(state)}
               </th>
             ))}
+            <th scope="col">Size</th>
             <td />
           </tr>
         </thead>
@@ -60,6 +62,7 @@ export function Groups({ queue }: { readonly queue: string }) {
               {columns.map((state) => (
                 <td key={state}>{formatNumber(info[state])}</td>
               ))}
+              <td>{info.bytes === undefined ? "–" : formatBytes(info.bytes)}</td>
               <td>
                 <GroupPause queue={queue} info={info} />
               </td>

@@ -61,6 +61,8 @@ export function Limits({
   );
 }
 
+const mib = 2 ** 20;
+
 const countLabels = {
   running: "Running",
   runningPerGroup: "Running per group",
@@ -76,7 +78,7 @@ function LimitsForm(props: {
   const { queue, onClose } = props;
   // Keep the limits from the first render. `props.limits` is refreshed while the form is open, and
   // a refresh must not overwrite the user's input.
-  const [{ rate, ...counts }] = useState(props.limits);
+  const [{ rate, bytesPerGroup, ...counts }] = useState(props.limits);
   const initial = { ...counts, jobs: rate?.jobs };
   const { isBusy, run } = useAction();
   const save = (event: SubmitEvent): void => {
@@ -91,7 +93,10 @@ function LimitsForm(props: {
       if (jobs !== undefined && windowMs === null)
         throw new Error("the window needs a duration with a unit, such as 1s or 15m");
       const newRate = jobs === undefined ? {} : { rate: { jobs, windowMs: windowMs! } };
-      await setLimits(writingCalls(), keysOfQueue(queue), { ...limits, ...newRate }, {});
+      const size = form.get("mibPerGroup");
+      const newSize = size === "" ? {} : { bytesPerGroup: Math.round(Number(size) * mib) };
+      const newLimits = { ...limits, ...newSize, ...newRate };
+      await setLimits(writingCalls(), keysOfQueue(queue), newLimits, {});
       onClose();
       return "The limits were saved. An application that calls setLimits will replace them.";
     });
@@ -114,6 +119,17 @@ function LimitsForm(props: {
       <label>
         Window
         <input type="text" name="window" defaultValue={formatDuration(rate?.windowMs ?? 1000)} />
+      </label>
+      <label>
+        MiB per group
+        <input
+          type="number"
+          name="mibPerGroup"
+          min={0}
+          step="any"
+          placeholder="no limit"
+          defaultValue={bytesPerGroup === undefined ? "" : `${bytesPerGroup / mib}`}
+        />
       </label>
       <span class="actions">
         <button type="submit" class="primary" disabled={isBusy}>

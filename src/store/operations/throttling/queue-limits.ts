@@ -23,6 +23,12 @@ export type QueueLimits = {
    */
   readonly waitingPerGroup?: number;
   /**
+   * Maximum size in bytes of each `group`'s jobs in all states, including failed and completed
+   * jobs. Adding a job that would exceed it fails with the error code "group-full". A running job
+   * can always finish. Requires feature level 6.
+   */
+  readonly bytesPerGroup?: number;
+  /**
    * Rate limit for the queue. At most `jobs` jobs start in any window of `windowMs` milliseconds.
    */
   readonly rate?: { readonly jobs: number; readonly windowMs: number };
@@ -30,6 +36,9 @@ export type QueueLimits = {
 
 /** Largest allowed value for any job count in `QueueLimits`. */
 export const queueLimitMax = 1_000_000_000;
+
+/** Largest allowed value for `bytesPerGroup`. */
+export const groupSizeMax = 2 ** 44;
 
 const valueBytesMax = 1024;
 
@@ -47,13 +56,14 @@ export function decodeLimits(value: Uint8Array | undefined): QueueLimits {
   } catch {
     return {};
   }
-  const { running, runningPerGroup, waitingPerGroup, rate } = fields ?? {};
+  const { running, runningPerGroup, waitingPerGroup, bytesPerGroup, rate } = fields ?? {};
   const { leaseMsMin, leaseMsMax } = secondLevelLimits;
   const hasRate = isCount(rate?.jobs) && isBetween(rate.windowMs, leaseMsMin, leaseMsMax);
   return {
     ...(isCount(running) ? { running } : {}),
     ...(isCount(runningPerGroup) ? { runningPerGroup } : {}),
     ...(isCount(waitingPerGroup) ? { waitingPerGroup } : {}),
+    ...(isBetween(bytesPerGroup, 1, groupSizeMax) ? { bytesPerGroup } : {}),
     ...(hasRate ? { rate: { jobs: rate.jobs, windowMs: rate.windowMs } } : {}),
   };
 }

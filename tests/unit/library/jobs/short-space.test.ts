@@ -4,10 +4,11 @@
  */
 import { expect, test } from "bun:test";
 import { formatMetrics } from "../../../../src/client/status/metrics.ts";
+import { PermanentError } from "../../../../src/index.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
 import { usedBytes } from "../../../../src/store/keys/quota.ts";
 import { errorOf, times, useBench } from "../recipe-support.ts";
-import { useWarnings } from "./support.ts";
+import { atLevel, useWarnings } from "./support.ts";
 
 const t = useBench();
 useWarnings();
@@ -117,5 +118,44 @@ test.each(quotas)(
     expect(message).toContain(
       "`rusty-boat client queue cancel app/flooded --group 'it'\\''s'` deletes those",
     );
+  },
+);
+
+const hourMs = 3_600_000;
+
+const longId = "a long ID".padEnd(900, ".");
+
+test.each([
+  ["completed", "a short ID", "order/7", 6],
+  ["completed", "a long ID", longId, 6],
+  ["failed", "a short ID", "order/7", 6],
+  ["failed", "a long ID", longId, 6],
+  ["failed", "a long ID", longId, 5],
+])(
+  "a job that has just %s in a full store with %s is not discarded as old",
+  async (state, _, id, level) => {
+    await t.restart(atLevel(level));
+    const app = await underKeyQuota();
+    const queue = t.boat.queue("app/q");
+    await queue.add(0, { id, group: "g", keepIdMs: 24 * hourMs });
+    await t.boat.put("app/large", "x".repeat(2 * quotaBytes));
+    await t.cluster.skip("2h");
+    const handler = () => {
+      if (state === "failed") throw new PermanentError("no");
+      return "receipt".repeat(200);
+    };
+    await app.queue("app/q").work(handler, { onError() {} });
+    await t.cluster.advance("2s");
+    const job = await queue.get(id);
+    expect(job).toMatchObject({ state, group: "g", errors: [] });
+    expect(job.result).toBeUndefined();
+    if (level === 6) expect(job.times.finishedAt).toBeGreaterThan((await t.boat.now()) - 3000);
+    expect((await queue.list({ state })).map((one) => one.id)).toEqual([id]);
+
+    const selector = { state, group: "g", olderThanMs: hourMs };
+    expect(await queue.discard(selector)).toBe(0);
+    expect((await queue.add(0, { id })).added).toBe(false);
+    await t.cluster.skip("2h");
+    expect(await queue.discard(selector)).toBe(1);
   },
 );

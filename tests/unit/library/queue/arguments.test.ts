@@ -225,7 +225,7 @@ const wrong = [
   ["failed: `limit` must be an integer of at least 1, not 0", () => q.failed({ limit: 0 })],
   ["retry: `onProgress` must be a function, not 1", () => q.retry("a", { onProgress: 1 })],
   [
-    `setLimits: ${only("the limits", "running, runningPerGroup, waitingPerGroup, rate")}`,
+    `setLimits: ${only("the limits", "running, runningPerGroup, waitingPerGroup, bytesPerGroup, rate")}`,
     () => q.setLimits(x),
   ],
   [`setLimits: ${only("`rate`", "jobs, windowMs")}`, () => q.setLimits({ rate: x })],
@@ -237,7 +237,7 @@ const wrong = [
   ["repeat: pass either `cron` or `everyMs`", () => repeat({ cron: "* * * * *" })],
   ["repeat: pass either `cron` or `everyMs`", () => cron(undefined)],
   [
-    "setLimits: the limits must be an object with only these fields: running, runningPerGroup, waitingPerGroup, rate; received undefined",
+    "setLimits: the limits must be an object with only these fields: running, runningPerGroup, waitingPerGroup, bytesPerGroup, rate; received undefined",
     () => q.setLimits(),
   ],
   [

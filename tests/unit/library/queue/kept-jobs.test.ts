@@ -34,10 +34,12 @@ test("a completed job retains the fields that `get` returns, with size limits on
     },
   };
   expect(completed({}, throwing).lostResult.length).toBeLessThanOrEqual(500);
-  expect(decode(encodeBare(record))).toEqual({
+  expect(decode(encodeBare({ ...record, group: "g" }, { finishedAt: 7, worker: "w" }))).toEqual({
     id: "a",
     failures: 1,
     expiries: 0,
+    group: "g",
+    end: { finishedAt: 7 },
     lostResult: "the store was full",
   });
 });

@@ -325,7 +325,9 @@ test("a job that fails in a full store gets a minimal record", async () => {
   const { store, taken } = await takeStored({ expiries: 3, progress: 1 });
   s.beforeTxn(() => failure("store-full"));
   await taken.fail(error, 700);
-  expect(await store.values(keys.failed)).toEqual([{ ...job, failures: 2 }]);
+  expect(await store.values(keys.failed)).toEqual([
+    { ...job, failures: 2, failedAt: expect.any(Number) },
+  ]);
   expect(await store.names(keys.running)).toEqual([]);
 });
 

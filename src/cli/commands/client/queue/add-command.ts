@@ -16,6 +16,7 @@ import {
 } from "../../../args/flag-values.ts";
 import { pickExclusive } from "../../../args/parse-args.ts";
 import { command } from "../../../command.ts";
+import { formatAdviceFor } from "../../../output/format-error.ts";
 import { escapeControl } from "../../../output/format-values.ts";
 import { clientArgs } from "../context.ts";
 import { name, printDone, withKeyCalls } from "./queue-calls.ts";
@@ -92,8 +93,8 @@ export const addCommand = command({
       const { id, step } = newJob(producer, { ...call.args.value, call: "add" }, options);
       const { results } = await boat.txn({ do: [step] }).catch(async (error: unknown) => {
         if (!(error instanceof OperatorError) || error.details.code !== "store-full") throw error;
-        const reason =
-          error.details.reason + escapeControl(await describeFillingQueue(boat, producer.keys));
+        const advice = await describeFillingQueue(boat, producer.keys);
+        const reason = error.details.reason + formatAdviceFor(advice, call.args);
         throw new OperatorError({ ...error.details, reason });
       });
       const added = (results[0] as Scheduled).entries.length > 0;

@@ -64,7 +64,12 @@ export const formatGroup = (group: GroupInfo): string =>
   formatFields({
     state: group.isPaused ? "paused" : "active",
     ...Object.fromEntries(countNames.map((state) => [state, group[state]])),
+    size: group.bytes === undefined ? undefined : formatBytes(group.bytes),
   });
+
+/** Returns a group for `--json`, with its size even if that property is not enumerable. */
+export const groupJson = (group: GroupInfo): GroupInfo =>
+  group.bytes === undefined ? group : { ...group, bytes: group.bytes };
 
 export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): string =>
   formatFields({

@@ -2,6 +2,7 @@
  * `client queue groups` lists a queue's job groups, and `client queue limits` shows or changes its
  * limits.
  */
+import { formatBytes } from "../../../../base/byte-size.ts";
 import { parseDuration } from "../../../../base/duration.ts";
 import { listGroups } from "../../../../library/recipes/queue/queue-groups.ts";
 import {
@@ -10,11 +11,20 @@ import {
   setLimits,
 } from "../../../../library/recipes/queue/queue-limits.ts";
 import { describeLimits } from "../../../../library/recipes/queue/queue-texts.ts";
-import { queueLimitMax } from "../../../../store/operations/throttling/queue-limits.ts";
-import { countIn, option, parseCount, type ValueType } from "../../../args/flag-values.ts";
+import {
+  groupSizeMax,
+  queueLimitMax,
+} from "../../../../store/operations/throttling/queue-limits.ts";
+import {
+  countIn,
+  option,
+  parseCount,
+  parseSize,
+  type ValueType,
+} from "../../../args/flag-values.ts";
 import { command } from "../../../command.ts";
 import { clientArgs } from "../context.ts";
-import { countNames, formatCountsLine } from "./format-jobs.ts";
+import { countNames, formatCountsLine, groupJson } from "./format-jobs.ts";
 import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
 
 const groupsCommand = command({
@@ -35,13 +45,17 @@ const groupsCommand = command({
         return await messages.printLine("no groups");
       const rows = groups.map((one) =>
         formatCountsLine(
-          countNames.map((state) => one[state]),
+          [
+            ...countNames.map((state) => one[state]),
+            one.bytes === undefined ? "-" : formatBytes(one.bytes),
+          ],
           one.isPaused ? `${one.group}  (paused)` : one.group,
         ),
       );
+      const heading = formatCountsLine([...countNames, "size"], "group");
       await output.print({
-        text: () => [output.colors.dim(formatCountsLine(countNames, "group")), ...rows].join("\n"),
-        json: () => ({ ok: true, name: call.args.name, groups }),
+        text: () => [output.colors.dim(heading), ...rows].join("\n"),
+        json: () => ({ ok: true, name: call.args.name, groups: groups.map(groupJson) }),
       });
     }),
 });
@@ -56,6 +70,17 @@ const countType: ValueType<number | "none"> = {
   parse: (given) => (given === "none" ? given : parseLimit(given)),
   expected: `a number from 1 to ${queueLimitMax}, or none`,
   example: "20",
+};
+
+const sizeType: ValueType<number | "none"> = {
+  valueHint: "size",
+  parse(given) {
+    if (given === "none") return given;
+    const bytes = parseSize(given);
+    return bytes !== null && bytes >= 1 && bytes <= groupSizeMax ? bytes : null;
+  },
+  expected: "a size with the unit B, KiB, MiB or GiB, or none",
+  example: "8MiB",
 };
 
 const rateType: ValueType<NonNullable<QueueLimits["rate"]> | "none"> = {
@@ -83,6 +108,11 @@ const limitsCommand = command({
       countType,
       onlyAsFlag,
     ),
+    "bytes-per-group": option(
+      "Maximum size of a group's jobs in all states; adding more fails",
+      sizeType,
+      onlyAsFlag,
+    ),
     rate: option(
       "Maximum number of jobs that start in any window of this length",
       rateType,
@@ -93,6 +123,7 @@ const limitsCommand = command({
   examples: {
     "rusty-boat client queue limits hooks": "",
     "rusty-boat client queue limits hooks --waiting-per-group 50000 --rate 100/1s": "",
+    "rusty-boat client queue limits hooks --bytes-per-group 8MiB": "",
     "rusty-boat client queue limits hooks --rate none": "",
   },
   run: (call) =>
@@ -102,6 +133,7 @@ const limitsCommand = command({
         running: args.running,
         runningPerGroup: args["running-per-group"],
         waitingPerGroup: args["waiting-per-group"],
+        bytesPerGroup: args["bytes-per-group"],
         rate: args.rate,
       }).filter(([, value]) => value !== undefined);
       const merged: Record<string, unknown> = {

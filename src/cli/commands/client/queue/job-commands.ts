@@ -33,6 +33,7 @@ import {
   formatJobs,
   formatSchedules,
   formatSummary,
+  groupJson,
   withUserJson,
 } from "./format-jobs.ts";
 import { groupOption, movingJobError, name, printDone, withQueue } from "./queue-calls.ts";
@@ -132,7 +133,7 @@ const showCommand = command({
         const info = await readGroup(calls.root, keys, group, {});
         return await output.print({
           text: () => formatGroup(info),
-          json: () => ({ ok: true, name: queue, ...info }),
+          json: () => ({ ok: true, name: queue, ...groupJson(info) }),
         });
       }
       if (id === undefined) {

@@ -2,6 +2,7 @@
  * Builds the data that is kept after a job completes: the job's record under `id/ID`, and a timer
  * key that says when to delete that record.
  */
+import { endNoteMark } from "../../../../store/operations/job-record.ts";
 import { type JsonLimit, toJson } from "../../../json-value.ts";
 import { markAbsolute } from "../../../namespace.ts";
 import type { AnyTxnStep } from "../../../transaction.ts";
@@ -66,11 +67,21 @@ function resultField(result: unknown): string {
 }
 
 /**
- * @internal Encodes a minimal record of a completed job, for use when the store is full. The record
- * is smaller than the job that it replaces.
+ * @internal Encodes a minimal record of a completed job, for use when the store is full. Unless the
+ * job's ID is long, writing it does not grow the store.
  */
-export const encodeBare = ({ id, failures }: JobRecord): Uint8Array =>
-  encoder.encode(JSON.stringify({ id, failures, expiries: 0, lostResult: "the store was full" }));
+export function encodeBare({ id, failures, group }: JobRecord, { finishedAt }: JobEnd): Uint8Array {
+  const lostResult = "the store was full";
+  const fields = { id, failures, expiries: 0, group, end: { finishedAt }, lostResult };
+  return encoder.encode(JSON.stringify(fields));
+}
+
+/**
+ * @internal Encodes what `discard` needs to select a completed job, for use when not even
+ * `encodeBare` fits. Clients treat this value like a job whose record was not kept.
+ */
+export const encodeEnd = ({ group }: JobRecord, { finishedAt }: JobEnd): Uint8Array =>
+  encoder.encode(endNoteMark + JSON.stringify({ group, end: { finishedAt } }));
 
 /**
  * @internal Returns the steps that retain a completed job. `value` is the job's encoded record, or

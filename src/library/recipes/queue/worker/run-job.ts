@@ -19,7 +19,7 @@ import { chooseBackoffMs } from "./backoff.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
 import type { FullStore } from "./full-store.ts";
 import type { Reports } from "./job-reports.ts";
-import { encodeBare, encodeCompleted, keepSteps } from "./kept-jobs.ts";
+import { encodeBare, encodeCompleted, encodeEnd, keepSteps } from "./kept-jobs.ts";
 import { announcesResults } from "./older-levels.ts";
 import type { Rates } from "./rates.ts";
 import type { TakenJob } from "./taken-job.ts";
@@ -299,8 +299,10 @@ export class JobRun {
     const isShared = conditions.length === 0 && taken.blockError === null;
     let outcome = await complete(value, isShared ? shared : alone).catch(async (error: unknown) => {
       if (!isFullError(error)) throw error;
+      const smallest = isKept && !record.isRecent ? encodeEnd(record, kept.end) : null;
       const smaller =
-        (await unlessFull(complete(encodeBare(record)))) ?? (await unlessFull(complete(null)));
+        (await unlessFull(complete(encodeBare(record, kept.end)))) ??
+        (await unlessFull(complete(smallest)));
       if (smaller === null && fullStore.count === 0)
         void explainFullStore(host, keys, error).then(() =>
           reports.onSetback(

@@ -355,7 +355,13 @@ export class TakenJob {
   async fail(error: JobError, keepFailedMs: number | undefined): Promise<void> {
     const keys = this.#keys;
     const { id, keepIdMs, errors, keepFailedMs: ttlMs = keepFailedMs } = this.record;
-    const bare = { ...this.record, failures: error.attempt, expiries: 0, interruptions: undefined };
+    const bare = {
+      ...this.record,
+      failures: error.attempt,
+      expiries: 0,
+      interruptions: undefined,
+      failedAt: undefined,
+    };
     const record = {
       ...bare,
       error: error.message,
@@ -371,10 +377,20 @@ export class TakenJob {
         ? []
         : [{ put: keys.id + id, value: "", ttlMs }]),
     ];
-    if ((await unlessFull(this.#replace(() => steps))) === null)
-      await this.#replace(() => [
-        { put, value: { ...bare, error: undefined, progress: undefined } },
-      ]);
+    if ((await unlessFull(this.#replace(() => steps))) !== null) return;
+    // The store is full, so the record must not grow. The job still needs its finish time, or
+    // `discard` would take it for old. The pointer in its `id/ID` key is no longer needed, and is
+    // longer than the time.
+    const finishedAt = Math.floor(record.end.finishedAt);
+    const small = { ...bare, error: undefined, progress: undefined };
+    const timed = [
+      { put, value: { ...small, failedAt: finishedAt } },
+      ...(keepIdMs === undefined ? [] : [{ put: keys.id + id, value: "" }]),
+    ];
+    if ((await unlessFull(this.#replace(() => timed))) !== null) return;
+    // Without a finish time, a job's age is measured from `addedAt`.
+    const addedAt = small.addedAt === undefined ? undefined : finishedAt;
+    await this.#replace(() => [{ put, value: { ...small, addedAt } }]);
   }
 
   async #renew(delayMs: number): Promise<void> {
