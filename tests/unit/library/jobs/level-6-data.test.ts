@@ -1,0 +1,39 @@
+/** Checks the sample data of level 6, which is recorded as a fixture once that level is released. */
+import { expect, test } from "bun:test";
+import {
+  expectLevel6DataToContinue,
+  finishJobsBeyondQuota,
+  writeLevel6Data,
+} from "../../../harness/level-6-data.ts";
+import { useBench } from "../recipe-support.ts";
+
+const t = useBench();
+
+/** Lets simulated time pass until `work` has ended. */
+async function run(work: Promise<void>) {
+  let hasEnded = false;
+  const ended = work.finally(() => (hasEnded = true));
+  while (!hasEnded) await t.cluster.advance(20);
+  await ended;
+}
+
+test("the sample application can continue with its data", async () => {
+  await run(writeLevel6Data(t.boat, "first"));
+  await run(expectLevel6DataToContinue(t.boat, "first"));
+});
+
+test("the sample data has every form of a finished job that a used-up quota leaves", async () => {
+  const [queueName, quotaBytes] = ["tight", 65_536];
+  const secret = await t.boat.createKey("tight", { write: ["queue/tight/"], quotaBytes });
+  const named = await t.cluster.connect({ secret });
+  await run(finishJobsBeyondQuota({ boat: t.boat, named }, { queueName, quotaBytes }));
+  const values = (await t.boat.list({ prefix: "queue/tight/" })).map((entry) => entry.text());
+  const forms = [
+    /^\{"id":"large-0"(?!.*"data")/,
+    /^\{"id":"large-9".*"data"/,
+    /^\{"id":"failed".*"failedAt"/,
+    /^\{"id":"bare".*"finishedAt".*"lostResult"/,
+    /^~\{"group":"late"/,
+  ];
+  expect(forms.filter((form) => !values.some((value) => form.test(value)))).toEqual([]);
+});
