@@ -65,6 +65,7 @@ const testsOutsideArea: Readonly<Record<string, readonly string[]>> = {
   storage: ["long/simulation/journal-full-disk.test.ts"],
   simulator: ["long/simulation/planted-bugs.test.ts", "long/simulation/rot.test.ts"],
   embedded: ["long/cluster/embedded-restore.test.ts"],
+  library: ["public/public.test.ts"],
 };
 
 const areas = [

@@ -1,19 +1,19 @@
 /**
- * Runs the tests in behavior/ in each setup. By default, it tests the source files in the two
- * setups that start quickly. results.ts lists the variables that select other setups and builds.
+ * Runs the tests in behavior/ in each setup. By default, it tests the source files in a
+ * `testCluster`. results.ts lists the variables that select other setups and builds.
  */
 import { afterAll, describe, test } from "bun:test";
 import { appendFileSync } from "node:fs";
 import { findFiles } from "../harness/find-files.ts";
 import { executable } from "./build.ts";
 import { Context } from "./context.ts";
-import type { Result, SetupName } from "./results.ts";
-import { type Setup, setups } from "./setups.ts";
+import { type Result, type SetupName, setupNames } from "./results.ts";
+import { realSetups, type Setup, startSimulated } from "./setups.ts";
 import { type Behavior, behaviors } from "./suite.ts";
 
 for (const file of findFiles("behavior/*.ts", import.meta.dir).sort()) await import(`./${file}`);
 
-const { SUITE_SETUPS = "testCluster,embedded", SUITE_RESULTS } = process.env;
+const { SUITE_SETUPS = "testCluster", SUITE_RESULTS } = process.env;
 
 /** How long a test may take, and how long if it is known to hang with the tested release. */
 const limitsMs = { usual: 120_000, hanging: 1500 } as const;
@@ -38,8 +38,10 @@ function declareTests(setupName: SetupName): void {
   afterAll(async () => (await shared)?.stop());
 
   const runTest = async (behavior: Behavior, prefix: string): Promise<void> => {
-    if (isShared) shared ??= setups[setupName]();
-    const setup = await (shared ?? setups[setupName]());
+    if (isShared) shared ??= realSetups[setupName]();
+    // One simulated node is cheaper, and is enough for a test that causes no faults.
+    const hasFaults = behavior.isAlone || behavior.setups.length === 1;
+    const setup = await (shared ?? startSimulated(hasFaults ? 3 : 1));
     const context = new Context(setup, isShared ? prefix : "");
     const result = { name: behavior.name, setup: setupName, marks: context.marks };
     try {
@@ -64,6 +66,7 @@ function declareTests(setupName: SetupName): void {
 }
 
 for (const name of SUITE_SETUPS.split(",")) {
-  if (!(name in setups)) throw new Error(`SUITE_SETUPS: there is no setup "${name}"`);
+  if (!setupNames.some((known) => known === name))
+    throw new Error(`SUITE_SETUPS: there is no setup "${name}"`);
   describe(name, () => declareTests(name as SetupName));
 }

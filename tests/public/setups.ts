@@ -58,8 +58,8 @@ async function closeAndWait(boat: Boat): Promise<void> {
   await boat.dispose();
 }
 
-async function startSimulated(): Promise<Setup> {
-  const cluster = await testCluster();
+export async function startSimulated(nodes: number): Promise<Setup> {
+  const cluster = await testCluster({ nodes });
   return {
     boat: await cluster.connect(),
     other: await cluster.connect(),
@@ -190,8 +190,7 @@ async function startSeparate(transport: "udp" | "websocket"): Promise<Setup> {
   };
 }
 
-export const setups: Readonly<Record<SetupName, () => Promise<Setup>>> = {
-  testCluster: startSimulated,
+export const realSetups: Record<Exclude<SetupName, "testCluster">, () => Promise<Setup>> = {
   embedded: () => startInFolder("boat"),
   shared: () => startInFolder("process"),
   grown: startGrown,

@@ -28,7 +28,7 @@ type Declare = {
   readonly alone: Declare;
   /** The test runs only in the long tier, because it is slow or needs the executable. */
   readonly long: Declare;
-  /** The test runs only in `testCluster`, because it needs `t.cluster` or lets much time pass. */
+  /** The test runs only in a `testCluster` of three nodes, because it needs `t.cluster` or lets much time pass. */
   readonly simulated: Declare;
   /** The test runs only in the setups with real nodes. */
   readonly real: Declare;

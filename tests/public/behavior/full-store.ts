@@ -55,7 +55,7 @@ async function storeRecords(boat: Boat): Promise<() => Promise<unknown>> {
 }
 
 const spaces = [
-  ["a named key's quota", test.simulated, namedKeySpace],
+  ["a named key's quota", test.simulated.long, namedKeySpace],
   ["an embedded store", test.embedded.long, embeddedSpace],
 ] as const;
 

@@ -3,17 +3,20 @@ import { expect } from "bun:test";
 import { interruptions, none, silent } from "../jobs.ts";
 import { gate, test, times, untilAborted } from "../suite.ts";
 
-test.simulated("a handler that runs for many leases keeps its job, and runs once", async (t) => {
-  let runs = 0;
-  const handler = async (_, { signal }) => {
-    runs += 1;
-    await t.sleep(45_000);
-    return signal.aborted;
-  };
-  for (const boat of [t.boat, t.other]) await boat.queue("q").work(handler, { ttlMs: 5000 });
-  const queue = t.boat.queue("q");
-  expect([await queue.result((await queue.add(0)).id), runs]).toEqual([false, 1]);
-});
+test.simulated.long(
+  "a handler that runs for many leases keeps its job, and runs once",
+  async (t) => {
+    let runs = 0;
+    const handler = async (_, { signal }) => {
+      runs += 1;
+      await t.sleep(45_000);
+      return signal.aborted;
+    };
+    for (const boat of [t.boat, t.other]) await boat.queue("q").work(handler, { ttlMs: 5000 });
+    const queue = t.boat.queue("q");
+    expect([await queue.result((await queue.add(0)).id), runs]).toEqual([false, 1]);
+  },
+);
 
 test("a handler that exceeds `runTimeoutMs` is aborted and commits nothing, and the next job starts", async (t) => {
   const queue = t.boat.queue("q");
@@ -59,7 +62,7 @@ for (const [how, interrupt] of Object.entries(interruptions)) {
     },
   );
 
-  test.simulated(
+  test.simulated.long(
     `a handler that hangs after its job ${how} does not block its worker forever`,
     async (t) => {
       t.wrongResult(["33629a68"], "The handler kept its slot, so the worker ran no more jobs.");
@@ -107,7 +110,7 @@ async function runWithCrashes(t, isFatal: (running: number) => boolean): Promise
   return (await queue.get("heavy")).state;
 }
 
-test.simulated(
+test.simulated.long(
   "a job that crashes its process unless it runs alone is completed in a busy queue",
   async (t) => {
     t.wrongResult(["ea85b51c"], "The job never had its worker to itself, so it failed.");

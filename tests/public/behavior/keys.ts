@@ -220,17 +220,23 @@ test.simulated(
   },
 );
 
-test("`settle` on a delete with `ifRevision` reports whether the key was deleted", async (t) => {
-  const { revision } = await t.boat.put("k", "1");
-  for (const ifRevision of [revision + 1, revision]) {
-    const stop = new AbortController();
-    const failed = t.boat.delete("k", { ifRevision, signal: stop.signal }).catch((error) => error);
-    stop.abort();
-    expect(await (await failed).settle()).toEqual({ applied: ifRevision === revision });
-  }
-});
+// A watch of another test could hold these writes back until after the abort.
+test.alone(
+  "`settle` on a delete with `ifRevision` reports whether the key was deleted",
+  async (t) => {
+    const { revision } = await t.boat.put("k", "1");
+    for (const ifRevision of [revision + 1, revision]) {
+      const stop = new AbortController();
+      const failed = t.boat
+        .delete("k", { ifRevision, signal: stop.signal })
+        .catch((error) => error);
+      stop.abort();
+      expect(await (await failed).settle()).toEqual({ applied: ifRevision === revision });
+    }
+  },
+);
 
-test("a failed call can be settled after an abort", async (t) => {
+test.alone("a failed call can be settled after an abort", async (t) => {
   const stop = new AbortController();
   const call = errorOf(t.boat.put("k", "1", { signal: stop.signal }));
   stop.abort();
