@@ -27,5 +27,11 @@ export const timeLevel: FeatureLevel = featureLevel(3);
  */
 export const momentsLevel: FeatureLevel = featureLevel(4);
 
+/**
+ * Every release that supports this level also supports the Noise handshake. Starting at this level,
+ * nodes do not accept the legacy handshake from each other.
+ */
+export const noiseLevel: FeatureLevel = featureLevel(6);
+
 /** The highest level that this release supports. */
 export const latestLevel: FeatureLevel = featureLevel(6);

@@ -105,6 +105,10 @@ export type NodeStatus = {
   readonly lostCommits: readonly LostCommits[];
   /** Problems that prevent clients from using the node's HTTP gateway or etcd gateway. */
   readonly gatewayProblems: readonly string[];
+  /** Some of the clients that have recently used the legacy handshake. Absent if there are none. */
+  readonly legacyClients?: readonly string[];
+  /** Like `legacyClients`, for the clients that were refused because of that handshake. */
+  readonly refusedLegacyClients?: readonly string[];
   /** Why writes are being slowed down. Only set on a leader that is slowing them. */
   readonly slowdown?: Slowdown;
   /** The release that the node is running, or null for a simulated node. */
@@ -186,7 +190,11 @@ export function parseNodeStatus(text: string): NodeStatus | null {
   const snapshot = getListField(value, "snapshot");
   const members = getListField(value, "members");
   const { slowdown } = short;
+  const legacyClients = stringsIn(value, "legacy-clients");
+  const refusedLegacyClients = stringsIn(value, "refused-legacy-clients");
   return {
+    ...(legacyClients.length === 0 ? {} : { legacyClients }),
+    ...(refusedLegacyClients.length === 0 ? {} : { refusedLegacyClients }),
     ...(slowdown === null ? {} : { slowdown }),
     id: short.id,
     role: getField(value, "removed") === null ? role : "removed",

@@ -25,6 +25,10 @@ import {
   formatBootstrapNote,
 } from "../../../client/status/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../client/status/health-checks.ts";
+import {
+  formatLegacyHandshakeUse,
+  legacyHandshakeUse,
+} from "../../../client/status/legacy-handshake.ts";
 import { clusterLimits } from "../../../client/status/limit-warnings.ts";
 import { ClusterObserver, unresolvedError } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
@@ -93,6 +97,7 @@ export const doctorCommand = command({
     const clockJump = latestClockJump(statuses);
     // `cluster up` chooses the flags of its nodes, and starts them together.
     const bootstrapping = target.isLocalCluster ? [] : findBootstrappingMembers(statuses);
+    const legacyHandshake = legacyHandshakeUse(statuses);
     const isNew = (line: string): boolean => !diagnosis.text.includes(line.slice(1));
     await context.output.print({
       text: () =>
@@ -110,6 +115,7 @@ export const doctorCommand = command({
           ...(clockJump === null ? [] : [`  ${explainClockJump(clockJump)}`]),
           ...limitLines(limits).filter(isNew),
           ...levelLines(level),
+          ...formatLegacyHandshakeUse(legacyHandshake).map(escapeControl),
           ...bootstrapping.map(formatBootstrapNote),
         ]
           .map((line) => withClusterFlags(line, args))
@@ -128,6 +134,7 @@ export const doctorCommand = command({
         releases,
         clocks,
         clockJump,
+        legacyHandshake,
         bootstrapping,
       }),
     });
