@@ -11,6 +11,7 @@ import { appendFileSync } from "node:fs";
 const optionalRequirements: readonly RegExp[] = [
   // Programs that take long to install, or that only one test needs.
   /^etcd, which /,
+  /^Go and the module /,
   /^TLC \(/,
   /^Node\.js 24$/,
   /^`(weed|nginx|zsh|fish)` /,
