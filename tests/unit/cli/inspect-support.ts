@@ -264,7 +264,13 @@ export async function inspect(
 ): Promise<RunResult> {
   const argv = words.map((word) => word.replaceAll(/^data\b/g, folder.path));
   const result = await runArgv(rootCommand, ["inspect", ...argv], options);
-  const withoutPath = (text: string): string => text.replaceAll(folder.path, "data");
+  const withoutPath = (text: string): string => {
+    const escaped = JSON.stringify(folder.path).slice(1, -1);
+    const short = text.replaceAll(escaped, "data").replaceAll(folder.path, "data");
+    if (process.platform !== "win32") return short;
+    // Windows paths contain backslashes, so suggested commands also put them in quotes.
+    return short.replaceAll(/\bdata\\+/g, "data/").replaceAll(/'(data(?:\/[\w.-]+)?)'/g, "$1");
+  };
   return {
     exit: result.exit,
     stdout: withoutPath(result.stdout),
