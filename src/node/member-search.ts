@@ -19,14 +19,22 @@ import { randomId, systemClock } from "../platform/system.ts";
 import type { UdpSocket } from "../platform/udp-socket.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { isPeerHello } from "../protocol/peer-hello.ts";
-import { derivedClusterId, electionMsMaxFor, type NodeConfig, nodeLimits } from "./config.ts";
+import {
+  derivedClusterId,
+  electionMsMaxFor,
+  type NodeConfig,
+  nodeDefaults,
+  nodeLimits,
+} from "./config.ts";
 import { isOwnAddress } from "./own-address.ts";
 
 const timing = {
   /**
-   * The longest time for which a new node listens. Members probe each other at least this often
-   * (replica/link-monitor.ts), even if their election timeout is longer.
+   * How long a new node normally listens. In that time, a leader sends several heartbeats, and
+   * members that have lost their leader send link probes (replica/link-monitor.ts).
    */
+  listenMs: 500,
+  /** Members probe each other at least this often, however long their election timeout is. */
   listenMsMax: 1300,
   responseMs: 1000,
   /** The delay before a running node searches. It doubles after each search. */
@@ -81,10 +89,14 @@ function observeHellos(
   return { ...machine, openSocket };
 }
 
-/**
- * Listens on the node's address before the node creates a cluster. Members without a leader stay
- * silent for up to an election timeout, so the node listens for that long.
- */
+/** Scales the time for listening with the election timeout, which the members probably share. */
+function listenMsFor(electionMsMin: number): number {
+  const scaledMs = (timing.listenMs * electionMsMin) / nodeDefaults.electionMsMin;
+  const usualMs = Math.min(timing.listenMs, electionMsMaxFor(electionMsMin));
+  return Math.max(usualMs, Math.min(scaledMs, timing.listenMsMax));
+}
+
+/** Listens on the node's address before the node creates a cluster. */
 export async function listenForMembers(
   options: SearchOptions,
   { machine, stopRequested }: { machine: Machine<UdpSocket>; stopRequested: Promise<unknown> },
@@ -99,9 +111,8 @@ export async function listenForMembers(
     datagramBytesMax,
     onDatagram: () => undefined,
   });
-  const listenMs = Math.min(electionMsMaxFor(electionMsMin), timing.listenMsMax);
   const stopped = stopRequested.then(() => "stopped" as const);
-  const outcome = await Promise.race([sleep(listenMs), stopped]);
+  const outcome = await Promise.race([sleep(listenMsFor(electionMsMin)), stopped]);
   socket.close();
   return outcome ?? findMembers(senders.drain(), options);
 }

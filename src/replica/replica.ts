@@ -1096,9 +1096,21 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     const request = snapshots.backlog.drainRequest();
     if (request !== null)
       this.#transport.sendLevelMessage(request.to, { kind: "slow-writes", step: request.step });
-    const probe = this.#linkMonitor.nextProbe(this.#now);
+    const probe = this.#linkMonitor.nextProbe(this.#now, this.#hurryProbesFrom());
     if (probe === null) return;
     for (const to of this.#otherMembers()) this.#transport.sendLinkProbe(to, probe);
+  }
+
+  /**
+   * Returns the time from which this server probes the other members more often, because it has
+   * lost its leader. A first node that restarts on an empty disk listens only briefly for members
+   * (node/member-search.ts). If they have a leader, it hears the heartbeats instead.
+   */
+  #hurryProbesFrom(): Millis {
+    const { role, membership, lastLeaderContactAt, settings } = this.state;
+    const hasGrown = membership.current.memberInfo !== undefined;
+    if (role.kind === "leader" || !hasGrown || this.#removal.isRemoved) return noDeadline;
+    return addMs(lastLeaderContactAt, settings.timing.electionMsMin / 2);
   }
 
   #apply({ readsFailed, readsReady }: RaftEffects, isDeferred: boolean): void {
@@ -1158,6 +1170,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       this.#transport.nextDeadline(),
       this.#identityHandshake.nextDeadline(),
       this.isAsleep ? noDeadline : this.#linkMonitor.nextDeadline() + probeSlackMs,
+      this.#linkMonitor.hurriedDeadline(this.#hurryProbesFrom()),
       this.#limitMonitor.nextDeadline(),
       this.persister.nextDeadline(),
       this.snapshots.nextDeadline(this.#now),

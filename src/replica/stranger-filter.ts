@@ -7,8 +7,9 @@
  *
  * A *stranger* is a server that the configuration lists neither as a member nor as a former member.
  * This filter drops a stranger's messages and sends it a link probe. Servers of every release
- * ignore a probe from an unexpected incarnation (peers.ts). A response therefore proves that the
- * stranger belongs to this server's cluster, and its later messages are accepted.
+ * ignore a probe from a member with an unexpected incarnation (peers.ts).
+ * A response therefore proves that the stranger belongs to this server's cluster, and its later
+ * messages are accepted.
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Endpoint } from "../protocol/datagram.ts";
@@ -35,10 +36,16 @@ export class StrangerFilter {
   admits({ node, incarnation }: Endpoint, message: PeerMessage): boolean {
     const peer = node as NodeId;
     if (!this.#isStranger(peer, incarnation)) return true;
-    if (message.kind === "link-probe" && message.probe.kind === "response")
+    const { state, transport, linkMonitor } = this.#options;
+    const { voters, memberInfo } = state.membership.current;
+    // A former member that has lost its data must not get a response to its own probes.
+    if (memberInfo?.some(({ id }) => id === peer) === true) return false;
+    // A server that has always been alone cannot have missed a membership change. An earlier
+    // release does respond to its probes if the old cluster has just removed this ID.
+    const mayBeMember = memberInfo !== undefined || voters.length > 1;
+    if (mayBeMember && message.kind === "link-probe" && message.probe.kind === "response")
       this.#accepted.set(peer, incarnation);
     if (!dependsOnLog(message)) return true;
-    const { transport, linkMonitor } = this.#options;
     transport.sendLinkProbe(peer, linkMonitor.latestProbe);
     return false;
   }
@@ -49,8 +56,8 @@ export class StrangerFilter {
     // A joining server does not know the members yet, and has no log of its own to protect.
     if (transport.peers.memberInfo(state.settings.me) === null) return false;
     if (this.#accepted.get(peer) === incarnation) return false;
-    const { memberInfo = [] } = state.membership.current;
-    return !memberInfo.some((former) => former.id === peer && former.incarnation === incarnation);
+    const former = state.membership.current.memberInfo?.find(({ id }) => id === peer);
+    return former?.incarnation !== incarnation;
   }
 }
 

@@ -77,6 +77,8 @@ describe("a node's status", () => {
       gatewayProblems: [],
       unconfirmedBy: [],
       rejectedBy: [],
+      initialMembers: [],
+      bootstrapsAlone: false,
       lostCommits: [],
       release: "0.1.0",
       level: 1,
@@ -174,6 +176,7 @@ test("the JSON has the documented fields", () => {
     limits: [],
     restore: null,
     quorumProblems: [],
+    split: [],
     lostCommits: [],
     nodes: [
       {

@@ -3,6 +3,9 @@ import { afterAll, expect, test } from "bun:test";
 import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
+import { scanLog } from "../../../src/cli/commands/inspect/log-reader.ts";
+import { findStartError } from "../../../src/cli/commands/inspect/verify.ts";
 import { findBootstrappingMembers } from "../../../src/client/status/diagnosis.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { toNodeConfig } from "../../../src/embedded/config.ts";
@@ -110,7 +113,7 @@ test("a first node that has lost its folder never runs next to its cluster", asy
   await first.stop();
 
   // The members are running, with and then without a leader.
-  const patient = { heartbeatMs: 60, electionMs: 600 };
+  const patient = { heartbeatMs: 60, electionMs: 1000 };
   await until(() => statusesOf(others).some(({ role }) => role === "leader"));
   expect(await codeOf(startFirst("empty", patient))).toBe("node-rejected");
   expect(existsSync(join(folder, "empty/node1.log"))).toBe(false);
@@ -131,8 +134,17 @@ test("a first node that has lost its folder never runs next to its cluster", asy
   others.push(startJoined(3));
   expect(await codeOf(second)).toBe("node-rejected");
 
+  const startErrorOf = (name) => {
+    const [log] = openLogs([join(folder, name, "node1.log")], "log");
+    const error = findStartError(scanLog(log, "first-segment"));
+    log.close();
+    return error?.details.code;
+  };
+  expect(startErrorOf("second")).toBe("node-rejected");
+
   // The mark does not apply to the original files.
   renameSync(join(folder, "second/node1.rejected"), join(folder, "n1/node1.rejected"));
+  expect(startErrorOf("n1")).toBeUndefined();
   const original = startFirst("n1", { bootstrap: false });
   await until(() => statusesOf([original]).some(({ leader }) => leader !== null));
   expect(statusesOf([original])).toMatchObject([{ rejectedBy: [], bootstrapsAlone: false }]);

@@ -50,6 +50,24 @@ test("a member without a quorum cannot stop a new first node", () => {
   expect(first.disk.list()).not.toContain("node1.rejected");
 });
 
+test("a member that has lost its leader contacts the first node at least twice a second", () => {
+  const { cluster, first } = new GrownCluster();
+  cluster.clock.advance(5000);
+  const sentAt = [cluster.clock.now()];
+  cluster.server(2).hooks.push({
+    onSend: (datagrams) => {
+      if (datagrams.some(({ receiver }) => receiver === 1)) sentAt.push(cluster.clock.now());
+    },
+  });
+  first.pause();
+  cluster.server(3).kill();
+  cluster.clock.advance(5000);
+  const gaps = sentAt.slice(1).map((at, index) => at - sentAt[index]);
+  expect(Math.max(...gaps)).toBeLessThan(400);
+  expect(gaps.length).toBeGreaterThan(20);
+  expect(gaps.length).toBeLessThan(40);
+});
+
 test("a new first node that has grown ignores the old cluster, even if that cluster has a quorum", () => {
   const grown = new GrownCluster();
   const { cluster, first } = grown;
@@ -149,8 +167,26 @@ test("a leader rejects an incarnation only after a quorum has answered a new hea
   expect(rejections()).toEqual([{ to: three, kind: "rejection", incarnation: 9 }]);
 });
 
-test("a server follows a leader that it does not know once that leader has answered a probe", () => {
-  const lone = new LoneReplica();
+test("a former member that has lost its data gets no response", () => {
+  const grown = new GrownCluster();
+  const { cluster, first } = grown;
+  grown.wipeFirst();
+  const leader = cluster.leaders().find((server) => server !== first);
+  grown.change({ kind: "remove", id: one }, leader);
+  const sent = [];
+  leader.hooks.push({ onSend: (datagrams) => sent.push(...datagrams) });
+  leader.push(
+    fromNode(one, "link-probe", linkProbeSchema.encode({ kind: "request", sequence: 1 })),
+  );
+  cluster.clock.advance(100);
+  expect(sent.filter(({ receiver }) => receiver === one)).toEqual([]);
+});
+
+test.each([
+  ["follows a leader that it does not know once that leader has answered a probe", 3, 5],
+  ["that has always been alone follows no leader", 1, 0],
+])("a server %s", (_, peers, finalTerm) => {
+  const lone = new LoneReplica({ peers });
   const heartbeat = {
     kind: "heartbeat",
     from: seven,
@@ -162,12 +198,12 @@ test("a server follows a leader that it does not know once that leader has answe
   };
   lone.receive(heartbeat);
   expect(lone.replica.state.term).toBe(0);
-  expect(lone.last.datagrams).toMatchObject([{ receiver: seven, kind: "link-probe" }]);
+  expect(lone.last.datagrams.at(-1)).toMatchObject({ receiver: seven, kind: "link-probe" });
   const response = linkProbeSchema.encode({ kind: "response", sequence: 1 });
   lone.handle(fromNode(seven, "link-probe", response, 9));
   lone.receive(heartbeat);
   expect(lone.replica.state.term).toBe(0);
   lone.handle(fromNode(seven, "link-probe", response));
   lone.receive(heartbeat);
-  expect(lone.replica.state.term).toBe(5);
+  expect(lone.replica.state.term).toBe(finalTerm);
 });

@@ -3,8 +3,10 @@
  * errors that the node would. The check also decodes every command in the log. In contrast, a node
  * notices an undecodable command only when applying it.
  */
-import { basename, dirname } from "node:path";
-import { type ExitCode, exitCodes, type OperatorError } from "../../../base/error.ts";
+import { existsSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
+import { type ExitCode, exitCodes, OperatorError } from "../../../base/error.ts";
+import { readFolder } from "../../../node/data-folder.ts";
 import { compareEnd } from "../../../storage/copy-detection.ts";
 import {
   describeReadablePart,
@@ -12,7 +14,9 @@ import {
   type JournalLocation,
   unreadableSnapshotError,
 } from "../../../storage/errors.ts";
+import { rejectionMarkName } from "../../../storage/file-names.ts";
 import { isOnlyMember } from "../../../storage/only-member.ts";
+import { readRejectionMark, rejectedError } from "../../../storage/rejection-mark.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl, pluralize } from "../../output/format-values.ts";
 import { damagedHistoryError, unreadableCommandError } from "./errors.ts";
@@ -83,9 +87,25 @@ export function findStartError(scan: LogScan): OperatorError | null {
   const { node, path } = scan.log;
   const identity = scan.result.first?.identity;
   if (node === null || identity === undefined || identity.node === node)
-    return scan.error ?? findLostEndError(scan) ?? findSnapshotError(scan);
+    return scan.error ?? findLostEndError(scan) ?? findSnapshotError(scan) ?? findRejection(scan);
   const expected = { node, cluster: identity.cluster };
   return identityMismatchError({ folder: dirname(path), node }, expected, identity);
+}
+
+/** Returns an error if the log belongs to a node that ran alone and was rejected by its cluster. */
+function findRejection({ log, result }: LogScan): OperatorError | null {
+  const { node, path, files } = log;
+  const folder = dirname(path);
+  if (node === null || !isComplete(log) || !existsSync(join(folder, rejectionMarkName(node))))
+    return null;
+  try {
+    const mark = readFolder(folder, (disk) => readRejectionMark(disk, node));
+    const applies = mark !== null && mark.incarnation === result.first?.identity.incarnation;
+    return applies && isOnlyMember(files) ? rejectedError({ folder }, mark) : null;
+  } catch (error) {
+    if (error instanceof OperatorError) return error;
+    throw error;
+  }
 }
 
 /**
