@@ -53,6 +53,7 @@ export type { GroupSelector, JobSelector } from "./library/recipes/queue/job-sel
 export type { Job, JobInfo, JobState, JobTimes } from "./library/recipes/queue/job-types.ts";
 export type { JobDefaults, JobOptions, JobRules, JobTime } from "./library/recipes/queue/jobs.ts";
 export type { AsJson, JobInput } from "./library/recipes/queue/json-types.ts";
+export type { PauseOptions } from "./library/recipes/queue/pauses.ts";
 export type { FailedSelection, Queue } from "./library/recipes/queue/queue.ts";
 export type { QueueCounts, QueueSummary } from "./library/recipes/queue/queue-admin.ts";
 export type { GroupInfo, GroupListOptions } from "./library/recipes/queue/queue-groups.ts";

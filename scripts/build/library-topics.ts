@@ -92,7 +92,7 @@ export const topics: readonly Topic[] = [
       Queue.resume Queue.setLimits Queue.limits Queue.cancel Queue.failed Queue.retry Queue.discard
       Queue.remove JobInfo JobState JobTimes JobError JobListOptions JobList QueueCounts
       QueueSummary BlockedBy GroupListOptions GroupInfo QueueLimits GroupSelector JobSelector
-      BulkOptions FailedSelection FailedOptions FailedJob
+      PauseOptions BulkOptions FailedSelection FailedOptions FailedJob
     `),
   },
   {

@@ -6,6 +6,7 @@ import type { Boat, Job, Mirror, Worker } from "../../src/index.ts";
 import type { TestCluster } from "../../src/testing.ts";
 import { type JobData, successorOf, throwsIn } from "../model/model/calls.ts";
 import { drawProgram } from "../model/programs/draw.ts";
+import { releasedFeatures } from "../model/programs/features.ts";
 import { perform, queueOf } from "../model/programs/library.ts";
 import type { Step } from "../model/programs/program.ts";
 import { type Build, isRefusal, outcomeOf, type Probes } from "./probe.ts";
@@ -131,7 +132,7 @@ async function play(build: Build, seed: number, earlier?: readonly StepOutcome[]
   const player = new Player(build, cluster, [await cluster.connect(), await cluster.connect()]);
   const last: Step[] = [{ kind: "list", prefix: "k/" }, { kind: "summary" }];
   const outcomes: StepOutcome[] = [];
-  for (const [at, step] of [...drawProgram(seed).steps, ...last].entries()) {
+  for (const [at, step] of [...drawProgram(seed, releasedFeatures).steps, ...last].entries()) {
     const startMs = timing.firstMs + at * timing.stepMs;
     await cluster.advance(Math.max(0, startMs - cluster.now));
     const isSkipped = isRefusal(earlier?.[at]?.reply);

@@ -12,10 +12,12 @@ import {
   toggle,
 } from "../../scripts/shared/command-line.ts";
 import { say } from "../../scripts/shared/programs.ts";
-import { drawProgram, supported } from "./programs/draw.ts";
-import { Pairs } from "./programs/features.ts";
+import { hasRelease } from "../../scripts/shared/releases.ts";
+import { drawProgram } from "./programs/draw.ts";
+import { features, ownFeatures, Pairs } from "./programs/features.ts";
 import { type Failure, play } from "./programs/play.ts";
 import { formatProgram, type Program } from "./programs/program.ts";
+import { latestRelease, loadRelease } from "./programs/released.ts";
 import { kindOf, shrink } from "./programs/shrink.ts";
 import { runRecipes } from "./world.ts";
 
@@ -46,6 +48,12 @@ const undecidedShareMax = 0.02;
 const print = (lines: string): void => void process.stdout.write(`${lines}\n`);
 const describe = ({ check, problem }: Failure): string => `${check}: ${problem}`;
 
+const hasReleasedWorkers = flags.only !== "concurrent" && hasRelease(latestRelease);
+if (hasReleasedWorkers) await loadRelease();
+else if (flags.only !== "concurrent")
+  say(`no released workers: the git history lacks ${latestRelease}`);
+const usedFeatures = hasReleasedWorkers ? features : ownFeatures;
+
 if (flags.replay !== undefined) {
   const { failure, log } = play(JSON.parse(readFileSync(flags.replay, "utf8")) as Program);
   for (const entry of log) print(`${JSON.stringify(entry)}`.slice(0, 500));
@@ -53,7 +61,7 @@ if (flags.replay !== undefined) {
   process.exit(failure === null ? 0 : 1);
 }
 
-const pairs = new Pairs(supported);
+const pairs = new Pairs(usedFeatures);
 const ends = { complete: 0, stuck: 0, undecided: 0 };
 const situations: Record<string, number> = {};
 const runs = { programs: 0, concurrent: 0 };
@@ -65,7 +73,7 @@ const shrunkKinds = new Set<string>();
  */
 function runProgram(seed: number): boolean {
   runs.programs += 1;
-  const program = drawProgram(seed);
+  const program = drawProgram(seed, usedFeatures);
   const { failure, met, end } = play(program);
   pairs.add(met);
   if (failure === null) {

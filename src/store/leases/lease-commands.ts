@@ -13,6 +13,7 @@ import {
 } from "../operations/command.ts";
 import { isLockKey, reserveLevel } from "../operations/limits.ts";
 import { makeSpace } from "../queues/make-space.ts";
+import { wakeAfterPauses } from "../queues/pause-expiry.ts";
 import type { StoreClock } from "../time/clock.ts";
 import { realTime, wallClockTimeOf } from "../time/clock.ts";
 import { renewTtl, ttlFor } from "./key-ttls.ts";
@@ -184,6 +185,7 @@ export function expireLeases(
     leases.push(id);
   }
   deleteKeys(store, deleted, revision);
+  wakeAfterPauses(store, deleted, revision);
   for (const id of leases.slice(0, ordinary.length)) removeWhenEmpty(store, id);
   return { kind: "expired", leases: leases.sort((a, b) => a - b), keys: deleted.length };
 }

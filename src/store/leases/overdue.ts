@@ -18,7 +18,7 @@ import {
   type Operation,
 } from "../operations/command.ts";
 import { expiryTtlsMax } from "../operations/limits.ts";
-import { queueKeysOf, queueNameOf } from "../operations/queue-keys.ts";
+import { queueKeysOf, queueNameOf, queueOfTake } from "../operations/queue-keys.ts";
 import { rangeInterval } from "../operations/rights.ts";
 import { keysOfTimedStep } from "../operations/timed-command.ts";
 import { operandsOf } from "../operations/validation.ts";
@@ -114,11 +114,17 @@ function* keysSeenBy(operation: Operation): Generator<string | KeyRange> {
       return yield operation;
     case "schedule":
       return yield* keysOfTimedStep(operation).keys;
+    case "take": {
+      const queue = queueOfTake(operation);
+      if (queue !== undefined) yield* pausesOf(queue);
+      return;
+    }
     case "sweep":
       if (operation.state === "failed") yield failedJobsOf(operation.prefix);
       return;
     case "queue-query":
-      if (operation.topic === "groups" || operation.topic === "failed")
+      if (operation.topic.endsWith("groups")) yield* pausesOf(queueNameOf(operation.prefix)!);
+      if (operation.topic.endsWith("groups") || operation.topic === "failed")
         yield failedJobsOf(operation.prefix);
       return;
     case "txn":
@@ -134,6 +140,11 @@ const failedJobsOf = (prefix: string): KeyRange => ({
   from: "",
   to: "",
 });
+
+function pausesOf(queue: string): readonly (string | KeyRange)[] {
+  const { paused, pausedGroup } = queueKeysOf(queue);
+  return [paused, { prefix: pausedGroup, from: "", to: "" }];
+}
 
 function* keysComparedBy(compare: Compare): Generator<string | KeyRange> {
   if ("keys" in compare) yield compare.keys;

@@ -35,6 +35,8 @@ export type QueueRules = {
    * field `failedAt` of a failed job, and the end note of a completed one (job-record.ts).
    */
   readonly knowsShortEnds: boolean;
+  /** Whether the expiry of a group's pause wakes the workers (queues/pause-expiry.ts). */
+  readonly wakesAfterPause: boolean;
   /** Matches the keys that hold jobs, and captures the path that names the job's state. */
   readonly jobPattern: RegExp;
   /** Matches the keys that control a queue's workers: pauses, signals, limits and rate windows. */
@@ -47,6 +49,7 @@ const firstLevelRules: QueueRules = {
   groupIndex: "stored",
   dropsData: "never",
   chargesIndex: false,
+  wakesAfterPause: false,
   limitsGroupBytes: false,
   knowsShortEnds: false,
   jobPattern: /^queue\/.*?\/:(waiting|waiting_ranked|running|failed)\//s,
@@ -75,6 +78,7 @@ const sixthLevelRules: QueueRules = {
   ...fifthLevelRules,
   dropsData: "on-demand",
   chargesIndex: true,
+  wakesAfterPause: true,
   limitsGroupBytes: true,
   knowsShortEnds: true,
 };

@@ -3,22 +3,26 @@
  * seeds.
  */
 import { expect, test } from "bun:test";
-import { drawProgram, supported } from "../../model/programs/draw.ts";
-import { featuresIn, Pairs } from "../../model/programs/features.ts";
+import { lacksRelease } from "../../harness/skip.ts";
+import { drawProgram } from "../../model/programs/draw.ts";
+import { features, featuresIn, ownFeatures, Pairs } from "../../model/programs/features.ts";
 import { play } from "../../model/programs/play.ts";
+import { latestRelease, loadRelease } from "../../model/programs/released.ts";
 import { runRecipes } from "../../model/world.ts";
 
-test("random programs that cover every pair of features agree with the model", () => {
-  const pairs = new Pairs(supported);
+test("random programs that cover every pair of features agree with the model", async () => {
+  const used = lacksRelease(latestRelease) ? ownFeatures : features;
+  if (used === features) await loadRelease();
+  const pairs = new Pairs(used);
   const playSeed = (seed: number): void => {
-    const { failure, end, met } = play(drawProgram(seed));
+    const { failure, end, met } = play(drawProgram(seed, used));
     expect(failure, `seed ${seed}`).toBeNull();
     if (end !== "undecided") pairs.add(met);
   };
   // tests/simulation/model.test.ts runs the earlier seeds.
   for (let seed = 61; seed <= 300; seed++) playSeed(seed);
   for (let seed = 301; seed < 5000 && pairs.neverMet.length > 0; seed++)
-    if (pairs.lacksPairOf(featuresIn([drawProgram(seed)]))) playSeed(seed);
+    if (pairs.lacksPairOf(featuresIn([drawProgram(seed, used)]))) playSeed(seed);
   expect(pairs.neverMet).toEqual([]);
 });
 

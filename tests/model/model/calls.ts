@@ -57,6 +57,8 @@ export type JobData = {
   readonly resultBytes?: number;
   /** If set, the handler adds a follow-up job in the job's transaction. */
   readonly next?: "same id" | "new id";
+  /** If set, the first run that finishes throws a `SnoozeError` with this delay. */
+  readonly snoozeMs?: number;
 };
 
 export const doneKey = "done";
@@ -84,6 +86,7 @@ export type Limits = {
   readonly running?: number;
   readonly runningPerGroup?: number;
   readonly waitingPerGroup?: number;
+  readonly bytesPerGroup?: number;
   readonly rate?: JobLimit;
 };
 
@@ -122,10 +125,12 @@ export type QueueCall =
         readonly olderThanMs?: number;
       };
     }
-  | { readonly kind: "pauseGroup" | "resumeGroup" | "countGroup"; readonly group: string }
+  | { readonly kind: "pause"; readonly forMs?: number }
+  | { readonly kind: "pauseGroup"; readonly group: string; readonly forMs?: number }
+  | { readonly kind: "resumeGroup" | "countGroup"; readonly group: string }
   | { readonly kind: "removeQueue" }
   | { readonly kind: "setLimits"; readonly limits: Limits }
-  | { readonly kind: "pause" | "resume" | "summary" | "limits" | "groups" };
+  | { readonly kind: "resume" | "summary" | "limits" | "groups" };
 
 export type Transact = {
   readonly kind: "transact";
@@ -156,6 +161,11 @@ export type WorkerOptions = {
    * finish.
    */
   readonly isQuick?: true;
+  /**
+   * If set, the worker runs the library of the latest release. It cannot snooze a job, and does not
+   * count interruptions.
+   */
+  readonly isReleased?: true;
 };
 
 /**
@@ -168,7 +178,8 @@ export type HandlerEvent = {
   readonly run: number;
 } & (
   | { readonly kind: "start"; readonly id: string; readonly mark: number; readonly attempt: number }
-  | { readonly kind: "end" | "abort" }
+  /** `snoozeMs` is set if the handler has snoozed its job. */
+  | { readonly kind: "end" | "abort"; readonly snoozeMs?: number | undefined }
 );
 
 export const stepsOf = ({ steps, times = 1 }: Transact): Transact["steps"] =>

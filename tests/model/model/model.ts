@@ -5,11 +5,13 @@
  */
 import { type Call, stepsOf, type Transact } from "./calls.ts";
 import { bytesOf, callKeys, expireKeys } from "./keys.ts";
+import { expirePauses } from "./pauses.ts";
 import {
   add,
   callQueue,
   exceedsGroupCap,
   expireFailed,
+  groupBytesOf,
   isOpen,
   type Job,
   jobsIn,
@@ -42,6 +44,7 @@ export function expire(state: State): void {
   expireKeys(store.keys, clock);
   expireRates(store.rates, clock);
   expireFailed(store.queue, clock);
+  expirePauses(store.queue.pauses, clock);
 }
 
 /** Applies a call to the model, and throws if the manual does not allow the actual reply. */
@@ -71,12 +74,14 @@ const changesQueue = ({ kind }: Call): boolean =>
 
 /**
  * Returns whether the call was rejected with `group-full`, and so had no effect. Checks that this
- * happens exactly when the call would exceed `waitingPerGroup`.
+ * happens exactly when the call would exceed `waitingPerGroup` or `bytesPerGroup`.
  */
 function isRefusedByGroupCap({ store, clock }: State, call: Call, reply: unknown): boolean {
   const isRefused = matches(error("group-full"), reply);
   const mayAdd = call.kind === "add" || call.kind === "transact";
-  if (!isRefused && (!mayAdd || store.queue.limits.waitingPerGroup === undefined)) return false;
+  const { waitingPerGroup, bytesPerGroup = Infinity } = store.queue.limits;
+  const hasCap = waitingPerGroup !== undefined || bytesPerGroup < Infinity;
+  if (!isRefused && (!mayAdd || !hasCap)) return false;
   // The manual does not specify whether a job that is canceled in the same transaction counts
   // toward the limit.
   if (call.kind === "transact" && call.steps.some(({ kind }) => kind === "cancel"))
@@ -84,7 +89,14 @@ function isRefusedByGroupCap({ store, clock }: State, call: Call, reply: unknown
   const changed = structuredClone(store);
   apply(changed, clock, call, { id: "new", ...Object(reply) });
   const added = [...changed.queue.jobs.values()].filter(({ id }) => !store.queue.jobs.has(id));
-  const isExceeded = exceedsGroupCap(changed.queue, added);
+  const sizes = added.flatMap(({ rules: { group } }) =>
+    group === undefined ? [] : groupBytesOf(changed.queue, group),
+  );
+  // An accepted call must fit even with the lower bounds of the sizes, and a rejected call must be
+  // too large at least with the upper bounds.
+  const isExceeded =
+    exceedsGroupCap(changed.queue, added) ||
+    sizes.some(({ least, most }) => (isRefused ? most : least) > bytesPerGroup);
   demand(isRefused === isExceeded, "results", `the group is ${isExceeded ? "" : "not "}full`);
   return isRefused;
 }
@@ -237,6 +249,7 @@ export function deadlinesOf(state: State): Deadline[] {
   return [
     ...keyDeadlines(state),
     ...jobDeadlines(state),
+    ...[...store.queue.pauses.values()].flatMap((end) => end ?? []),
     ...[...store.schedules.values()].map(({ nextAt }) => at(clock, nextAt)),
     ...windows.flatMap(({ windowMs }) =>
       starts.times.map((start) => at(clock, clock.timeOfDay - clock.real + start.at + windowMs)),
@@ -265,8 +278,10 @@ export function dutiesOf(state: State, leaseMs: number): Duty[] {
   for (const [run, { job, worker }] of runs)
     if (isLost(state, run) && !workers.get(worker)?.isPaused)
       owe(`the handler of job ${job.id} is not aborted`, reactionMs);
-  for (const { id, data } of jobsIn(queue, "ending")) {
-    const fits = hasAmpleRoom(state) || (hasReserve && !data.next && !data.writes);
+  for (const job of jobsIn(queue, "ending")) {
+    const { id, data } = job;
+    const isSnoozed = state.endings.get(job)?.snoozeMs !== undefined;
+    const fits = hasAmpleRoom(state) || (hasReserve && (isSnoozed || (!data.next && !data.writes)));
     owe(`the end of job ${id} is not stored`, fits ? reactionMs : null);
   }
   if (awake.length === 0) return duties;

@@ -8,7 +8,8 @@ import type {
   ScheduleCall,
   ShownState,
 } from "./calls.ts";
-import { Any, between, matches, oneOf } from "./replies.ts";
+import { describePause, type Pauses, pause, wholeQueue } from "./pauses.ts";
+import { Any, between, matches, oneOf, show } from "./replies.ts";
 import {
   after,
   atAge,
@@ -51,6 +52,10 @@ export type Job = {
   lostLeases: number;
   /** The number of lost leases that definitely count as crashes, because the worker was killed. */
   crashes: number;
+  /** Bounds on how often a stopping worker has recorded an interruption of the job. */
+  interruptions: { least: number; most: number };
+  /** The number of attempts that have ever failed. Retrying a failed job keeps their errors. */
+  errors: number;
   wasRetried: boolean;
   /** When a failed or completed job is deleted, or null if it is kept forever. */
   keptUntil: Deadline | null;
@@ -62,8 +67,7 @@ export type Job = {
 
 export type Queue = {
   readonly jobs: Map<string, Job>;
-  isPaused: boolean;
-  readonly pausedGroups: Set<string>;
+  readonly pauses: Pauses;
   limits: Limits;
   arrivals: number;
 };
@@ -131,6 +135,8 @@ export function addJob(
     failures: 0,
     lostLeases: 0,
     crashes: 0,
+    interruptions: { least: 0, most: 0 },
+    errors: 0,
     wasRetried: false,
     keptUntil: null,
     mayBeBare: false,
@@ -169,6 +175,21 @@ export const exceedsGroupCap = (queue: Queue, added: readonly Job[]): boolean =>
       jobsIn(queue, "queued").filter(({ rules }) => rules.group === group).length >
         (queue.limits.waitingPerGroup ?? Infinity),
   );
+
+/**
+ * Returns bounds on the size of a group, as `bytesPerGroup` counts it. The manual says only that a
+ * job counts with its key, its record and 256 bytes.
+ */
+export function groupBytesOf({ jobs }: Queue, group: string): { least: number; most: number } {
+  const bytes = { least: 0, most: 0 };
+  for (const job of jobs.values()) {
+    if (job.rules.group !== group) continue;
+    const result = job.state === "completed" ? resultOf(job) : 0;
+    bytes.least += job.mayBeBare && job.state === "completed" ? 0 : 350 + result;
+    bytes.most += 750 + 250 * job.errors + result;
+  }
+  return bytes;
+}
 
 type JobCall = Exclude<QueueCall, Add | ScheduleCall>;
 
@@ -219,34 +240,49 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
     case "removeQueue": {
       const { size } = jobs;
       jobs.clear();
-      queue.pausedGroups.clear();
-      Object.assign(queue, { isPaused: false, limits: {} });
+      queue.pauses.clear();
+      queue.limits = {};
       return size;
     }
     case "pauseGroup":
-      return void queue.pausedGroups.add(call.group);
+      return pause(queue.pauses, clock, call.group, call.forMs);
     case "resumeGroup":
-      return void queue.pausedGroups.delete(call.group);
+      return void queue.pauses.delete(call.group);
     case "countGroup":
       return countsOf(call.group);
     case "groups": {
-      const known = [...jobs.values()].filter(({ state }) => state !== "completed");
-      const names = [...known.flatMap(({ rules }) => rules.group ?? []), ...queue.pausedGroups];
-      return [...new Set(names)]
-        .sort()
-        .map((group) => ({ group, ...countsOf(group), isPaused: queue.pausedGroups.has(group) }))
-        .sort((a, b) => b.waiting + b.delayed - a.waiting - a.delayed || b.failed - a.failed);
+      const namesOf = (some: readonly Job[]) => some.flatMap(({ rules }) => rules.group ?? []);
+      const hasLimit = queue.limits.bytesPerGroup !== undefined;
+      // Completed jobs keep their group in the list only if they count toward a limit. A full store
+      // may have dropped the name of their group.
+      const counted = [...jobs.values()].filter(({ state }) => hasLimit || state !== "completed");
+      const sure = namesOf(counted.filter((job) => job.state !== "completed" || !job.mayBeBare));
+      const describeGroup = (group: string) => {
+        const { least, most } = groupBytesOf(queue, group);
+        const bytes = between(least, most);
+        return { group, ...countsOf(group), ...describePause(queue.pauses, clock, group), bytes };
+      };
+      const listOfGroups = (names: readonly string[]) =>
+        [...new Set([...names, ...queue.pauses.keys()])]
+          .filter((group) => group !== wholeQueue)
+          .sort()
+          .map(describeGroup)
+          .sort((a, b) => b.waiting + b.delayed - a.waiting - a.delayed || b.failed - a.failed);
+      return new Any(show(listOfGroups(sure)), (actual: { group: string }[]) => {
+        const listed = namesOf(counted).filter((name) => actual.some((one) => one.group === name));
+        return matches(listOfGroups([...sure, ...listed]), actual);
+      });
     }
     case "pause":
+      return pause(queue.pauses, clock, wholeQueue, call.forMs);
     case "resume":
-      queue.isPaused = call.kind === "pause";
-      return undefined;
+      return void queue.pauses.delete(wholeQueue);
     case "setLimits":
       queue.limits = call.limits;
       return undefined;
     case "limits": {
-      const { running, runningPerGroup, waitingPerGroup, rate } = queue.limits;
-      return { running, runningPerGroup, waitingPerGroup, rate };
+      const { running, runningPerGroup, waitingPerGroup, bytesPerGroup, rate } = queue.limits;
+      return { running, runningPerGroup, waitingPerGroup, bytesPerGroup, rate };
     }
     case "getJob": {
       const job = jobs.get(call.id);
@@ -261,7 +297,7 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
         running: shown("running").length,
         failed: shown("failed").length,
         completed: shown("completed").length,
-        isPaused: queue.isPaused,
+        ...describePause(queue.pauses, clock, wholeQueue),
         oldestWaitingMs: between(0, longestWaitMs(shown("waiting"), clock)),
       };
   }
@@ -276,6 +312,7 @@ export const resultOf = ({ data }: Job): number => data.resultBytes ?? 1;
 function describe(job: Job, clock: Clock): unknown {
   const { id, data, failures, schedule } = job;
   const state = shownState(job, clock);
+  const { least, most } = job.interruptions;
   const whole = {
     id,
     state,
@@ -283,6 +320,10 @@ function describe(job: Job, clock: Clock): unknown {
     priority: priorityOf(job),
     group: job.rules.group,
     attempts: failures,
+    interruptions: new Any(
+      `${least} to ${most}`,
+      (count = 0 as never) => count >= least && count <= most,
+    ),
     schedule: schedule?.name,
     result: state === "completed" ? resultOf(job) : undefined,
   };

@@ -4,6 +4,7 @@
  * definitely allowed.
  */
 import type { JobLimit } from "./calls.ts";
+import { isSurelyPaused, wholeQueue } from "./pauses.ts";
 import { isAheadOf, type Job, jobsIn, laneOf, priorityOf, type Queue } from "./queue.ts";
 import { runsOf } from "./schedules.ts";
 import { slackMs } from "./time.ts";
@@ -49,8 +50,8 @@ function isLaneFull(job: Job, { limits }: Queue, holders: readonly Job[]): boole
 
 const holdersOf = (queue: Queue): Job[] => jobsIn(queue, "running", "ending", "abandoned");
 
-const isInPausedGroup = ({ rules: { group } }: Job, { pausedGroups }: Queue): boolean =>
-  group !== undefined && pausedGroups.has(group);
+const mayBeInPausedGroup = ({ rules: { group } }: Job, { pauses }: Queue): boolean =>
+  group !== undefined && pauses.has(group);
 
 /**
  * Returns whether the job may be suspected of crashing workers. A worker runs only one suspect at a
@@ -74,7 +75,7 @@ function mayWaitForSuspect(job: Job, queue: Queue): boolean {
 
 /** Returns whether the job is definitely due and nothing blocks its group. */
 function isSurelyReady(job: Job, { queue, at }: Situation, holders: readonly Job[]): boolean {
-  if (job.due.to > at || isLaneFull(job, queue, holders) || isInPausedGroup(job, queue))
+  if (job.due.to > at || isLaneFull(job, queue, holders) || mayBeInPausedGroup(job, queue))
     return false;
   if (holders.some(maySuspect) && mayWaitForSuspect(job, queue)) return false;
   // A scheduled run that must wait for an earlier run also waits during that run's backoff.
@@ -89,7 +90,7 @@ function isSurelyReady(job: Job, { queue, at }: Situation, holders: readonly Job
  */
 export function limitReached(situation: Situation): "pause" | "rate" | "running" | null {
   const { queue, starts, at } = situation;
-  if (queue.isPaused) return "pause";
+  if (queue.pauses.has(wholeQueue)) return "pause";
   if (holdersOf(queue).length >= (queue.limits.running ?? Infinity)) return "running";
   const isExhausted = ({ jobs, windowMs }: JobLimit): boolean =>
     starts.times.filter((start) => start.at + windowMs + slackMs > at).length >= jobs;
@@ -114,8 +115,8 @@ function rivalsOf(job: Job, situation: Situation): Job[] {
 /** Returns the reason why the job must not start now, or null if it may start. */
 export function objectionTo(job: Job, situation: Situation): string | null {
   const { queue, starts, at } = situation;
-  if (queue.isPaused) return "in a paused queue";
-  if (isInPausedGroup(job, queue)) return "in a paused group";
+  if (isSurelyPaused(queue.pauses, wholeQueue, at)) return "in a paused queue";
+  if (isSurelyPaused(queue.pauses, job.rules.group, at)) return "in a paused group";
   if (at < job.due.from) return `${Math.round(job.due.from - at)} ms early`;
   const running = jobsIn(queue, "running");
   if (running.length >= (queue.limits.running ?? Infinity)) return "above the limit `running`";

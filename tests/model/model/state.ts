@@ -34,7 +34,14 @@ export type State = {
    * For each job in the "ending" state, the time its handler finished and the options of its
    * worker.
    */
-  readonly endings: Map<Job, { readonly at: number; readonly options: WorkerOptions }>;
+  readonly endings: Map<Job, Ending>;
+};
+
+type Ending = {
+  readonly at: number;
+  readonly options: WorkerOptions;
+  /** Set if the handler has snoozed the job. */
+  readonly snoozeMs: number | undefined;
 };
 
 export const unlimited: Bytes = { least: Infinity, most: Infinity };
@@ -47,7 +54,7 @@ export const newState = (timeOfDay: number): State => ({
   store: {
     keys: new Map(),
     rates: new Set(),
-    queue: { jobs: new Map(), isPaused: false, pausedGroups: new Set(), limits: {}, arrivals: 0 },
+    queue: { jobs: new Map(), pauses: new Map(), limits: {}, arrivals: 0 },
     schedules: new Map(),
     isShareUsed: false,
   },

@@ -79,7 +79,8 @@ function onEvent(state: State, event: HandlerEvent): string | null {
     demand(event.kind === "end", "results", `job ${job.id} is aborted without a reason`);
     job.state = "ending";
     job.lastRun.push(timeOfDayAt(state.clock, event.at));
-    state.endings.set(job, { at: event.at, options: state.workers.get(worker)!.options });
+    const { options } = state.workers.get(worker)!;
+    state.endings.set(job, { at: event.at, options, snoozeMs: event.snoozeMs });
   }
   state.runs.delete(event.run);
   return null;
@@ -128,9 +129,14 @@ export function onReleased(state: State, job: Job): void {
   if (ending === undefined) return;
   job.lastRun.push(clock.timeOfDay);
   const { data, rules } = job;
-  const { at, options } = ending;
+  const { at, options, snoozeMs } = ending;
+  if (snoozeMs !== undefined) {
+    job.due = after(clock, snoozeMs, at);
+    return;
+  }
   if (!throwsIn(job.failures + 1, data)) return complete(state, job, at);
   job.failures += 1;
+  job.errors += 1;
   const isFinal = data.throws === "permanent" || options.minusOne === "constant";
   if (!isFinal && job.failures < (rules.attempts ?? options.attempts)) {
     const backoffMs = options.minusOne === "passed" ? 0 : options.backoffMs;
@@ -138,6 +144,7 @@ export function onReleased(state: State, job: Job): void {
     return;
   }
   job.state = "failed";
+  job.interruptions = { least: 0, most: options.isReleased ? job.interruptions.most : 0 };
   job.keptUntil = rules.keepFailedMs === undefined ? null : after(clock, rules.keepFailedMs, at);
   job.mayBeBare = !hasAmpleRoom(state);
   store.queue.jobs.set(job.id, job);
@@ -152,6 +159,7 @@ function complete(state: State, job: Job, endedAt: number): void {
   const { keys, queue } = state.store;
   const { keepIdMs = keepIdMsDefault } = job.rules;
   job.state = "completed";
+  job.interruptions = { least: 0, most: 0 };
   job.keptUntil = after(clock, keepIdMs, endedAt);
   job.mayBeBare = !hasAmpleRoom(state);
   if (keepIdMs === 0 || job.data.next === "same id") queue.jobs.delete(job.id);

@@ -13,6 +13,7 @@ import {
 } from "../model/calls.ts";
 import { namespace } from "../model/state.ts";
 import { library, queueOf } from "./library.ts";
+import { type Build, ownBuild, releasedBuild } from "./released.ts";
 import { type Machine, type Testbed, upkeepMs } from "./testbed.ts";
 
 /** The job lease duration, which is long enough to survive a failover. */
@@ -33,6 +34,8 @@ export class Crew {
   readonly #testbed: Testbed;
   readonly #secret: string | null;
   readonly #finishers = new Map<number, () => void>();
+  /** The jobs that have been snoozed, by ID and mark. */
+  readonly #snoozed = new Set<string>();
   #lastRun = 0;
 
   constructor(testbed: Testbed, secret: string | null) {
@@ -41,10 +44,13 @@ export class Crew {
   }
 
   /**
-   * Starts a worker. Reuses the process of a stopped worker with the same number, if there is one.
+   * Starts a worker. Reuses the process of a stopped worker with the same number, if there is one
+   * and it runs the same build.
    */
-  start(worker: number, { isQuick, minusOne, ...options }: WorkerOptions): void {
-    const process = this.processes.get(worker) ?? this.#newProcess();
+  start(worker: number, { isQuick, isReleased, minusOne, ...options }: WorkerOptions): void {
+    const build = isReleased ? releasedBuild() : ownBuild;
+    if ((this.processes.get(worker)?.machine.build ?? build) !== build) this.kill(worker);
+    const process = this.processes.get(worker) ?? this.#newProcess(build);
     this.processes.set(worker, process);
     const queue = queueOf(process.boat.namespace(namespace));
     const handler = async (job: Job<JobData>, context: JobContext): Promise<string> => {
@@ -62,8 +68,11 @@ export class Crew {
         context.tx.add(queue, next.data, { id: next.id!, onDuplicate() {} });
       }
       if (!isQuick) await this.#untilFinished(run, context.signal);
-      report({ kind: context.signal.aborted ? "abort" : "end" });
+      const { aborted } = context.signal;
+      const snoozeMs = aborted || isReleased ? undefined : this.#snoozeOnce(job);
+      report({ kind: aborted ? "abort" : "end", snoozeMs });
       context.signal.throwIfAborted();
+      if (snoozeMs !== undefined) throw new library.SnoozeError({ delayMs: snoozeMs });
       if (throwsIn(attempt, data)) throw errorOf(data);
       return "r".repeat(data.resultBytes ?? 1);
     };
@@ -83,6 +92,14 @@ export class Crew {
     this.#testbed.advance(upkeepMs);
   }
 
+  /** Returns the job's `snoozeMs`, unless the job has been snoozed before. */
+  #snoozeOnce({ id, data }: Job<JobData>): number | undefined {
+    const name = `${id} ${data.mark}`;
+    if (this.#snoozed.has(name)) return undefined;
+    this.#snoozed.add(name);
+    return data.snoozeMs;
+  }
+
   #backoffOf(minusOne: "constant" | "passed"): (attempt: number, error: unknown) => number {
     const retryTimes = new Map<unknown, number>();
     return (_, error) => {
@@ -93,8 +110,8 @@ export class Crew {
     };
   }
 
-  #newProcess(): WorkerProcess {
-    const machine = this.#testbed.addMachine();
+  #newProcess(build: Build): WorkerProcess {
+    const machine = this.#testbed.addMachine(build);
     return { machine, boat: this.#testbed.connect(machine, this.#secret), worker: null };
   }
 

@@ -3,7 +3,6 @@
  * steps that use only those features (swarm testing).
  */
 import { type Random, seededRandom } from "../../../src/base/random.ts";
-import { Queue } from "../../../src/library/recipes/queue/queue.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
 import { bernoulli } from "../../simulator/chance.ts";
 import {
@@ -19,7 +18,7 @@ import {
   type When,
   type Write,
 } from "../model/calls.ts";
-import { type Feature, features } from "./features.ts";
+import { type Feature, features, ownFeatures } from "./features.ts";
 import type { Program, Setup, Step } from "./program.ts";
 
 const hourMs = 3_600_000;
@@ -32,32 +31,25 @@ const ids = ["a", "b", "c"];
  */
 const durationsMs = [2000, 2000, 5000, 20_000, hourMs / 2, 2 * hourMs];
 
+/** Enough for one job, for a few jobs, and for one job with a large result. */
+const groupLimitsBytes = [690, 1600, 22_000];
+
 const ofGroups: readonly Feature[] = [
   "groups",
   "runningPerGroup",
   "selectors",
   "paused group",
   "waitingPerGroup",
+  "bytesPerGroup",
+  "timed pause",
 ];
 
-const ofQueueLimits: readonly Feature[] = [
-  "groups",
-  "running",
-  "runningPerGroup",
-  "rate of a queue",
-  "overlap",
-];
-
-/** The features that the library in this checkout supports. */
-export const supported = features.filter(
-  (feature) => "setLimits" in Queue.prototype || !ofQueueLimits.includes(feature),
-);
-
-export function drawProgram(seed: number): Program {
+/** Generates the program for a seed. It uses only features from `allowed`. */
+export function drawProgram(seed: number, allowed: readonly Feature[] = ownFeatures): Program {
   const random = seededRandom(seed + 2 ** 46);
   const share = pick(random, [0.15, 0.3, 0.45, 0.7]);
   const drawn = features.filter(() => bernoulli(random, share));
-  const subset = new Set(drawn.filter((feature) => supported.includes(feature)));
+  const subset = new Set(drawn.filter((feature) => allowed.includes(feature)));
   return new Draw(random, subset).program(seed);
 }
 
@@ -193,6 +185,13 @@ class Draw {
         () => ({ kind: "resumeGroup", group: group() }),
       ],
       waitingPerGroup: [setLimits],
+      bytesPerGroup: [setLimits, setLimits, () => ({ kind: "groups" })],
+      "timed pause": [
+        () => ({ kind: "pauseGroup", group: group(), forMs: this.#pick(...durationsMs) }),
+        () => ({ kind: "pauseGroup", group: group(), forMs: 2000 }),
+        () => ({ kind: "pause", forMs: this.#pick(...durationsMs) }),
+        () => this.#pick<Step[]>({ kind: "groups" }, { kind: "summary" }),
+      ],
       "removed queue": [() => ({ kind: "removeQueue" })],
     };
   }
@@ -281,7 +280,8 @@ class Draw {
       const { group: _group, ...withoutGroup } = call;
       // The group is omitted, because whether it is full would depend on what the workers do during
       // the fault.
-      return this.#subset.has("waitingPerGroup") ? withoutGroup : call;
+      const hasCap = this.#subset.has("waitingPerGroup") || this.#subset.has("bytesPerGroup");
+      return hasCap ? withoutGroup : call;
     };
     const limited = this.#subset.has("rateLimit") ? [() => this.#rateCall("rateLimit")] : [];
     return this.#pick<(() => Call)[]>(
@@ -296,6 +296,7 @@ class Draw {
     return {
       mark: ++this.#lastNumber,
       ...this.#maybe("failures", () => ({ throws: this.#pick(1, 1, 2, 9, "permanent") })),
+      ...this.#maybe("snooze", () => ({ snoozeMs: this.#pick(0, 2000, 5000, hourMs / 2) })),
       ...this.#maybe("writes of jobs", () => ({ writes: true })),
       // Large results would fill the small store that the "many rate names" feature uses.
       ...(this.#subset.has("many rate names")
@@ -389,6 +390,7 @@ class Draw {
       ...this.#maybe("runningPerGroup", () => ({ runningPerGroup: this.#pick(1, 1, 2) })),
       ...this.#maybe("rate of a queue", () => ({ rate: rate() })),
       ...this.#maybe("waitingPerGroup", () => ({ waitingPerGroup: this.#pick(1, 2, 4) })),
+      ...this.#maybe("bytesPerGroup", () => ({ bytesPerGroup: this.#pick(...groupLimitsBytes) })),
     };
     return { kind: "setLimits", limits };
   }
@@ -403,6 +405,7 @@ class Draw {
       backoffMs: this.#pick(1500, 4000),
       ...(minusOne !== undefined && { minusOne }),
       ...this.#maybe("quick handlers", () => ({ isQuick: true })),
+      ...this.#maybe("released worker", () => ({ isReleased: true })),
     };
   }
 }

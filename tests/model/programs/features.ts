@@ -62,11 +62,23 @@ const patterns = {
   "paused group": /"pauseGroup"/,
   waitingPerGroup: /"waitingPerGroup"/,
   "removed queue": /"removeQueue"/,
+  bytesPerGroup: /"bytesPerGroup"/,
+  snooze: /"snoozeMs"/,
+  "timed pause": /"forMs"/,
+  "released worker": /"isReleased"/,
 } as const;
 
 export type Feature = keyof typeof patterns;
 
 export const features = Object.keys(patterns) as Feature[];
+
+/** The features of programs that only use the library in this checkout. */
+export const ownFeatures = features.filter((feature) => feature !== "released worker");
+
+const unreleased: readonly Feature[] = ["bytesPerGroup", "snooze", "timed pause"];
+
+/** The features of programs that also run against the latest release. */
+export const releasedFeatures = ownFeatures.filter((feature) => !unreleased.includes(feature));
 
 /**
  * Returns the features that a run used. `parts` contains the setup and the executed steps with

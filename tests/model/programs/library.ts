@@ -141,7 +141,10 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
     case "selected":
       return await queue[call.verb](call.selector as never);
     case "pauseGroup":
-      return await queue.pause({ group: call.group });
+    case "pause": {
+      const { kind: _kind, ...options } = call;
+      return await queue.pause(options);
+    }
     case "resumeGroup":
       return await queue.resume({ group: call.group });
     case "countGroup":
@@ -159,7 +162,6 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
       return await queue.removeSchedule(call.name);
     case "setLimits":
       return await queue.setLimits(call.limits);
-    case "pause":
     case "resume":
     case "summary":
     case "groups":

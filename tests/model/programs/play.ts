@@ -15,6 +15,7 @@ import {
   restore,
   unseen,
 } from "../model/model.ts";
+import { wholeQueue } from "../model/pauses.ts";
 import { isOpen, type Job, jobsIn } from "../model/queue.ts";
 import { Broken, type Check, demand, matches, show, Undecided } from "../model/replies.ts";
 import { hasAmpleRoom, namespace, type State, unlimited } from "../model/state.ts";
@@ -419,6 +420,13 @@ class Player {
   #stop(worker: number): void {
     const state = this.#state;
     const own = [...state.runs.values()].filter((run) => run.worker === worker);
+    // A full store may reject the count of interruptions, and a released worker does not keep it.
+    const isCounted = hasAmpleRoom(state) && !state.workers.get(worker)!.options.isReleased;
+    for (const { job, isRevoked } of own) {
+      if (isRevoked) continue;
+      job.interruptions.least += Number(isCounted);
+      job.interruptions.most += 1;
+    }
     revoke(state, worker);
     this.#crew.stop(worker);
     state.workers.delete(worker);
@@ -570,14 +578,17 @@ class Player {
     const { store } = state;
     for (const name of store.schedules.keys()) this.#step({ kind: "removeSchedule", name });
     if (Object.keys(store.queue.limits).length > 0) this.#step({ kind: "setLimits", limits: {} });
-    if (store.queue.isPaused) this.#step({ kind: "resume" });
-    for (const group of store.queue.pausedGroups) this.#step({ kind: "resumeGroup", group });
+    // A pause with an end is left in place, because it must end by itself.
+    for (const [group, end] of store.queue.pauses)
+      if (end === null)
+        this.#step(group === wholeQueue ? { kind: "resume" } : { kind: "resumeGroup", group });
     if (store.queue.jobs.size > 0) this.#step(lastWorker);
     // A rate limit window outlives the last job that it counted, so the loop needs one more round
     // after that job.
     let mayHaveWindow = true;
     const isBusy = (): boolean =>
-      store.queue.jobs.size > 0 || keyDeadlines(state).length > 0 || store.isShareUsed;
+      store.queue.jobs.size + store.queue.pauses.size + keyDeadlines(state).length > 0 ||
+      store.isShareUsed;
     for (let round = 0; mayHaveWindow || isBusy(); round++) {
       if (round > 1000) throw new Stuck();
       follower.settle();
@@ -603,11 +614,11 @@ class Player {
     const expected = entriesOf(this.#state.store.keys, "").map(([key, n]) => [namespace + key, n]);
     const problem = `the store has ${show(pairsOf(own))}, not ${show(expected)}`;
     demand(matches(expected, pairsOf(own)), "leftovers", problem);
-    // An empty queue keeps up to five small keys.
+    // An empty queue keeps up to six small keys.
     const others = entries.filter((entry) => !own.includes(entry)).map(({ key }) => key);
     const isEmptyQueue =
-      others.length <= 5 &&
-      others.every((key) => /\/:(clock|signal|waiting_wake|totals|limits)$/.test(key));
+      others.length <= 6 &&
+      others.every((key) => /\/:(clock|signal|waiting_wake|totals|crashes|limits)$/.test(key));
     demand(isEmptyQueue, "leftovers", `the store has the keys ${show(others)}`);
     const processes = [...this.#crew.processes.values()];
     const workers = processes.flatMap(({ worker }) => worker ?? []);

@@ -11,8 +11,6 @@ import type { Clock } from "../../../src/base/clock.ts";
 import { Client, type ClientMachine, type ClientTarget } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import type { Boat } from "../../../src/index.ts";
-import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
-import { SecureChannels } from "../../../src/protocol/secure-channels.ts";
 import { defaultPacking } from "../../../src/raft/log.ts";
 import { defaultRaftTiming } from "../../../src/raft/state.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
@@ -20,8 +18,8 @@ import { randomDelays } from "../../../src/simulator/network.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { memoryTarget } from "../memory-target.ts";
 import { demand } from "../model/replies.ts";
-import { library } from "./library.ts";
 import type { Setup } from "./program.ts";
+import { type Build, ownBuild } from "./released.ts";
 
 /** The call timeout. It is longer than any fault, so every call gets a reply. */
 const callMsMax = 30_000;
@@ -40,6 +38,7 @@ export class Machine {
   /** The timers that are scheduled and have not fired yet. */
   readonly timers = new Set<object>();
   readonly skipListeners = new Set<() => void>();
+  readonly build: Build;
   readonly parts: ClientMachine & { readonly unixMs: () => number };
   /**
    * Incoming datagrams are held back while the machine is unreachable or paused. A paused machine
@@ -50,7 +49,8 @@ export class Machine {
   /** The datagram handler of the process that most recently opened the machine's address. */
   #onDatagram: Parameters<ClientMachine["openSocket"]>[1]["onDatagram"] | null = null;
 
-  constructor(cluster: SimCluster, host: string) {
+  constructor(cluster: SimCluster, host: string, build: Build) {
+    this.build = build;
     const scheduleAt: Clock["scheduleAt"] = (time, callback) => {
       const timer = {};
       this.timers.add(timer);
@@ -73,7 +73,7 @@ export class Machine {
         this.skipListeners.add(listener);
         return () => void this.skipListeners.delete(listener);
       },
-      openChannels: (options) => new SecureChannels(options),
+      openChannels: (options) => new build.SecureChannels(options),
       openSocket: async (_, { onDatagram }) => {
         this.#onDatagram = onDatagram;
         const socket = cluster.network.open({ host, port: 1 }, (from, bytes) => {
@@ -145,17 +145,17 @@ export class Testbed {
     return outcome.value;
   }
 
-  addMachine(): Machine {
-    const machine = new Machine(this.cluster, `10.0.1.${this.machines.length + 1}`);
+  addMachine(build = ownBuild): Machine {
+    const machine = new Machine(this.cluster, `10.0.1.${this.machines.length + 1}`, build);
     this.machines.push(machine);
     return machine;
   }
 
-  #targetOf({ parts }: Machine, secret: string | null): ClientTarget {
+  #targetOf({ parts, build }: Machine, secret: string | null): ClientTarget {
     return {
       nodes: this.servers.map(({ id }) => ({ id, address: this.cluster.addressOf(id) })),
       cluster: this.cluster.clusterId,
-      keys: secret === null ? wellKnownKeys : library.Boat.keysOfSecret(secret),
+      keys: secret === null ? build.wellKnownKeys : build.library.Boat.keysOfSecret(secret),
       datagramBytesMax: 60_000,
       machine: parts,
     };
@@ -163,7 +163,7 @@ export class Testbed {
 
   /** Connects a client from the machine. If `secret` is null, the client has operator rights. */
   connect(machine: Machine, secret: string | null): Boat {
-    return this.await(library.Boat.open(this.#targetOf(machine, secret), callMsMax));
+    return this.await(machine.build.library.Boat.open(this.#targetOf(machine, secret), callMsMax));
   }
 
   /**

@@ -2,8 +2,8 @@
 import { expect } from "bun:test";
 import { library } from "../build.ts";
 import type { Context } from "../context.ts";
-import { none, silent } from "../jobs.ts";
-import { errorOf, gate, test, untilAborted } from "../suite.ts";
+import { collect, none, silent } from "../jobs.ts";
+import { errorOf, gate, test, times, untilAborted } from "../suite.ts";
 
 const isNew = (t: Context, feature: string): void =>
   t.newFeature(["33629a68", "ea85b51c"], feature);
@@ -48,14 +48,14 @@ test.simulated(
   "a SnoozeError rejects a time that is missing, ambiguous or not a number",
   async (t) => {
     isNew(t, "SnoozeError");
-    const times = [
+    const invalid = [
       {},
       1000,
       { delay: 1 },
       { delayMs: Number.NaN },
       { delayMs: 1, runAt: new Date() },
     ];
-    for (const time of times)
+    for (const time of invalid)
       expect(await errorOf(() => new library.SnoozeError(time))).toMatchObject({
         code: "invalid-argument",
       });
@@ -80,4 +80,74 @@ test("a job counts how often a stopping worker interrupted it, and keeps its att
   const [interrupted, untouched] = [await queue.get("a"), await queue.get("b")];
   expect(interrupted).toMatchObject({ state: "waiting", attempts: 0, interruptions: 3 });
   expect([interrupted!.crashes, untouched!.interruptions]).toEqual([undefined, undefined]);
+});
+
+for (const [name, selector] of Object.entries({ queue: {}, group: { group: "g" } })) {
+  const stateOf = async (t: Context) => {
+    const queue = t.boat.queue("q");
+    const { isPaused, pausedUntil } =
+      name === "queue" ? await queue.summary() : ((await queue.groups())[0] ?? {});
+    return { isPaused, leftS: pausedUntil && Math.round((pausedUntil - t.timeOfDay) / 1000) };
+  };
+
+  test(`workers resume by themselves when the pause of a ${name} ends`, async (t) => {
+    isNew(t, "the `forMs` option of `pause`");
+    const queue = t.boat.queue("q");
+    const startedAt = t.now;
+    await t.other.queue("q").pause({ ...selector, forMs: 400 });
+    await queue.add(0, { id: "a", group: "g" });
+    await queue.work(() => t.now);
+    expect((await queue.result("a", { timeoutMs: 20_000 })) - startedAt).toBeGreaterThan(390);
+  });
+
+  test.simulated(`a timed pause of a ${name} extends a pause, but never shortens it`, async (t) => {
+    isNew(t, "the `forMs` option of `pause`");
+    const queue = t.boat.queue("q");
+    await queue.add(0, { group: "g" });
+    const after = async (options: object) => {
+      await queue.pause({ ...selector, ...options });
+      return await stateOf(t);
+    };
+    expect(await after({ forMs: 10_000 })).toEqual({ isPaused: true, leftS: 10 });
+    expect(await after({ forMs: 60_000 })).toEqual({ isPaused: true, leftS: 60 });
+    expect(await after({ forMs: 1000 })).toEqual({ isPaused: true, leftS: 60 });
+    expect(await after({})).toEqual({ isPaused: true });
+    expect(await after({ forMs: 1000 })).toEqual({ isPaused: true });
+    await t.cluster.skip("2m");
+    expect(await stateOf(t)).toEqual({ isPaused: true });
+    await queue.resume(selector);
+    await after({ forMs: 60_000 });
+    await queue.resume(selector);
+    expect(await stateOf(t)).toEqual({ isPaused: false });
+  });
+
+  test.simulated(`the longest of many concurrent pauses of a ${name} wins`, async (t) => {
+    isNew(t, "the `forMs` option of `pause`");
+    const queue = t.boat.queue("q");
+    await Promise.all(times(30, (at) => queue.pause({ ...selector, forMs: 10_000 * (at + 1) })));
+    expect((await stateOf(t)).leftS).toBe(300);
+  });
+
+  test.simulated(`the pause of a ${name} survives a restart, and then ends`, async (t) => {
+    isNew(t, "the `forMs` option of `pause`");
+    const queue = t.boat.queue("q");
+    await queue.pause({ ...selector, forMs: 20_000 });
+    await queue.add("x", { group: "g" });
+    const seen = await collect(queue, silent);
+    for (const node of [1, 2, 3]) t.cluster.kill(node);
+    await t.sleep(5000);
+    t.cluster.restart();
+    await t.sleep(14_000);
+    expect(seen).toEqual([]);
+    await t.within(1500, () => expect(seen).toEqual(["x"]));
+  });
+}
+
+test.simulated("`pause` accepts a time that has passed, but not a missing one", async (t) => {
+  isNew(t, "the `forMs` option of `pause`");
+  const queue = t.boat.queue("q");
+  await queue.pause({ forMs: -5 });
+  for (const forMs of [undefined, Number.NaN, "1s"])
+    expect((await errorOf(queue.pause({ forMs }))).code).toBe("invalid-argument");
+  await t.within(200, async () => expect((await queue.summary()).isPaused).toBe(false));
 });

@@ -1,15 +1,10 @@
-/**
- * Cancels and reschedules jobs, and pauses queues and groups. All of these require at least feature
- * level 3.
- */
-import { formatGroup } from "../../../store/operations/queue-keys.ts";
+/** Cancels and reschedules jobs. Both require at least feature level 3. */
 import { checkArgument, checkOptions } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import type { ListedKey } from "../../entry.ts";
 import { racesLostError } from "../../errors.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
 import { findJob, findRenewed } from "./job-lookup.ts";
-import { checkSelectedGroup, type GroupSelector } from "./job-selector.ts";
 import type { StoredJob } from "./job-types.ts";
 import {
   attemptLimit,
@@ -20,7 +15,6 @@ import {
   type JobRecord,
   type JobTime,
   needsLevel3,
-  needsLevel5,
   type QueueCalls,
   type QueueKeys,
   type Signal,
@@ -164,28 +158,4 @@ async function changeJob(
     const cause = `job ${JSON.stringify(id)} ${event} between each read and the change`;
     throw racesLostError(call, attempt, { cause, advice });
   }
-}
-
-/** @internal */
-export async function setPaused(
-  { root }: QueueCalls,
-  keys: QueueKeys,
-  isPaused: boolean,
-  selected: GroupSelector & CallOptions,
-): Promise<void> {
-  const call = isPaused ? "pause" : "resume";
-  checkOptions(selected, ["group", ...callOptions], call);
-  const { group: _group, ...options } = selected;
-  const group = checkSelectedGroup(selected, call);
-  const isMissing = group === undefined && "group" in selected;
-  checkArgument(!isMissing, "`group` is undefined; omit it to select the whole queue", call);
-  const key = group === undefined ? keys.paused : keys.pausedGroup + formatGroup(group);
-  const guard = group === undefined ? needsLevel3(keys) : needsLevel5(keys);
-  // Workers watch the queue's pause key, but not the pause keys of its groups. Resuming a group
-  // therefore has to wake the workers explicitly.
-  const wake = group === undefined ? [] : [{ put: keys.wake, value: "" }];
-  const change = isPaused
-    ? { do: [{ put: key, value: "" }, signalStep(keys, { isPaused })] }
-    : { do: [{ delete: key }, ...wake] };
-  await root.txn({ ...change, else: [guard] }, options);
 }

@@ -26,6 +26,7 @@ import { checkSelectedGroup, type GroupSelector } from "./job-selector.ts";
 import { dueOfQueued } from "./job-types.ts";
 import { countCompleted, presentRevision, type QueueCalls, type QueueKeys } from "./jobs.ts";
 import { readQueueTime } from "./older-levels.ts";
+import { readPause } from "./pauses.ts";
 import { readGroup } from "./queue-groups.ts";
 import { type BlockedBy, findBlocker, type QueueLimits } from "./queue-limits.ts";
 import { msUntil, type QueueTime, queuedRanges } from "./queue-time.ts";
@@ -49,6 +50,8 @@ export type QueueSummary = QueueCounts & {
   /** The number of completed jobs that are still retained. */
   readonly completed: number;
   readonly isPaused: boolean;
+  /** When the queue's pause ends, in Unix milliseconds. Present only for a pause with `forMs`. */
+  readonly pausedUntil?: number;
   /**
    * Milliseconds since the oldest waiting job became due, or 0 if no job is waiting. The value can
    * be an underestimate, because it is based on only some of the jobs. Among jobs with a priority,
@@ -131,7 +134,7 @@ async function readCounts(calls: QueueCalls, keys: QueueKeys, options: CallOptio
     count({ prefix: keys.anyRunning }),
     count({ prefix: keys.failed }),
   ]);
-  return { counts: { waiting, delayed, running, failed }, count, at, now };
+  return { counts: { waiting, delayed, running, failed }, at, now };
 }
 
 /** @internal */
@@ -142,28 +145,27 @@ export async function summarizeQueue(
 ): Promise<QueueSummary> {
   checkOptions(options, callOptions, "summary");
   return await atOneRevision({}, async () => {
-    const { counts, count, at, now } = await readCounts(calls, keys, options);
+    const { counts, at, now } = await readCounts(calls, keys, options);
     const { root } = calls;
     const read = { ...options, at };
     const query = { topic: "groups", prefix: encodeKey(keys.all), limit: 1 } as const;
     const groups = counts.waiting === 0 ? null : await ifSupported(root.queryQueue(query, options));
-    const [completed, pauses, stored, oldestWaitingMs] = await Promise.all([
+    const [completed, pause, stored, oldestWaitingMs] = await Promise.all([
       countCompleted(root, keys, read),
-      count({ prefix: keys.paused }),
+      readPause(root, keys, undefined, read),
       root.get(keys.limits, read),
       counts.waiting === 0 ? 0 : oldestWaiting(root, { keys, now, groups }, read),
     ]);
-    const isPaused = pauses > 0;
     const limits = decodeLimits(stored?.bytes);
     let blockedBy: BlockedBy | undefined;
     if (counts.waiting > 0) {
       const queue = { keys, limits, running: counts.running, now, groups };
-      blockedBy = isPaused ? "pause" : await findBlocker(root, queue, read);
+      blockedBy = pause.isPaused ? "pause" : await findBlocker(root, queue, read);
     }
     return {
       ...counts,
       completed,
-      isPaused,
+      ...pause,
       oldestWaitingMs,
       ...(stored === null ? {} : { limits }),
       ...(blockedBy === undefined ? {} : { blockedBy }),

@@ -18,6 +18,7 @@ import type { Query } from "../../queue-requests.ts";
 import type { Host } from "../host.ts";
 import { encodeGroup } from "./job-selector.ts";
 import { isFullError, keysOfQueue, type QueueCalls, type QueueKeys } from "./jobs.ts";
+import { readPause } from "./pauses.ts";
 
 /** The job counts and pause state of one group. */
 export type GroupInfo = {
@@ -28,6 +29,8 @@ export type GroupInfo = {
   readonly failed: number;
   /** True if this group is paused. This is independent of whether the whole queue is paused. */
   readonly isPaused: boolean;
+  /** When the group's pause ends, in Unix milliseconds. Present only for a pause with `forMs`. */
+  readonly pausedUntil?: number;
   /**
    * The size of the group's jobs in all states, as the `bytesPerGroup` limit counts it. Missing if
    * the node runs an earlier release. The property is enumerable only if the queue has that limit.
@@ -51,7 +54,20 @@ export async function listGroups(
   checkOptions(options, ["limit", ...callOptions], call);
   const { limit = 100, ...limits } = options;
   checkCount(limit, { call, name: "limit" }, storeLimits.listKeysMax);
-  return await queryGroups(root, { prefix: encodeKey(keys.all), limit }, limits);
+  const groups = await queryGroups(root, { prefix: encodeKey(keys.all), limit }, limits);
+  return await Promise.all(groups.map((info) => withEndOfPause(root, keys, info, limits)));
+}
+
+/** Adds `pausedUntil` to a paused group. The client batches the reads for several groups. */
+async function withEndOfPause(
+  root: KeyCalls,
+  keys: QueueKeys,
+  info: GroupInfo,
+  options: CallOptions,
+): Promise<GroupInfo> {
+  return info.isPaused
+    ? Object.assign(info, await readPause(root, keys, info.group, options))
+    : info;
 }
 
 /** Reads groups with their sizes, or without them if the node runs an earlier release. */
@@ -83,7 +99,8 @@ export async function readGroup(
 ): Promise<GroupInfo> {
   const query = { prefix: encodeKey(keys.all), group: encodeGroup(group), limit: 1 };
   const [info] = await queryGroups(root, query, options);
-  return info ?? { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, group };
+  if (info !== undefined) return await withEndOfPause(root, keys, info, options);
+  return { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, group };
 }
 
 /** @internal */

@@ -25,7 +25,7 @@ import {
   resolveJobs,
 } from "./bulk-changes.ts";
 import { type FailedJob, type FailedOptions, failedJobs } from "./failed-jobs.ts";
-import { cancelJob, rescheduleJob, setPaused } from "./job-changes.ts";
+import { cancelJob, rescheduleJob } from "./job-changes.ts";
 import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
 import { getJob } from "./job-lookup.ts";
 import { awaitResult } from "./job-result.ts";
@@ -41,6 +41,7 @@ import {
   type QueueKeys,
 } from "./jobs.ts";
 import type { JobInput, OtherResult } from "./json-types.ts";
+import { type PauseOptions, pause, resume } from "./pauses.ts";
 import { countJobs, type QueueCounts, type QueueSummary, summarizeQueue } from "./queue-admin.ts";
 import { type GroupInfo, type GroupListOptions, listGroups } from "./queue-groups.ts";
 import { type QueueLimits, readLimits, setLimits } from "./queue-limits.ts";
@@ -207,17 +208,17 @@ export class Queue<Data = unknown, Result = unknown> {
    */
   reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {
     const host = this.#host;
-    const pause = (ms: number) => host.wait(sleep(host, ms, { signal: options.signal }));
-    return rescheduleJob({ ...host, sleep: pause }, this.#keys, id, options);
+    const wait = (ms: number) => host.wait(sleep(host, ms, { signal: options.signal }));
+    return rescheduleJob({ ...host, sleep: wait }, this.#keys, id, options);
   }
 
   /**
    * Pauses the queue, or one `group`, so that workers start no more of its jobs until `resume` is
-   * called. Running jobs continue, and new jobs can still be added. Requires feature level 3, or
-   * level 5 with `group`.
+   * called or `forMs` has passed. Running jobs continue, and new jobs can still be added. Requires
+   * feature level 3, level 5 with `group`, or level 6 with both `group` and `forMs`.
    */
-  pause(options: GroupSelector & CallOptions = {}): Promise<void> {
-    return setPaused(this.#host, this.#keys, true, options);
+  pause(options: PauseOptions = {}): Promise<void> {
+    return pause(this.#host, this.#keys, options);
   }
 
   /**
@@ -225,7 +226,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * individually.
    */
   resume(options: GroupSelector & CallOptions = {}): Promise<void> {
-    return setPaused(this.#host, this.#keys, false, options);
+    return resume(this.#host, this.#keys, options);
   }
 
   /**

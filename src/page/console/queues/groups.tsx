@@ -4,15 +4,15 @@
  */
 import { formatBytes } from "../../../base/byte-size.ts";
 import { ifSupported } from "../../../connection/features.ts";
-import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
+import { pause, resume } from "../../../library/recipes/queue/pauses.ts";
 import { type GroupInfo, listGroups } from "../../../library/recipes/queue/queue-groups.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { Link, useAction } from "../controls.tsx";
 import { route } from "../route.ts";
-import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
+import { canChange, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
 
 const groupsMax = 10;
 const columns = ["waiting", "delayed", "running", "failed"] as const;
@@ -57,7 +57,7 @@ export function Groups({ queue }: { readonly queue: string }) {
                 <Link to={{ ...route.value, group: toKey(info.group), name: "" }}>
                   <Name name={toKey(info.group)} />
                 </Link>{" "}
-                {info.isPaused ? <span class="queue-label">paused</span> : null}
+                <PauseLabel pause={info} />
               </th>
               {columns.map((state) => (
                 <td key={state}>{formatNumber(info[state])}</td>
@@ -79,7 +79,7 @@ export function GroupPause({ queue, info }: { readonly queue: string; readonly i
   const { group, isPaused } = info;
   const toggle = () =>
     run(async () => {
-      await setPaused(writingCalls(), keysOfQueue(queue), !isPaused, { group });
+      await (isPaused ? resume : pause)(writingCalls(), keysOfQueue(queue), { group });
       return isPaused
         ? "The group was resumed."
         : "The group is paused. Its running jobs are allowed to finish.";

@@ -8,6 +8,7 @@ import type { Committed } from "../../../connection/connection.ts";
 import type { Requests } from "../../../library/calls.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
 import { keysOfQueue, type QueueCalls } from "../../../library/recipes/queue/jobs.ts";
+import type { PauseState } from "../../../library/recipes/queue/pauses.ts";
 import { type QueueSummary, summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
 import { labelOfQueue } from "../../../library/recipes/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../store/operations/command.ts";
@@ -56,11 +57,24 @@ export function Moment({ at }: { readonly at: number }) {
   );
 }
 
+/** Label for a paused queue or group, with the time left. Renders nothing if there is no pause. */
+export function PauseLabel({ pause }: { readonly pause: PauseState }) {
+  const { isPaused, pausedUntil } = pause;
+  if (!isPaused) return null;
+  if (pausedUntil === undefined) return <span class="queue-label">paused</span>;
+  return (
+    <span class="queue-label" title={`Until ${formatDateTime(pausedUntil)}`}>
+      paused for {formatSpan(Math.max(0, pausedUntil - Date.now()))}
+    </span>
+  );
+}
+
 /**
  * Label that explains why a queue is not starting jobs. Renders nothing if the queue is not
  * blocked.
  */
 export function QueueLabel({ summary }: { readonly summary: QueueSummary }) {
+  if (summary.isPaused) return <PauseLabel pause={summary} />;
   const label = labelOfQueue(summary);
   return label === undefined ? null : <span class="queue-label">{label}</span>;
 }

@@ -5,9 +5,9 @@
 
 import { formatDuration } from "../../../base/duration.ts";
 import { removeQueue } from "../../../library/recipes/queue/bulk-changes.ts";
-import { setPaused } from "../../../library/recipes/queue/job-changes.ts";
 import { jobStates } from "../../../library/recipes/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/recipes/queue/jobs.ts";
+import { pause, resume } from "../../../library/recipes/queue/pauses.ts";
 import { summarizeQueue } from "../../../library/recipes/queue/queue-admin.ts";
 import { describeOverlap } from "../../../library/recipes/queue/queue-texts.ts";
 import {
@@ -56,9 +56,9 @@ export function QueueDetail({ name }: { readonly name: string }) {
   );
   const { value: summary } = loaded;
   const { isBusy, run } = useAction();
-  const pause = (isPaused: boolean) =>
+  const setPaused = (isPaused: boolean) =>
     run(async () => {
-      await setPaused(writingCalls(), keysOfQueue(name), isPaused, {});
+      await (isPaused ? pause : resume)(writingCalls(), keysOfQueue(name), {});
       return isPaused
         ? "The queue is paused. Running jobs are allowed to finish."
         : "The queue was resumed.";
@@ -94,7 +94,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
         </h2>
         {summary?.exists && canChange(name) ? (
           <span class="actions">
-            <button type="button" disabled={isBusy} onClick={() => pause(!summary.isPaused)}>
+            <button type="button" disabled={isBusy} onClick={() => setPaused(!summary.isPaused)}>
               {summary.isPaused ? "Resume" : "Pause"}
             </button>
             <button type="button" disabled={isBusy} onClick={remove}>

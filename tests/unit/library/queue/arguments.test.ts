@@ -37,7 +37,7 @@ const repeat = (options, name = "s") => q.repeat(name, 1, { everyMs: 1000, ...op
 const cron = (text, timeZone?) => q.repeat("s", 1, { cron: text, timeZone });
 
 test.each([
-  ["add", `${ofJob}, `, (options) => q.add(1, options)],
+  ["add", `${ofJob}, failedWith, `, (options) => q.add(1, options)],
   ["addMany", "", (options) => q.addMany([], options)],
   ["work", `${ofWorker}, `, work],
   ["get", "", (options) => q.get("a", options)],
@@ -45,7 +45,7 @@ test.each([
   ["result", "", (options) => q.result("a", options)],
   ["cancel", "", (options) => q.cancel("a", options)],
   ["reschedule", "delayMs, runAt, ", (options) => q.reschedule("a", options)],
-  ["pause", "group, ", (options) => q.pause(options)],
+  ["pause", "group, forMs, ", (options) => q.pause(options)],
   ["resume", "group, ", (options) => q.resume(options)],
   ["setLimits", "", (options) => q.setLimits({}, options)],
   ["limits", "", (options) => q.limits(options)],

@@ -5,6 +5,7 @@
 import { formatBytes } from "../../../../base/byte-size.ts";
 import { formatDuration } from "../../../../base/duration.ts";
 import { type JobInfo, jobStates } from "../../../../library/recipes/queue/job-types.ts";
+import type { PauseState } from "../../../../library/recipes/queue/pauses.ts";
 import type { QueueSummary } from "../../../../library/recipes/queue/queue-admin.ts";
 import type { GroupInfo, QueueSpace } from "../../../../library/recipes/queue/queue-groups.ts";
 import {
@@ -60,9 +61,14 @@ export const countNames = ["waiting", "delayed", "running", "failed"] as const;
 export const formatCountsLine = (counts: readonly (string | number)[], name: string): string =>
   `${counts.map((cell) => `${cell}`.padStart(8)).join(" ")}  ${escapeControl(name)}`;
 
+export function formatPause({ isPaused, pausedUntil }: PauseState): string {
+  if (!isPaused) return "active";
+  return pausedUntil === undefined ? "paused" : `paused until ${formatTimestamp(pausedUntil)}`;
+}
+
 export const formatGroup = (group: GroupInfo): string =>
   formatFields({
-    state: group.isPaused ? "paused" : "active",
+    state: formatPause(group),
     ...Object.fromEntries(countNames.map((state) => [state, group[state]])),
     size: group.bytes === undefined ? undefined : formatBytes(group.bytes),
   });
@@ -73,7 +79,7 @@ export const groupJson = (group: GroupInfo): GroupInfo =>
 
 export const formatSummary = (summary: QueueSummary, space: QueueSpace | null): string =>
   formatFields({
-    state: summary.isPaused ? "paused" : "active",
+    state: formatPause(summary),
     ...Object.fromEntries(jobStates.map((state) => [state, summary[state]])),
     "longest wait":
       summary.waiting === 0

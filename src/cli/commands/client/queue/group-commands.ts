@@ -24,7 +24,7 @@ import {
 } from "../../../args/flag-values.ts";
 import { command } from "../../../command.ts";
 import { clientArgs } from "../context.ts";
-import { countNames, formatCountsLine, groupJson } from "./format-jobs.ts";
+import { countNames, formatCountsLine, formatPause, groupJson } from "./format-jobs.ts";
 import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
 
 const groupsCommand = command({
@@ -49,7 +49,7 @@ const groupsCommand = command({
             ...countNames.map((state) => one[state]),
             one.bytes === undefined ? "-" : formatBytes(one.bytes),
           ],
-          one.isPaused ? `${one.group}  (paused)` : one.group,
+          one.isPaused ? `${one.group}  (${formatPause(one)})` : one.group,
         ),
       );
       const heading = formatCountsLine([...countNames, "size"], "group");

@@ -3,12 +3,13 @@
  * schedules.
  */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
-import { rescheduleJob, setPaused } from "../../../../library/recipes/queue/job-changes.ts";
+import { rescheduleJob } from "../../../../library/recipes/queue/job-changes.ts";
 import { listJobs } from "../../../../library/recipes/queue/job-list.ts";
 import { getJob } from "../../../../library/recipes/queue/job-lookup.ts";
 import { checkSelectedGroup } from "../../../../library/recipes/queue/job-selector.ts";
 import { type JobState, jobStates } from "../../../../library/recipes/queue/job-types.ts";
 import type { QueueCalls, QueueKeys } from "../../../../library/recipes/queue/jobs.ts";
+import { pause, readPause, resume } from "../../../../library/recipes/queue/pauses.ts";
 import { summarizeQueue } from "../../../../library/recipes/queue/queue-admin.ts";
 import { readGroup, readLargestQueue } from "../../../../library/recipes/queue/queue-groups.ts";
 import { listSchedules, removeSchedule } from "../../../../library/recipes/queue/schedules.ts";
@@ -31,12 +32,20 @@ import {
   formatGroup,
   formatJob,
   formatJobs,
+  formatPause,
   formatSchedules,
   formatSummary,
   groupJson,
   withUserJson,
 } from "./format-jobs.ts";
-import { groupOption, movingJobError, name, printDone, withQueue } from "./queue-calls.ts";
+import {
+  groupOption,
+  movingJobError,
+  name,
+  onlyAsFlag,
+  printDone,
+  withQueue,
+} from "./queue-calls.ts";
 
 const job = argument("Job id");
 
@@ -210,32 +219,63 @@ const rescheduleCommand = command({
     }),
 });
 
-const pauseCommand = (verb: "pause" | "resume", description: string) =>
-  command({
-    description,
-    args: { name, group: groupOption("Only this group"), ...clientArgs },
-    examples: {
-      [`rusty-boat client queue ${verb} mail`]: "",
-      [`rusty-boat client queue ${verb} hooks --group acme`]: "",
-    },
-    run: (call) =>
-      withQueue(call, async (calls, keys) => {
-        const isPaused = verb === "pause";
-        const { name: queue, group } = call.args;
-        await setPaused(calls, keys, isPaused, selectedGroup(call.args));
-        if (isPaused && group !== undefined) {
-          // A group without jobs can be paused, but the command prints a warning because the group
-          // name may be a typo.
-          const counts = await readGroup(calls.root, keys, group, {});
-          if (countNames.every((state) => counts[state] === 0))
-            await call.context.messages.printLine(
-              escapeControl(`warning: group ${JSON.stringify(group)} has no jobs`),
-            );
-        }
-        const done = `${group === undefined ? "queue" : "group"} ${verb}d`;
-        await printDone(call.context, done, { name: queue, group, isPaused });
-      }),
-  });
+const pauseCommand = command({
+  description:
+    "Stop workers from starting jobs in a queue or in one group. Running jobs are allowed to finish.",
+  args: {
+    name,
+    group: groupOption("Only this group"),
+    for: option(
+      "End the pause after this time; a longer pause is not shortened",
+      duration,
+      onlyAsFlag,
+    ),
+    ...clientArgs,
+  },
+  examples: {
+    "rusty-boat client queue pause mail": "",
+    "rusty-boat client queue pause hooks --group acme": "",
+    "rusty-boat client queue pause hooks --group acme --for 10m": "",
+  },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const { name: queue, group, for: forMs } = call.args;
+      const end = forMs === undefined ? {} : { forMs };
+      await pause(calls, keys, { ...selectedGroup(call.args), ...end });
+      if (group !== undefined) {
+        // A group without jobs can be paused, but the command prints a warning because the group
+        // name may be a typo.
+        const counts = await readGroup(calls.root, keys, group, {});
+        if (countNames.every((state) => counts[state] === 0))
+          await call.context.messages.printLine(
+            escapeControl(`warning: group ${JSON.stringify(group)} has no jobs`),
+          );
+      }
+      // An earlier pause may last longer than `--for`, so report the one that is in effect.
+      const state =
+        forMs === undefined ? { isPaused: true } : await readPause(calls.root, keys, group, {});
+      const isEndless = forMs !== undefined && state.isPaused && !("pausedUntil" in state);
+      const text = isEndless ? "stays paused until it is resumed" : formatPause(state);
+      const done = `${group === undefined ? "queue" : "group"} ${text}`;
+      await printDone(call.context, done, { name: queue, group, ...state });
+    }),
+});
+
+const resumeCommand = command({
+  description: "Resume a paused queue or group.",
+  args: { name, group: groupOption("Only this group"), ...clientArgs },
+  examples: {
+    "rusty-boat client queue resume mail": "",
+    "rusty-boat client queue resume hooks --group acme": "",
+  },
+  run: (call) =>
+    withQueue(call, async (calls, keys) => {
+      const { name: queue, group } = call.args;
+      await resume(calls, keys, selectedGroup(call.args));
+      const done = `${group === undefined ? "queue" : "group"} resumed`;
+      await printDone(call.context, done, { name: queue, group, isPaused: false });
+    }),
+});
 
 const schedulesCommand = command({
   description: "List the schedules of a queue, with their next, last and skipped runs.",
@@ -278,12 +318,8 @@ export const jobCommands = {
   show: async () => showCommand,
   jobs: async () => jobsCommand,
   reschedule: async () => rescheduleCommand,
-  pause: async () =>
-    pauseCommand(
-      "pause",
-      "Stop workers from starting jobs in a queue or in one group. Running jobs are allowed to finish.",
-    ),
-  resume: async () => pauseCommand("resume", "Resume a paused queue or group."),
+  pause: async () => pauseCommand,
+  resume: async () => resumeCommand,
   schedules: async () => schedulesCommand,
   unschedule: async () => unscheduleCommand,
 };

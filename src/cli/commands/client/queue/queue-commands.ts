@@ -14,7 +14,7 @@ import { columnsOf, wrapLine } from "../../../output/layout.ts";
 import { clientArgs } from "../context.ts";
 import { addCommand } from "./add-command.ts";
 import { bulkCommands } from "./bulk-commands.ts";
-import { countNames, formatCountsLine, withUserJson } from "./format-jobs.ts";
+import { countNames, formatCountsLine, formatPause, withUserJson } from "./format-jobs.ts";
 import { groupCommands } from "./group-commands.ts";
 import { jobCommands } from "./job-commands.ts";
 import { name, warnIfMissing, withKeyCalls } from "./queue-calls.ts";
@@ -38,10 +38,11 @@ const listCommand = command({
       const count = async (name: string) => {
         const calls = { root: boat, unixMs: Date.now };
         const summary = await summarizeQueue(calls, keysOfQueue(name), {});
-        const { waiting, delayed, running, failed, limits, blockedBy } = summary;
+        const { waiting, delayed, running, failed, pausedUntil, limits, blockedBy } = summary;
         const isPaused = summary.isPaused || undefined;
-        const fields = { name, waiting, delayed, running, failed, isPaused, limits, blockedBy };
-        return { fields, label: labelOfQueue(summary) };
+        const counts = { waiting, delayed, running, failed };
+        const fields = { name, ...counts, isPaused, pausedUntil, limits, blockedBy };
+        return { fields, label: isPaused ? formatPause(summary) : labelOfQueue(summary) };
       };
       const queues: Awaited<ReturnType<typeof count>>[] = [];
       for (let at = 0; at < names.length; at += concurrentQueuesMax)
