@@ -21,6 +21,7 @@ test.skipIf(lacksRelease("33629a68") || lacksRelease("ea85b51c"))(
       "still counts toward `concurrency`",
       "`dispose` waits for a handler",
       "unless it runs alone",
+      "`inspect` still shows",
     ])
       expect(breaks).toContainEqual(expect.stringContaining(subject));
   },

@@ -3,9 +3,9 @@ import { expect } from "bun:test";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
-import { open } from "../build.ts";
+import { open, run } from "../build.ts";
 import { quiet } from "../setups.ts";
-import { errorOf, test } from "../suite.ts";
+import { errorOf, test, times } from "../suite.ts";
 
 test.embedded(
   "`open` creates no folder if an option is invalid or the signal is already aborted",
@@ -57,5 +57,25 @@ test.embedded.long(
     expect((await second.get("k"))?.text()).toBe("last");
     expect(await second.queue("q").get("a")).toMatchObject({ state: "waiting", data: "data" });
     expect((await second.put("k", "new")).revision).toBeGreaterThan(revision);
+  },
+);
+
+test.embedded.long(
+  "after a few thousand jobs and a shutdown, `inspect` still shows the first writes",
+  async (t) => {
+    t.wrongResult(["ea85b51c"], "A single node deleted its log at every snapshot.");
+    const data = temporaryFolder();
+    const boat = await open({ data, ...quiet });
+    for (const price of ["10", "12"]) await boat.put("price", price);
+    const queue = boat.queue("q");
+    const jobs = await queue.addMany(times(6000, () => ({ data: "x".repeat(500) })));
+    await queue.work(() => undefined, { concurrency: 20 });
+    await queue.result(jobs.at(-1)!.id);
+    await boat.dispose();
+
+    const log = join(data, "node1.log");
+    const { stdout } = await run(["inspect", log, "--key", "price", "--json"]);
+    expect(stdout.match(/"kind":"entry"/g) ?? []).toHaveLength(2);
+    expect((await run(["inspect", log, "--verify"])).exit).toBe(0);
   },
 );

@@ -382,6 +382,7 @@ test.each(["rejects it", "refuses connections", "is silent"])(
         if (failure !== "rejects it" || seen === harness.requests.length) continue;
         seen = harness.requests.length;
         harness.end(1, "compacted", 30);
+        expect(harness.client.watches.step(harness.now)).toBeGreaterThan(harness.now);
       }
       return harness.isRefusing ? harness.datagramCount : harness.requests.length - before;
     };
