@@ -41,11 +41,18 @@ export function fromBinaryString(text: string): Uint8Array {
   return bytes;
 }
 
+/** Scratch space for `ownString`, which would otherwise allocate an array for each call. */
+const copiedString = new Uint8Array(512);
+
 /**
  * Copies a binary string that will be kept for long. A string that was made by slicing or joining
  * other strings keeps all of those strings in memory.
  */
-export const ownString = (text: string): string => toBinaryString(fromBinaryString(text));
+export function ownString(text: string): string {
+  const bytes = text.length > copiedString.length ? new Uint8Array(text.length) : copiedString;
+  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
+  return toBinaryString(bytes, 0, text.length);
+}
 
 export function bytesEqual(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false;

@@ -220,7 +220,7 @@ export class JobIndex {
     if (indexed.kind !== "paused") group.bytes += by * bytes;
     switch (indexed.kind) {
       case "queued":
-        this.#countQueued(indexed, by);
+        this.#countQueued(indexed, group, by);
         group[indexed.part] += by;
         group.isNextStale = true;
         break;
@@ -244,11 +244,11 @@ export class JobIndex {
     else this.#removeGroup(group);
   }
 
-  #countQueued(job: QueuedKey, by: 1 | -1): void {
+  #countQueued(job: QueuedKey, { ready, later }: Group, by: 1 | -1): void {
     const { lanes, listedLanes, laneJobs } = this.#sets;
     const lane = formatLane(job);
     const entry = this.#scope + lane;
-    const before = laneJobs.get(entry) ?? Number(by < 0 || lanes.has(entry));
+    const before = laneJobs.get(entry) ?? Number(by < 0 || (ready + later > 0 && lanes.has(entry)));
     const after = before + by;
     if (after > 1) laneJobs.set(before > 1 ? entry : ownString(entry), after);
     else if (before > 1) laneJobs.delete(entry);

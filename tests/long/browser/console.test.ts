@@ -327,8 +327,11 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await show("#view=queues&queue=hooks");
     await button(page, "Change").click();
     await page.getByLabel("Waiting per group").fill("500");
+    await page.getByLabel("MiB per group").fill("1.5");
     await button(page, "Set the limits").click();
     await page.getByText("At most 500 waiting per group").waitFor();
+    await page.getByText("At most 1.5 MiB per group").waitFor();
+    await page.locator(".group-table").getByText(/^\d+ KiB$/).waitFor();
     await button(page, "Pause group").first().click();
     await button(page, "Resume group").waitFor();
     await link("<b>acme").click();
