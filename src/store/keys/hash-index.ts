@@ -6,11 +6,11 @@
  * independently, so no single write has to rehash all keys.
  *
  * A BUCKET is two words: the key's hash (`bucketHash`), and the slab pointer plus 1, or 0 if the
- * bucket is free. Collisions are resolved by linear probing. At least half of the buckets in a
- * shard are always free.
+ * bucket is free. Collisions are resolved by linear probing. At least a quarter of the buckets in
+ * a shard are always free.
  */
 import { assert } from "../../base/assert.ts";
-import type { ByteRange } from "../../base/bytes.ts";
+import { type ByteRange, freeBytes } from "../../base/bytes.ts";
 import { noRecord, type SlabPointer } from "./slab-allocator.ts";
 
 const shardBits = 8;
@@ -94,7 +94,7 @@ export class HashIndex {
     if (previous === noRecord) {
       this.#shardSizes[shard]! += 1;
       const old = this.#shards[shard]!;
-      if (4 * this.#shardSizes[shard]! > old.length)
+      if (8 * this.#shardSizes[shard]! > 3 * old.length)
         this.#shards[shard] = resized(old, 2 * old.length);
     }
     const buckets = this.#shards[shard]!;
@@ -121,7 +121,7 @@ export class HashIndex {
       free = next;
     }
     buckets[free + 1] = 0;
-    if (16 * this.#shardSizes[shardOf(hash)]! < buckets.length && buckets.length > shrunkWordsMin)
+    if (8 * this.#shardSizes[shardOf(hash)]! < buckets.length && buckets.length > shrunkWordsMin)
       this.#shards[shardOf(hash)] = resized(buckets, buckets.length / 2);
   }
 
@@ -154,5 +154,7 @@ function resized(old: Int32Array, words: number): Int32Array {
     buckets[to] = old[from]!;
     buckets[to + 1] = old[from + 1]!;
   }
+  // All shards grow at about the same time, so the old arrays would add up to a lot of garbage.
+  freeBytes(new Uint8Array(old.buffer));
   return buckets;
 }

@@ -3,14 +3,13 @@
  * millions of keys put little load on the garbage collector. A put also touches few cache lines.
  * See version-layout.ts for the memory layout of a version.
  *
- * Every write creates a version that links to the key's previous version. A deletion creates a
- * version without a value (a tombstone). The table can therefore be read at any revision since
- * `compactRevision`.
+ * Every write creates a version, and a change that links it to the key's previous version. A
+ * deletion creates a version without a value (a tombstone). The table can therefore be read at any
+ * revision since `compactRevision`.
  *
  * A version can be freed if its successor was written at or before `compactRevision`. Each write
- * frees a few such versions, and `reclaim` frees the rest. Freeing a version leaves a dangling
- * pointer in the successor. Readers never follow that pointer, because they stop at the first
- * version at or below `compactRevision`.
+ * frees a few such versions, and `reclaim` frees the rest. The link from the successor is dropped
+ * too. Readers never need it, because they stop at the first version at or below `compactRevision`.
  *
  * When a write replaces a small version with a version of similar size, the table copies the old
  * version elsewhere (`SlabAllocator.append`) and reuses the slot for the new version. The newest
@@ -47,7 +46,7 @@ import { itemBytes } from "../operations/limits.ts";
 import { withExpiry } from "../operations/times.ts";
 import { addToHash, hashItem, hashKey, removeFromHash } from "./content-hash.ts";
 import { HashIndex } from "./hash-index.ts";
-import { mergeKeys, OrderedKeys } from "./ordered-keys.ts";
+import { mergeKeys } from "./ordered-keys.ts";
 import { RangeSizes } from "./range-sizes.ts";
 import { RowQueue } from "./row-queue.ts";
 import {
@@ -58,34 +57,40 @@ import {
   sizeClass,
   slabIndex,
 } from "./slab-allocator.ts";
+import { compare, SortedRecords } from "./sorted-records.ts";
 import {
-  atAuthor,
   atChange,
-  atCreated,
   atItemHash,
   atKeyHash,
-  atKeyLength,
-  atLease,
-  atMilestone,
-  atMilestoneRevision,
-  atPrevious,
-  atRevision,
-  atValueLength,
   atVersion,
   columns,
   createView,
   type ExternalValues,
-  expiryWords,
+  type Header,
   handleBytes,
+  hasLeaseTrailer,
   headerBytes,
-  linkVersion,
+  keyOf,
+  keyRangeOf,
+  leafOf,
+  leaseTrailerBytes,
+  milestoneFor,
+  noLeaf,
   type ReusedView,
-  readNumber,
+  readAuthor,
+  readCreated,
+  readExpiry,
+  readKeyLength,
+  readLease,
+  readLeaseTag,
+  readRevision,
+  readValueLength,
   tombstone,
   uint32Range,
   type VersionView,
   versionOverheadBytes,
-  writeMetadata,
+  writeHeader,
+  writeLeaseTrailer,
 } from "./version-layout.ts";
 import { VersionLoader } from "./version-loader.ts";
 
@@ -123,11 +128,6 @@ export type VersionScan = {
   readonly changesEnd: number;
   /** Position in `#held` of the first version that is kept for this scan. */
   readonly heldBegin: number;
-  /**
-   * Keys that were deleted during the scan and that sort after `key`. The scan must still visit
-   * them.
-   */
-  readonly deletedKeys: OrderedKeys;
 };
 
 /**
@@ -156,7 +156,7 @@ export type AuthoredVersion = KeyVersion & { readonly authorNumber?: number };
  * since `compactRevision`. Skipping takes time but returns no bytes, so a byte limit alone would
  * not bound the call's duration.
  */
-const scanKeysMax = 250;
+const scanKeysMax = 1000;
 /**
  * Number of compacted versions that each write frees. A write adds only one version, so any backlog
  * of unfreed versions shrinks over time.
@@ -175,7 +175,7 @@ const movedSlabsPerReclaim = 4;
 const indexedPerReclaim = 500;
 /**
  * Defragmentation does not move a version that has more than this many newer versions of the same
- * key. Any of them may point to it, so a move has to check them all.
+ * key, because a move has to follow their links to find the version's successor.
  */
 const newerVersionsMax = 16;
 /**
@@ -190,7 +190,7 @@ export const prefetchCount = 64;
  * Size of a typical record, with a short key and a 64-byte value. It affects only how much memory
  * is prefetched.
  */
-const usualRecordBytes = 160;
+const usualRecordBytes = 128;
 /** Stores the results of prefetch loads, so that the compiler does not optimize the loads away. */
 const prefetched = new Int32Array(prefetchCount);
 /**
@@ -236,9 +236,9 @@ export class KeyTable {
   readonly #slabs = new SlabAllocator();
   /** Index from each key to its newest version. */
   readonly #newest: HashIndex;
-  readonly #liveKeys = new OrderedKeys();
-  /** Deleted keys that are still visible to reads at an earlier revision. */
-  readonly #deletedKeys = new OrderedKeys();
+  readonly #liveKeys = new SortedRecords(this.#slabs);
+  /** The tombstones of deleted keys that a scan or a read at an earlier revision can still see. */
+  readonly #deletedKeys = new SortedRecords(this.#slabs);
   /**
    * End of the range in `#changes` whose deletions are still missing from `#deletedKeys`. These
    * deletions were loaded from a snapshot, and sorting them up front would take longer than the
@@ -295,6 +295,12 @@ export class KeyTable {
   /** Total size of all slabs in bytes. Used only by tests. */
   get allocatedBytes(): number {
     return this.#slabs.allocatedBytes;
+  }
+
+  /** Total size of the hash index and the sorted keys in bytes. Used only by tests. */
+  get indexBytes(): number {
+    const sortedBytes = this.#liveKeys.allocatedBytes + this.#deletedKeys.allocatedBytes;
+    return this.#newest.allocatedBytes + sortedBytes;
   }
 
   /**
@@ -365,8 +371,7 @@ export class KeyTable {
     const keys: string[] = [];
     for (const record of this.#newest.findAll(hash)) {
       if (this.#leaseOf(record) !== lease) continue;
-      const { bytes, from, to } = this.#keyRange(record);
-      keys.push(toBinaryString(bytes, from, to));
+      keys.push(keyOf(this.#slabs, record));
     }
     return keys;
   }
@@ -426,18 +431,13 @@ export class KeyTable {
       const position = --this.#unindexedEnd;
       if (this.#changes.get(position, columns.isDeletion) === 0) continue;
       const record = this.#changes.get(position, columns.written);
-      if (this.#newest.find(this.#keyRange(record)) === record)
-        this.#deletedKeys.add(this.keyAt(position));
+      if (this.#newest.find(this.#keyRange(record)) === record) this.#deletedKeys.add(record);
     }
   }
 
-  /**
-   * Removes a key from the sets of deleted keys. Must be called before the key's tombstone is
-   * replaced or freed.
-   */
-  #removeDeletedKey(tombstoneRecord: SlabPointer, key: string): void {
-    if (this.#changeOf(tombstoneRecord) >= this.#unindexedEnd) this.#deletedKeys.remove(key);
-    if (this.#scan?.deletedKeys.has(key) === true) this.#scan.deletedKeys.remove(key);
+  /** Must be called before a key's tombstone is replaced or freed. */
+  #removeDeletedKey(tombstoneRecord: SlabPointer): void {
+    if (leafOf(this.#slabs, tombstoneRecord) !== noLeaf) this.#deletedKeys.remove(tombstoneRecord);
   }
 
   /**
@@ -453,7 +453,7 @@ export class KeyTable {
       const version = this.#versionOf(record);
       const isCompacted = version.revision <= this.#compactRevision;
       const isReadable = !isCompacted || version.value !== null;
-      const authorNumber = this.#wordOf(record, atAuthor);
+      const authorNumber = readAuthor(this.#wordsOf(record), byteOffset(record) >> 2);
       if (isReadable && version.revision <= revision)
         yield authorNumber === 0 ? version : { ...version, authorNumber };
       record = isCompacted ? noRecord : this.#previousOf(record);
@@ -485,30 +485,37 @@ export class KeyTable {
     const previousLease = isNew ? noLease : this.#leaseOf(newest);
     const valueLength = value.to - value.from;
     const historyBytes = isNew ? versionOverheadBytes : this.#historyBytesOf(newest);
-    const newKey = isNew ? toBinaryString(key.bytes, key.from, key.to) : null;
-    if (newKey !== null && newest !== noRecord) this.#removeDeletedKey(newest, newKey);
-    const record =
-      newest === noRecord
-        ? this.#createRecord(key, valueLength)
-        : this.#replaceRecord(newest, valueLength);
-    if (newKey !== null) this.#setWord(record, atKeyHash, hashKey(newKey));
-    if (record !== newest) this.#newest.set(hash, { previous: newest, record });
-    this.#writeMetadata(record, {
+    const header = {
+      keyLength: key.to - key.from,
+      valueLength,
       revision,
-      created: isNew ? revision : (this.#numberOf(record, atCreated) as Revision),
-      version: isNew ? 1 : nextVersion(this.#versionNumberOf(record)),
+      created: isNew ? revision : readCreated(this.#wordsOf(newest), byteOffset(newest) >> 2),
+      version: isNew ? 1 : nextVersion(this.#wordOf(newest, atVersion) >>> 0),
+      authorNumber: this.author,
       lease,
       leaseTag,
       expiresAt,
-    });
-    this.#writeValue(record, value);
-    this.#recordChange(record, historyBytes);
+    };
+    if (isNew && newest !== noRecord) this.#removeDeletedKey(newest);
+    const record =
+      newest === noRecord
+        ? this.#createRecord(key, header)
+        : this.#replaceRecord(newest, header, historyBytes);
+    if (isNew)
+      this.#setWord(record, atKeyHash, hashKey(toBinaryString(key.bytes, key.from, key.to)));
+    if (record !== newest) {
+      this.#newest.set(hash, { previous: newest, record });
+      if (!isNew) this.#liveKeys.replace({ previous: newest, record });
+    }
+    this.#writeValue(record, value, header);
+    if (isNew) {
+      this.#liveKeys.add(record);
+      this.#size += 1;
+    }
     const bytes = versionOverheadBytes + key.to - key.from + valueLength;
     this.liveBytes += isNew ? bytes : bytes - historyBytes;
     this.sizes.add(key, isNew ? itemBytes(key.to - key.from, valueLength) : bytes - historyBytes);
-    if (newKey === null) return previousLease;
-    this.#liveKeys.add(newKey);
-    this.#size += 1;
+    this.#releaseSome();
     return previousLease;
   }
 
@@ -525,36 +532,53 @@ export class KeyTable {
     const historyBytes = this.#historyBytesOf(newest) + versionOverheadBytes + key.length;
     this.liveBytes -= this.#historyBytesOf(newest);
     this.sizes.add(range, -itemBytes(key.length, this.#valueLength(newest)));
-    const record = this.#replaceRecord(newest, tombstone);
+    this.#liveKeys.remove(newest);
+    const header = {
+      keyLength: key.length,
+      valueLength: null,
+      revision,
+      created: noRevision,
+      version: 0,
+      authorNumber: this.author,
+      lease: noLease,
+      leaseTag: undefined,
+      expiresAt: undefined,
+    };
+    const record = this.#replaceRecord(newest, header, historyBytes);
     this.#newest.set(hash, { previous: newest, record });
-    this.#writeMetadata(record, { revision, created: noRevision, version: 0, lease: noLease });
     this.#setItemHash(record, 0);
-    this.#liveKeys.remove(key);
-    this.#deletedKeys.add(key);
-    const scan = this.#scan;
-    if (scan !== null && scan.key !== null && key > scan.key) scan.deletedKeys.add(key);
+    this.#deletedKeys.add(record);
     this.#size -= 1;
-    this.#recordChange(record, historyBytes);
+    this.#releaseSome();
     return previousLease;
   }
 
   /**
-   * Appends a row to `#changes` for the version that was just written, and adds `bytes` to
-   * `historyBytes`.
+   * Writes a version's header, appends its row to `#changes`, and adds `bytes` to `historyBytes`.
    *
    * `bytes` is nonzero even for a new key, although such a write replaces no version. If new keys
    * counted as zero bytes, a million such changes could accumulate in the history. A single later
    * write would then have to compact all of those changes.
    */
-  #recordChange(record: SlabPointer, bytes: number): void {
-    const revision = this.#revisionOf(record);
+  #recordChange(
+    record: SlabPointer,
+    header: Header,
+    { replaced, milestone, bytes }: { replaced: SlabPointer; milestone: number; bytes: number },
+  ): void {
+    const { revision } = header;
     assert(revision > this.#compactRevision, "the revision of a change is not compacted");
     if (this.#revision < revision) this.#revision = revision;
-    this.#setWord(record, atChange, this.#changes.end);
-    const isDeletion = this.#isTombstone(record) ? 1 : 0;
-    const replaced = this.#previousOf(record);
-    this.#changes.push([revision, revision / uint32Range, record, replaced, bytes, isDeletion]);
+    const words = this.#wordsOf(record);
+    const at = byteOffset(record) >> 2;
+    writeHeader(words, at, header);
+    words[at + atChange] = this.#changes.end;
+    const isDeletion = header.valueLength === null ? 1 : 0;
+    const high = revision / uint32Range;
+    this.#changes.push([revision, high, record, replaced, bytes, isDeletion, milestone]);
     this.historyBytes += bytes;
+  }
+
+  #releaseSome(): void {
     for (let count = 0; count < releasesPerWrite; count++) this.#releaseNext();
   }
 
@@ -576,12 +600,12 @@ export class KeyTable {
     prefetched[0] = this.#slabs.prefetchAppended(count * usualRecordBytes);
   }
 
-  /** Touches the first three cache lines of a record. The return value is meaningless. */
+  /** Touches the first 128 bytes of a record. The return value is meaningless. */
   #load(record: SlabPointer): number {
     const words = this.#slabs.words[slabIndex(record)]!;
     const word = byteOffset(record) >> 2;
     const last = words.length - 1;
-    return words[word]! ^ words[word + 16]! ^ words[Math.min(word + 32, last)]!;
+    return words[word]! ^ words[Math.min(word + 16, last)]! ^ words[Math.min(word + 31, last)]!;
   }
 
   // History
@@ -654,8 +678,7 @@ export class KeyTable {
   }
 
   keyAt(position: number): string {
-    const { bytes, from, to } = this.#keyRange(this.#changes.get(position, columns.written));
-    return toBinaryString(bytes, from, to);
+    return keyOf(this.#slabs, this.#changes.get(position, columns.written));
   }
 
   /**
@@ -673,11 +696,11 @@ export class KeyTable {
   }
 
   #historyBytesOf(record: SlabPointer): number {
-    return versionOverheadBytes + this.#wordOf(record, atKeyLength) + this.#valueLength(record);
+    return versionOverheadBytes + this.#keyLength(record) + this.#valueLength(record);
   }
 
   #itemBytesOf(record: SlabPointer): number {
-    return itemBytes(this.#wordOf(record, atKeyLength), Math.max(0, this.#valueLength(record)));
+    return itemBytes(this.#keyLength(record), Math.max(0, this.#valueLength(record)));
   }
 
   /** Frees the next version that is not visible at any readable revision, if there is one. */
@@ -696,8 +719,7 @@ export class KeyTable {
       }
       // The running scan may still follow this key's chain of versions to reach an older version.
       // The replaced version must therefore be unlinked from the chain before it is freed.
-      const written = this.#changes.get(position, columns.written);
-      this.#setWord(written, atPrevious, this.#previousOf(replaced) + 1);
+      this.#changes.set(position, columns.replaced, this.#previousOf(replaced));
     }
     if (isDeletion) this.#releaseTombstone(this.#keyRange(replaced));
     this.#slabs.free(replaced);
@@ -719,7 +741,7 @@ export class KeyTable {
     const newest = this.#newest.find(key);
     if (newest === noRecord || !this.#isTombstone(newest)) return;
     if (this.#isAfterCompaction(newest) && this.#previousOf(newest) !== noRecord) return;
-    this.#removeDeletedKey(newest, toBinaryString(key.bytes, key.from, key.to));
+    this.#removeDeletedKey(newest);
     this.#newest.remove(this.#newest.bucketHash(key), newest);
     this.#slabs.free(newest);
   }
@@ -767,20 +789,19 @@ export class KeyTable {
       assert(at !== noRecord && this.#isAfterCompaction(at), "a record is a readable version");
       if (newer.push(at) > newerVersionsMax) return;
     }
-    const length = this.#recordBytes(key.to - key.from, this.#valueLength(record));
+    const length = this.#bytesOf(record);
     const moved = this.#slabs.allocate(length);
     this.#slabs.copy({ from: record, to: moved, length });
     if (this.#isAfterCompaction(record))
       this.#changes.set(this.#changeOf(record), columns.written, moved);
     const nextVersion = newer.at(-1);
-    if (nextVersion === undefined) this.#newest.set(hash, { previous: record, record: moved });
-    else {
-      this.#setWord(nextVersion, atPrevious, moved + 1);
+    if (nextVersion !== undefined)
       this.#changes.set(this.#changeOf(nextVersion), columns.replaced, moved);
-    }
-    for (const version of newer) {
-      if (this.#wordOf(version, atMilestone) === ((record + 1) | 0))
-        this.#setWord(version, atMilestone, moved + 1);
+    else {
+      const replacement = { previous: record, record: moved };
+      this.#newest.set(hash, replacement);
+      if (!this.#isTombstone(record)) this.#liveKeys.replace(replacement);
+      else if (leafOf(this.#slabs, record) !== noLeaf) this.#deletedKeys.replace(replacement);
     }
     this.#slabs.free(record);
   }
@@ -817,7 +838,6 @@ export class KeyTable {
       change: this.#firstChange,
       changesEnd: this.#changes.end,
       heldBegin: this.#held.end,
-      deletedKeys: new OrderedKeys(),
     };
     return this.#scan;
   }
@@ -829,7 +849,6 @@ export class KeyTable {
    */
   readScan(scan: VersionScan, bytesMin: number, visit: (version: VersionView) => void): void {
     let bytes = 0;
-    let visited = 0;
     const version = createView();
     const add = (record: SlabPointer): void => {
       this.#readView(record, version);
@@ -837,17 +856,20 @@ export class KeyTable {
       visit(version);
     };
     if (scan.key !== null) {
-      for (const key of mergeKeys(
-        this.#liveKeys.keysFrom(scan.key),
-        scan.deletedKeys.keysFrom(scan.key),
-      )) {
-        if (key === scan.key) continue;
-        if (bytes >= bytesMin || visited === scanKeysMax) return;
-        visited += 1;
-        scan.key = key;
-        const record = this.#versionAt(this.#newest.find(toScratchKey(key)), scan.revision);
+      // A deleted key must be visited too, because it may have existed when the scan began.
+      const live = this.#liveKeys.recordsAfter(scan.key, scanKeysMax);
+      const deleted = this.#deletedKeys.recordsAfter(scan.key, scanKeysMax);
+      let liveAt = 0;
+      let deletedAt = 0;
+      let newest = noRecord;
+      const count = Math.min(scanKeysMax, live.length + deleted.length);
+      while (liveAt + deletedAt < count && bytes < bytesMin) {
+        newest = this.#isBefore(live[liveAt], deleted[deletedAt]) ? live[liveAt++]! : deleted[deletedAt++]!;
+        const record = this.#versionAt(newest, scan.revision);
         if (record !== noRecord && this.#isVisibleAtCompaction(scan, record)) add(record);
       }
+      if (newest !== noRecord) scan.key = keyOf(this.#slabs, newest);
+      if (liveAt + deletedAt < count || count === scanKeysMax) return;
       scan.key = null;
     }
     for (; bytes < bytesMin && scan.change < scan.changesEnd; scan.change++) {
@@ -856,6 +878,12 @@ export class KeyTable {
       if (replaced !== noRecord && this.#isVisibleAtCompaction(scan, replaced)) add(replaced);
       add(this.#changes.get(scan.change, columns.written));
     }
+  }
+
+  /** Compares two records by key. A missing record sorts last. */
+  #isBefore(one: SlabPointer | undefined, other: SlabPointer | undefined): boolean {
+    if (one === undefined || other === undefined) return one !== undefined;
+    return compare(this.#slabs, one, this.#keyRange(other), 0) < 0;
   }
 
   /**
@@ -927,7 +955,7 @@ export class KeyTable {
     const keyHash = hashKey(key);
     this.#setWord(record, atKeyHash, keyHash);
     this.#setItemHash(record, hashItem(keyHash, value, this.#revisionOf(record)));
-    this.#liveKeys.add(key);
+    this.#liveKeys.add(record);
     this.#size += 1;
     this.liveBytes += this.#historyBytesOf(record);
     this.sizes.add(range, this.#itemBytesOf(record));
@@ -939,7 +967,7 @@ export class KeyTable {
     const range = this.#keyRange(record);
     const key = toBinaryString(range.bytes, range.from, range.to);
     this.#setItemHash(record, 0);
-    this.#liveKeys.remove(key);
+    this.#liveKeys.remove(record);
     this.#size -= 1;
     this.liveBytes -= this.#historyBytesOf(record);
     this.sizes.add(range, -this.#itemBytesOf(record));
@@ -960,31 +988,29 @@ export class KeyTable {
   // Records
 
   /**
-   * Allocates the record for a key's first version. The caller must write the metadata and the
-   * value.
+   * Allocates the record for a key's first version and records the change. The caller must write
+   * the value.
    */
-  #createRecord(key: ByteRange, valueLength: number): SlabPointer {
-    const keyLength = key.to - key.from;
-    assert(keyLength <= storeLimits.keyBytesMax, "the key length was checked before");
-    const record = this.#slabs.allocate(this.#recordBytes(keyLength, valueLength));
+  #createRecord(key: ByteRange, header: Header): SlabPointer {
+    assert(header.keyLength <= storeLimits.keyBytesMax, "the key length was checked before");
+    const record = this.#slabs.allocate(this.#bytesFor(header));
     const bytes = this.#slabs.bytes[slabIndex(record)]!;
     const begin = byteOffset(record);
     bytes.fill(0, begin, begin + headerBytes);
     copyRange(key, bytes, begin + headerBytes);
-    this.#setWord(record, atKeyLength, keyLength);
-    this.#setWord(record, atValueLength, valueLength);
+    const change = { replaced: noRecord, milestone: 0, bytes: versionOverheadBytes };
+    this.#recordChange(record, header, change);
     return record;
   }
 
   /**
-   * Returns the record to write a key's next version into. The result may be the record `newest`
-   * itself. The returned record still holds the old version's metadata, so the caller must write
-   * the new metadata and the value.
+   * Creates the record for a key's next version and records the change, which adds `bytes` to the
+   * history. The result may be the record `newest` itself. The caller must write the value.
    */
-  #replaceRecord(newest: SlabPointer, valueLength: number): SlabPointer {
-    const keyLength = this.#wordOf(newest, atKeyLength);
-    const oldBytes = this.#recordBytes(keyLength, this.#valueLength(newest));
-    const newBytes = this.#recordBytes(keyLength, valueLength);
+  #replaceRecord(newest: SlabPointer, header: Header, bytes: number): SlabPointer {
+    const oldBytes = this.#bytesOf(newest);
+    const newBytes = this.#bytesFor(header);
+    const position = this.#isAfterCompaction(newest) ? this.#changeOf(newest) : null;
     let record = newest;
     let replaced = newest;
     const fits = oldBytes <= copiedBytesMax && sizeClass(oldBytes) === sizeClass(newBytes);
@@ -994,14 +1020,13 @@ export class KeyTable {
     if (fits && !this.#existedAtScanStart(newest)) {
       replaced = this.#slabs.append(oldBytes);
       this.#slabs.copy({ from: newest, to: replaced, length: oldBytes });
-      if (this.#isAfterCompaction(newest))
-        this.#changes.set(this.#changeOf(newest), columns.written, replaced);
+      if (position !== null) this.#changes.set(position, columns.written, replaced);
     } else {
       record = this.#slabs.allocate(newBytes);
-      this.#slabs.copy({ from: newest, to: record, length: headerBytes + keyLength });
+      this.#slabs.copy({ from: newest, to: record, length: headerBytes + header.keyLength });
     }
-    linkVersion(this.#slabs, record, replaced);
-    this.#setWord(record, atValueLength, valueLength);
+    const milestone = position === null ? 0 : milestoneFor(this.#changes, position);
+    this.#recordChange(record, header, { replaced, milestone, bytes });
     return record;
   }
 
@@ -1014,25 +1039,16 @@ export class KeyTable {
     return end - ((end - this.#wordOf(record, atChange)) >>> 0);
   }
 
-  #writeMetadata(record: SlabPointer, metadata: KeyMetadata): void {
-    writeMetadata(this.#slabs.words[slabIndex(record)]!, byteOffset(record) >> 2, metadata);
-    this.#setWord(record, atAuthor, this.author);
-  }
-
-  #writtenExpiry(record: SlabPointer): number | undefined {
-    let expiresAt = 0;
-    for (let part = 2; part >= 0; part--)
-      expiresAt = expiresAt * 0x10000 + (this.#wordOf(record, expiryWords[part]!) >>> 16);
-    return expiresAt === 0 ? undefined : expiresAt;
-  }
-
-  #writeValue(record: SlabPointer, value: ByteRange): void {
-    const { bytes, to } = this.#keyRange(record);
+  /** Writes a record's value, and its lease trailer if it has one. */
+  #writeValue(record: SlabPointer, value: ByteRange, header: Header): void {
+    const bytes = this.#slabs.bytes[slabIndex(record)]!;
+    const valueAt = byteOffset(record) + headerBytes + header.keyLength;
     const keyHash = this.#wordOf(record, atKeyHash) >>> 0;
     const external = this.#externalFor(value.to - value.from);
-    if (external === null) copyRange(value, bytes, to);
-    else writeU48(bytes, to, external.add(value));
-    this.#setItemHash(record, hashItem(keyHash, value, this.#revisionOf(record)));
+    if (external === null) copyRange(value, bytes, valueAt);
+    else writeU48(bytes, valueAt, external.add(value));
+    if (header.lease !== noLease) writeLeaseTrailer(bytes, this.#trailerAt(record), header);
+    this.#setItemHash(record, hashItem(keyHash, value, header.revision));
   }
 
   #readValue({ bytes, to }: ByteRange, length: number): Uint8Array {
@@ -1050,9 +1066,27 @@ export class KeyTable {
     return external !== null && valueLength >= external.bytesMin ? external : null;
   }
 
-  #recordBytes(keyLength: number, valueLength: number): number {
+  /** Returns the size of a record up to the end of its value. */
+  #valueEnd(keyLength: number, valueLength: number): number {
     const isExternal = this.#externalFor(valueLength) !== null;
     return headerBytes + keyLength + (isExternal ? handleBytes : Math.max(0, valueLength));
+  }
+
+  #bytesFor({ keyLength, valueLength, lease }: Header): number {
+    const trailerBytes = lease === noLease ? 0 : leaseTrailerBytes;
+    return this.#valueEnd(keyLength, valueLength ?? tombstone) + trailerBytes;
+  }
+
+  #bytesOf(record: SlabPointer): number {
+    const words = this.#wordsOf(record);
+    const at = byteOffset(record) >> 2;
+    const trailerBytes = hasLeaseTrailer(words, at) ? leaseTrailerBytes : 0;
+    return this.#valueEnd(readKeyLength(words, at), readValueLength(words, at)) + trailerBytes;
+  }
+
+  /** Returns the offset of a record's lease trailer in its slab. The record must have one. */
+  #trailerAt(record: SlabPointer): number {
+    return byteOffset(record) + this.#bytesOf(record) - leaseTrailerBytes;
   }
 
   /** Replaces the key's contribution to the content hash with `itemHash`. */
@@ -1070,32 +1104,39 @@ export class KeyTable {
     this.#slabs.words[slabIndex(record)]![(byteOffset(record) >> 2) + at] = value;
   }
 
-  #numberOf(record: SlabPointer, at: number): number {
-    return readNumber(this.#slabs.words[slabIndex(record)]!, (byteOffset(record) >> 2) + at);
+  #wordsOf(record: SlabPointer): Int32Array {
+    return this.#slabs.words[slabIndex(record)]!;
   }
 
   #revisionOf(record: SlabPointer): Revision {
-    return this.#numberOf(record, atRevision) as Revision;
+    return readRevision(this.#wordsOf(record), byteOffset(record) >> 2);
   }
 
   #leaseOf(record: SlabPointer): LeaseId {
-    return this.#numberOf(record, atLease);
+    if (!hasLeaseTrailer(this.#wordsOf(record), byteOffset(record) >> 2)) return noLease;
+    return readLease(this.#slabs.bytes[slabIndex(record)]!, this.#trailerAt(record));
   }
 
+  /** The record must have a lease, as for `#writtenExpiry`. */
   #leaseTagOf(record: SlabPointer): number {
-    return this.#wordOf(record, atLease + 1) >>> 16;
+    return readLeaseTag(this.#slabs.bytes[slabIndex(record)]!, this.#trailerAt(record));
   }
 
-  #versionNumberOf(record: SlabPointer): number {
-    return this.#wordOf(record, atVersion) >>> 0;
+  #writtenExpiry(record: SlabPointer): number | undefined {
+    return readExpiry(this.#slabs.bytes[slabIndex(record)]!, this.#trailerAt(record));
   }
 
+  /** Returns the version that this one replaced. Requires `#isAfterCompaction(record)`. */
   #previousOf(record: SlabPointer): SlabPointer {
-    return (this.#wordOf(record, atPrevious) - 1) | 0;
+    return this.#changes.get(this.#changeOf(record), columns.replaced);
+  }
+
+  #keyLength(record: SlabPointer): number {
+    return readKeyLength(this.#wordsOf(record), byteOffset(record) >> 2);
   }
 
   #valueLength(record: SlabPointer): number {
-    return this.#wordOf(record, atValueLength);
+    return readValueLength(this.#wordsOf(record), byteOffset(record) >> 2);
   }
 
   #isTombstone(record: SlabPointer): boolean {
@@ -1103,9 +1144,7 @@ export class KeyTable {
   }
 
   #keyRange(record: SlabPointer): ByteRange {
-    const from = byteOffset(record) + headerBytes;
-    const bytes = this.#slabs.bytes[slabIndex(record)]!;
-    return { bytes, from, to: from + this.#wordOf(record, atKeyLength) };
+    return keyRangeOf(this.#slabs, record);
   }
 
   #storedValue(record: SlabPointer): StoredValue {
@@ -1120,10 +1159,12 @@ export class KeyTable {
   }
 
   #metadataOf(record: SlabPointer): KeyMetadata {
+    const words = this.#wordsOf(record);
+    const at = byteOffset(record) >> 2;
     return {
-      revision: this.#revisionOf(record),
-      created: this.#numberOf(record, atCreated) as Revision,
-      version: this.#versionNumberOf(record),
+      revision: readRevision(words, at),
+      created: readCreated(words, at),
+      version: words[at + atVersion]! >>> 0,
       lease: this.#leaseOf(record),
     };
   }
@@ -1149,17 +1190,17 @@ export class KeyTable {
   #readView(record: SlabPointer, view: ReusedView): void {
     const words = this.#slabs.words[slabIndex(record)]!;
     const at = byteOffset(record) >> 2;
-    const valueLength = words[at + atValueLength]!;
+    const valueLength = readValueLength(words, at);
     view.bytes = this.#slabs.bytes[slabIndex(record)]!;
     view.keyFrom = byteOffset(record) + headerBytes;
-    view.keyLength = words[at + atKeyLength]!;
+    view.keyLength = readKeyLength(words, at);
     view.valueLength = valueLength === tombstone ? null : valueLength;
-    view.revision = readNumber(words, at + atRevision) as Revision;
-    view.created = readNumber(words, at + atCreated) as Revision;
+    view.revision = readRevision(words, at);
+    view.created = readCreated(words, at);
     view.version = words[at + atVersion]! >>> 0;
-    view.authorNumber = words[at + atAuthor]!;
-    view.lease = readNumber(words, at + atLease);
-    view.leaseTag = view.lease === noLease ? 0 : words[at + atLease + 1]! >>> 16;
+    view.authorNumber = readAuthor(words, at);
+    view.lease = hasLeaseTrailer(words, at) ? this.#leaseOf(record) : noLease;
+    view.leaseTag = view.lease === noLease ? 0 : this.#leaseTagOf(record);
     view.expiresAt = view.lease === noLease ? undefined : this.#writtenExpiry(record);
   }
 
@@ -1167,13 +1208,17 @@ export class KeyTable {
   #versionAt(newest: SlabPointer, revision: Revision): SlabPointer {
     // The search must not follow a skip pointer (a milestone) to a version at or before
     // `compactRevision`, because that version may have been freed.
-    const skippedTo = maxRevision(revision, this.#compactRevision);
     let record = newest;
     while (record !== noRecord && this.#revisionOf(record) > revision) {
-      record =
-        this.#numberOf(record, atMilestoneRevision) > skippedTo
-          ? (this.#wordOf(record, atMilestone) - 1) | 0
-          : this.#previousOf(record);
+      const position = this.#changeOf(record);
+      const milestone = position - this.#changes.get(position, columns.milestone);
+      const canSkip =
+        milestone < position &&
+        milestone >= this.#firstChange &&
+        this.revisionAt(milestone) > revision;
+      record = canSkip
+        ? this.#changes.get(milestone, columns.written)
+        : this.#changes.get(position, columns.replaced);
     }
     return record;
   }
@@ -1184,7 +1229,7 @@ export class KeyTable {
   }
 
   #hasKey(record: SlabPointer, { bytes, from, to }: ByteRange): boolean {
-    if (this.#wordOf(record, atKeyLength) !== to - from) return false;
+    if (this.#keyLength(record) !== to - from) return false;
     const stored = this.#slabs.bytes[slabIndex(record)]!;
     const gap = byteOffset(record) + headerBytes - from;
     for (let at = from; at < to; at++) if (stored[at + gap] !== bytes[at]) return false;

@@ -26,14 +26,14 @@ const offsetBits = 12;
 const slabsMax = 2 ** (32 - offsetBits) - 1;
 /** Largest record that shares a slab with other records. A larger record gets its own slab. */
 const sharedSlabRecordBytesMax = slabBytes / 8;
-/** Maximum number of empty append slabs kept for reuse (32 MiB in total). */
-const spareSlabsMax = 512;
+/** Maximum number of empty append slabs kept for reuse (1 MiB in total). */
+const spareSlabsMax = 16;
 const noSlot = -1;
 /**
- * Thresholds for starting defragmentation. It starts once memory use has dropped from its peak by
- * more than `max(freedShareMax * total slab size, freedBytesMin)`.
+ * Thresholds for starting defragmentation. It starts once the free space inside the slabs has grown
+ * by more than `max(freedShareMax * total slab size, freedBytesMin)`.
  */
-const freedShareMax = 1 / 16;
+const freedShareMax = 1 / 32;
 const freedBytesMin = 4 * slabBytes;
 
 export const slabIndex = (pointer: SlabPointer): number => pointer >>> offsetBits;
@@ -76,10 +76,12 @@ export class SlabAllocator {
    * and freeing records creates no garbage.
    */
   readonly #spareSlabs: number[] = [];
-  /** Total size of the allocated slots, excluding appended records. */
-  #usedBytes = 0;
-  /** Peak value of `#usedBytes` since sparse slabs were last selected. */
-  #peakBytes = 0;
+  /** Total size of the slots that have been freed and not yet reused. */
+  #freedBytes = 0;
+  /** The part of `#freedBytes` that was freed before sparse slabs were last selected. */
+  #examinedBytes = 0;
+  /** The slab whose records `nextRecordsToMove` last returned, or -1 if there is none. */
+  #movedSlab = -1;
   /** Stack of sparsely used slabs whose records are waiting to be moved. */
   #sparseSlabs: number[] = [];
 
@@ -98,9 +100,10 @@ export class SlabAllocator {
     if (begin === noSlot) {
       begin = info.unusedOffset;
       info.unusedOffset += slotBytes;
-    } else info.firstFreeSlot = this.words[slab]![begin >> 2]!;
-    this.#usedBytes += slotBytes;
-    if (this.#usedBytes > this.#peakBytes) this.#peakBytes = this.#usedBytes;
+    } else {
+      info.firstFreeSlot = this.words[slab]![begin >> 2]!;
+      this.#reduceFreed(slotBytes);
+    }
     info.usedSlots += 1;
     if (this.#isFull(slab, info)) partial.pop();
     return (slab << offsetBits) | (begin >> 4);
@@ -150,13 +153,21 @@ export class SlabAllocator {
     if (this.#isFull(slab, info)) partial.push(slab);
     this.words[slab]![byteOffset(pointer) >> 2] = info.firstFreeSlot;
     info.firstFreeSlot = byteOffset(pointer);
-    this.#usedBytes -= info.slotBytes;
+    this.#freedBytes += info.slotBytes;
     // For each slot size, keep one slab even if it is empty. Without that slab, repeatedly adding
     // and removing a single key could allocate a new slab every time.
     if (info.usedSlots === 0 && (partial.length > 1 || info.slotBytes > sharedSlabRecordBytesMax)) {
       partial.splice(partial.indexOf(slab), 1);
+      if (slab === this.#movedSlab)
+ this.#examinedBytes = Math.max(0, this.#examinedBytes - info.unusedOffset);
+      this.#reduceFreed(info.unusedOffset);
       this.#releaseSlab(slab);
     }
+  }
+
+  #reduceFreed(bytes: number): void {
+    this.#freedBytes -= bytes;
+    if (this.#freedBytes < this.#examinedBytes) this.#examinedBytes = this.#freedBytes;
   }
 
   /** True if enough records have been freed to make defragmentation worthwhile. */
@@ -164,7 +175,7 @@ export class SlabAllocator {
     if (this.#sparseSlabs.length > 0) return true;
     const slabsBytes = (this.bytes.length - this.#freeSlabs.length) * slabBytes;
     const bytesMax = Math.max(freedBytesMin, slabsBytes * freedShareMax);
-    return this.#peakBytes - this.#usedBytes > bytesMax;
+    return this.#freedBytes - this.#examinedBytes > bytesMax;
   }
 
   /**
@@ -173,8 +184,8 @@ export class SlabAllocator {
    */
   nextRecordsToMove(): readonly SlabPointer[] {
     if (this.#sparseSlabs.length === 0) this.#findSparseSlabs();
-    const slab = this.#sparseSlabs.pop();
-    return slab === undefined ? [] : this.#recordsIn(slab);
+    this.#movedSlab = this.#sparseSlabs.pop() ?? -1;
+    return this.#movedSlab === -1 ? [] : this.#recordsIn(this.#movedSlab);
   }
 
   /**
@@ -193,7 +204,7 @@ export class SlabAllocator {
       sparse.push(partial.slice(0, partial.length - slabsNeeded));
     }
     this.#sparseSlabs = sparse.flat().reverse();
-    this.#peakBytes = this.#usedBytes;
+    this.#examinedBytes = this.#freedBytes;
   }
 
   #recordsIn(slab: number): readonly SlabPointer[] {
@@ -258,11 +269,10 @@ export class SlabAllocator {
 }
 
 /**
- * Returns the slot size for a record. Small records have four size classes per power of two. With
- * classes this coarse, a new value often fits in the old value's slot. Records of 512 bytes or more
- * have sixteen classes per power of two, so that at most 6% of a slot is wasted.
+ * Returns the slot size for a record. The quota charges a record's exact size, so the classes are
+ * fine: a slot wastes less than 16 bytes, or at most 6% if the record has 512 bytes or more.
  */
 export function sizeClass(bytes: number): number {
-  const step = 1 << Math.max(4, (bytes < 512 ? 29 : 27) - Math.clz32(bytes));
+  const step = 1 << Math.max(4, 27 - Math.clz32(bytes));
   return (bytes + step - 1) & -step;
 }

@@ -1,36 +1,43 @@
 /**
  * Defines the in-memory layout of the versions and changes in the key table (key-table.ts).
  *
- * Each version is a RECORD in a slab (slab-allocator.ts). In the layout below, a word is 32 bits,
- * and a number is a 48-bit value stored in two words, low word first. The top 16 bits of the
- * numbers at offsets 8, 32 and 56 together hold `expiresAt` at the time of the write, or 0 if the
- * key has no TTL.
+ * Each version is a RECORD in a slab (slab-allocator.ts). A record holds only what a live key
+ * needs. The links between a key's versions matter only while those versions are in the history, so
+ * they are stored in the rows of the changes (see `columns`).
  *
  * ```
- *  0  word    key hash, the seed of the item hash (content-hash.ts). Needed only for the current
- *             version of a live key. While a version loaded from a snapshot is pending, this
- *             word holds its position in the queue of version-loader.ts.
- *  4  word    item hash, the item's contribution to the content hash
- *  8  number  revision
- * 16  word    key length
- * 20  word    value length, or -1 for a tombstone
- * 24  word    slab pointer + 1 of the previous version, or 0 if there is none
- * 28  word    version: number of writes since the key was created
- * 32  number  revision at which the key was created
- * 40  number  lease ID, or 0. The top 16 bits hold the lease tag (lease-tags.ts).
- * 48  word    ordinal: number of earlier versions of the key, including deletions
- * 52  word    slab pointer + 1 of the last milestone, or 0 if there is none. A milestone is an
- *             earlier version whose ordinal is a multiple of `milestoneDistance`.
- * 56  number  revision of that milestone
- * 64  word    position in `#changes` of the change that wrote this version, modulo 2^32
- * 68  word    author number (access-table.ts), or 0
- * 72          the key, followed by the value or by the value's handle in `ExternalValues`
+ *  0  u32  key hash, the seed of the item hash (content-hash.ts). Needed only for the current
+ *          version of a live key. While a version loaded from a snapshot is pending, this
+ *          word holds its position in the queue of version-loader.ts.
+ *  4  u32  item hash, the item's contribution to the content hash
+ *  8  u32  revision, low bits
+ * 12  u16  revision, high bits
+ * 14  u16  revision at which the key was created, high bits
+ * 16  u32  revision at which the key was created, low bits
+ * 20  u32  version: number of writes since the key was created
+ * 24  u32  position in `#changes` of the change that wrote this version, modulo 2^32
+ * 28  u8   author number (access-table.ts) or 0, low byte
+ * 29  u24  key length. The top bit is set if the record has a lease trailer.
+ * 32  u8   author number, middle byte
+ * 33  i24  value length, or -1 for a tombstone
+ * 36  u8   author number, high byte
+ * 37  u24  number of the leaf that points to this record (sorted-records.ts), or 0
+ * 40       the key, followed by the value or by the value's handle in `ExternalValues`
+ * ```
+ *
+ * If the key has a lease or a TTL, a LEASE TRAILER follows the value:
+ *
+ * ```
+ *  0  u48  lease ID
+ *  6  u16  lease tag (lease-tags.ts), or 0
+ *  8  u48  `expiresAt` at the time of the write, or 0 if the key has no TTL
  * ```
  */
-import { type ByteRange, emptyBytes } from "../../base/bytes.ts";
-import { noRevision } from "../../base/ids.ts";
-import { joinWords } from "../../base/little-endian.ts";
-import { type KeyMetadata, noLease } from "../operations/command.ts";
+import { type ByteRange, emptyBytes, toBinaryString } from "../../base/bytes.ts";
+import { noRevision, type Revision } from "../../base/ids.ts";
+import { joinWords, readU16, readU48, writeU16, writeU48 } from "../../base/little-endian.ts";
+import { type KeyMetadata, type LeaseId, noLease } from "../operations/command.ts";
+import type { RowQueue } from "./row-queue.ts";
 import { byteOffset, type SlabAllocator, type SlabPointer, slabIndex } from "./slab-allocator.ts";
 
 /**
@@ -79,23 +86,25 @@ export type ExternalValues = {
 
 export const handleBytes = 6;
 
-export const headerBytes = 72;
+export const headerBytes = 40;
+export const leaseTrailerBytes = 14;
 /** The `at...` constants are the offsets of a record's fields, in 32-bit words. */
 export const atKeyHash = 0;
 export const atItemHash = 1;
-export const atRevision = 2;
-export const atKeyLength = 4;
-export const atValueLength = 5;
-export const atPrevious = 6;
-export const atVersion = 7;
-export const atCreated = 8;
-export const atLease = 10;
-export const atOrdinal = 12;
-export const atMilestone = 13;
-export const atMilestoneRevision = 14;
-export const atChange = 16;
-export const atAuthor = 17;
-export const expiryWords = [atRevision + 1, atCreated + 1, atMilestoneRevision + 1] as const;
+const atRevision = 2;
+const atHighBits = 3;
+const atCreated = 4;
+export const atVersion = 5;
+export const atChange = 6;
+const atKeyLength = 7;
+const atValueLength = 8;
+const atLeaf = 9;
+
+const keyLengthMask = 0x7fffff;
+export const noLeaf = 0;
+export const leavesMax = 2 ** 24;
+/** Author numbers are below this limit, which is also the most that a `Map` holds on Node.js. */
+export const authorsMax = 2 ** 24;
 
 /**
  * The columns of `KeyTable.#changes`, in the order in which `#recordChange` writes them. These
@@ -114,15 +123,17 @@ export const columns = {
   /** The change's contribution to `historyBytes`. */
   bytes: 4,
   isDeletion: 5,
+  /** Number of rows back to the change's milestone (see `milestoneFor`), or 0 if it has none. */
+  milestone: 6,
 } as const;
 
 export const tombstone = -1;
 export const uint32Range = 2 ** 32;
 /**
- * Number of versions between milestones, which act as skip pointers in a key's version chain.
- * Searching a million versions of one key takes about two thousand steps.
+ * The changes are divided into *spans* of this many rows. Searching a million versions of one key
+ * takes about two thousand steps.
  */
-export const milestoneDistance = 1024;
+const spanRows = 1024;
 
 /**
  * Bytes that `historyBytes` counts for each version in addition to the version's key and value.
@@ -131,45 +142,95 @@ export const milestoneDistance = 1024;
 export const versionOverheadBytes = 64;
 
 /**
- * Writes the metadata of the record that starts at word `at`. Link the record to its previous
- * version before calling this function. Linking sets the record's milestone revision, which shares
- * a word with some of the metadata, so linking afterward would overwrite that metadata.
+ * Returns the `milestone` column for the next row of `changes`. A change's milestone is the key's
+ * last change in an earlier span, and acts as a skip pointer in the key's chain of versions.
+ * `previous` is the position of the key's previous change, which must still be in `changes`.
  */
-export function writeMetadata(words: Int32Array, at: number, metadata: KeyMetadata): void {
-  const { revision, created, version, lease, leaseTag = 0, expiresAt } = metadata;
+export function milestoneFor(changes: RowQueue, previous: number): number {
+  const distance = changes.end - previous;
+  if (distance > (changes.end & (spanRows - 1))) return distance;
+  const earlier = changes.get(previous, columns.milestone);
+  return earlier === 0 ? 0 : distance + earlier;
+}
+
+/** The fields of a record's header that every write sets. */
+export type Header = Omit<VersionView, "bytes" | "keyFrom">;
+
+/** Writes the header of the record that starts at word `at`, and keeps the record's leaf number. */
+export function writeHeader(words: Int32Array, at: number, header: Header): void {
+  const { revision, created, version, lease, authorNumber, keyLength, valueLength } = header;
   words[at + atRevision] = revision;
-  words[at + atRevision + 1] = revision / uint32Range;
+  words[at + atHighBits] = (revision / uint32Range) | ((created / uint32Range) << 16);
   words[at + atCreated] = created;
-  words[at + atCreated + 1] = created / uint32Range;
   words[at + atVersion] = version;
-  words[at + atLease] = lease;
-  words[at + atLease + 1] = (leaseTag << 16) | (lease / uint32Range);
-  words[at + atMilestoneRevision + 1]! &= 0xffff;
-  if (expiresAt === undefined) return;
-  for (let part = 0, rest = expiresAt; part < 3; part++, rest = Math.floor(rest / 0x10000))
-    words[at + expiryWords[part]!]! |= rest << 16;
+  const leaseBit = lease === noLease ? 0 : 1 << 31;
+  words[at + atKeyLength] = leaseBit | (keyLength << 8) | (authorNumber & 0xff);
+  words[at + atValueLength] = ((valueLength ?? tombstone) << 8) | ((authorNumber >> 8) & 0xff);
+  words[at + atLeaf] = (words[at + atLeaf]! & ~0xff) | (authorNumber >> 16);
 }
 
-/** Reads the 48-bit number that starts at word `at`. */
-export const readNumber = (words: Int32Array, at: number): number =>
-  joinWords(words[at]! >>> 0, words[at + 1]! & 0xffff);
+// The functions below read a field of the record that starts at word `at`.
 
-/** Links `record` into its key's version chain as the successor of `previous`. */
-export function linkVersion(
-  slabs: SlabAllocator,
-  record: SlabPointer,
-  previous: SlabPointer,
-): void {
+export const readRevision = (words: Int32Array, at: number): Revision =>
+  joinWords(words[at + atRevision]! >>> 0, words[at + atHighBits]! & 0xffff) as Revision;
+
+export const readCreated = (words: Int32Array, at: number): Revision =>
+  joinWords(words[at + atCreated]! >>> 0, words[at + atHighBits]! >>> 16) as Revision;
+
+export const readKeyLength = (words: Int32Array, at: number): number =>
+  (words[at + atKeyLength]! >> 8) & keyLengthMask;
+
+export const readValueLength = (words: Int32Array, at: number): number =>
+  words[at + atValueLength]! >> 8;
+
+export const hasLeaseTrailer = (words: Int32Array, at: number): boolean =>
+  words[at + atKeyLength]! < 0;
+
+export const readAuthor = (words: Int32Array, at: number): number =>
+  (words[at + atKeyLength]! & 0xff) |
+  ((words[at + atValueLength]! & 0xff) << 8) |
+  ((words[at + atLeaf]! & 0xff) << 16);
+
+/**
+ * Like `readKeyLength`, but for the record that starts at byte `begin`. A caller that also reads
+ * the key then needs only one view of the slab, which saves a cache miss.
+ */
+export function keyLengthAt(bytes: Uint8Array, begin: number): number {
+  const at = begin + 4 * atKeyLength + 1;
+  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16)) & keyLengthMask;
+}
+
+export function keyRangeOf(slabs: SlabAllocator, record: SlabPointer): ByteRange {
+  const bytes = slabs.bytes[slabIndex(record)]!;
+  const begin = byteOffset(record);
+  return { bytes, from: begin + headerBytes, to: begin + headerBytes + keyLengthAt(bytes, begin) };
+}
+
+export function keyOf(slabs: SlabAllocator, record: SlabPointer): string {
+  const { bytes, from, to } = keyRangeOf(slabs, record);
+  return toBinaryString(bytes, from, to);
+}
+
+export const leafOf = (slabs: SlabAllocator, record: SlabPointer): number =>
+  slabs.words[slabIndex(record)]![(byteOffset(record) >> 2) + atLeaf]! >>> 8;
+
+export function setLeaf(slabs: SlabAllocator, record: SlabPointer, leaf: number): void {
   const words = slabs.words[slabIndex(record)]!;
-  const at = byteOffset(record) >> 2;
-  const oldWords = slabs.words[slabIndex(previous)]!;
-  const oldAt = byteOffset(previous) >> 2;
-  const ordinal = oldWords[oldAt + atOrdinal]!;
-  const isMilestone = ordinal % milestoneDistance === 0;
-  const revisionAt = oldAt + (isMilestone ? atRevision : atMilestoneRevision);
-  words[at + atMilestone] = isMilestone ? previous + 1 : oldWords[oldAt + atMilestone]!;
-  words[at + atMilestoneRevision] = oldWords[revisionAt]!;
-  words[at + atMilestoneRevision + 1] = oldWords[revisionAt + 1]! & 0xffff;
-  words[at + atOrdinal] = ordinal + 1;
-  words[at + atPrevious] = previous + 1;
+  const at = (byteOffset(record) >> 2) + atLeaf;
+  words[at] = (leaf << 8) | (words[at]! & 0xff);
 }
+
+// The functions below access the lease trailer that starts at byte `at`.
+
+export function writeLeaseTrailer(bytes: Uint8Array, at: number, metadata: KeyMetadata): void {
+  writeU48(bytes, at, metadata.lease);
+  writeU16(bytes, at + 6, metadata.leaseTag ?? 0);
+  writeU48(bytes, at + 8, metadata.expiresAt ?? 0);
+}
+
+export const readLease = (bytes: Uint8Array, at: number): LeaseId => readU48(bytes, at);
+
+export const readLeaseTag = (bytes: Uint8Array, at: number): number => readU16(bytes, at + 6);
+
+export const readExpiry = (bytes: Uint8Array, at: number): number | undefined =>
+  readU48(bytes, at + 8) || undefined;

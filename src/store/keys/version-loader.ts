@@ -14,6 +14,7 @@
 import { type ByteRange, copyRange, emptyBytes } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
 import { writeU48 } from "../../base/little-endian.ts";
+import { noLease } from "../operations/command.ts";
 import type { HashIndex } from "./hash-index.ts";
 import { RowQueue } from "./row-queue.ts";
 import {
@@ -24,23 +25,24 @@ import {
   slabIndex,
 } from "./slab-allocator.ts";
 import {
-  atAuthor,
   atChange,
   atKeyHash,
-  atKeyLength,
-  atRevision,
-  atValueLength,
+  authorsMax,
   columns,
   type ExternalValues,
   handleBytes,
   headerBytes,
-  linkVersion,
-  readNumber,
+  leaseTrailerBytes,
+  milestoneFor,
+  readKeyLength,
+  readRevision,
+  readValueLength,
   tombstone,
   uint32Range,
   type VersionView,
   versionOverheadBytes,
-  writeMetadata,
+  writeHeader,
+  writeLeaseTrailer,
 } from "./version-layout.ts";
 
 /**
@@ -100,17 +102,22 @@ export class VersionLoader {
     const isChange = revision > compactRevision;
     if (isChange && (revision < this.#lastChanged || revision > this.#target.revision))
       return false;
+    if (version.authorNumber >>> 0 >= authorsMax) return false;
     let replacedLength = tombstone;
+    let milestone = 0;
     if (previous !== noRecord) {
       const words = slabs.words[slabIndex(previous)]!;
       const at = byteOffset(previous) >> 2;
-      if (!isChange || readNumber(words, at + atRevision) >= revision) return false;
-      replacedLength = words[at + atValueLength]!;
+      const replacedRevision = readRevision(words, at);
+      if (!isChange || replacedRevision >= revision) return false;
+      if (replacedRevision > compactRevision)
+        milestone = milestoneFor(this.#target.changes, words[at + atChange]!);
+      replacedLength = readValueLength(words, at);
       if (replacedLength !== tombstone) this.#retire(previous, words[at + atKeyHash]!);
     }
     if (version.valueLength === null && replacedLength === tombstone) return false;
 
-    const record = this.#createRecord(version, previous);
+    const record = this.#createRecord(version);
     newest.set(hash, { previous, record });
     if (!isChange) return true;
     // These sizes must match the ones that `KeyTable.putBytes` and `KeyTable.delete` compute.
@@ -124,6 +131,7 @@ export class VersionLoader {
     row[columns.replaced] = previous;
     row[columns.bytes] = bytes;
     row[columns.isDeletion] = version.valueLength === null ? 1 : 0;
+    row[columns.milestone] = milestone;
     this.#target.changes.push(row);
     this.historyBytes += bytes;
     this.#lastChanged = revision;
@@ -145,22 +153,22 @@ export class VersionLoader {
     return key;
   }
 
-  #createRecord(version: VersionView, previous: SlabPointer): SlabPointer {
+  #createRecord(version: VersionView): SlabPointer {
     const { slabs, changes, externalValues } = this.#target;
     const { keyLength, valueLength } = version;
     const isExternal = externalValues !== null && (valueLength ?? 0) >= externalValues.bytesMin;
     const copiedBytes = keyLength + (isExternal ? 0 : (valueLength ?? 0));
+    const valueEnd = headerBytes + copiedBytes + (isExternal ? handleBytes : 0);
+    const hasLease = version.lease !== noLease;
     // Nothing is freed while a snapshot loads, so the slot is fresh and filled with zeros.
-    const record = slabs.allocate(headerBytes + copiedBytes + (isExternal ? handleBytes : 0));
+    const record = slabs.allocate(valueEnd + (hasLease ? leaseTrailerBytes : 0));
     const words = slabs.words[slabIndex(record)]!;
     const at = byteOffset(record) >> 2;
-    if (previous !== noRecord) linkVersion(slabs, record, previous);
-    writeMetadata(words, at, version);
-    words[at + atKeyLength] = keyLength;
-    words[at + atValueLength] = valueLength ?? tombstone;
-    words[at + atAuthor] = version.authorNumber;
+    writeHeader(words, at, version);
     words[at + atChange] = changes.end;
     this.#copyTo(record, copiedBytes);
+    if (hasLease)
+      writeLeaseTrailer(slabs.bytes[slabIndex(record)]!, byteOffset(record) + valueEnd, version);
     if (isExternal) this.#addExternalValue(record, version, externalValues);
     else if (valueLength !== null) {
       const pending = this.#pending;
@@ -211,8 +219,8 @@ export class VersionLoader {
     const { slabs } = this.#target;
     const words = slabs.words[slabIndex(record)]!;
     const at = byteOffset(record) >> 2;
-    const from = byteOffset(record) + headerBytes + words[at + atKeyLength]!;
-    const to = from + words[at + atValueLength]!;
+    const from = byteOffset(record) + headerBytes + readKeyLength(words, at);
+    const to = from + readValueLength(words, at);
     this.#target.activate(record, { bytes: slabs.bytes[slabIndex(record)]!, from, to });
   }
 

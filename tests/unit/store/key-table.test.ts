@@ -12,6 +12,7 @@ import {
   SlabAllocator,
   slabIndex,
 } from "../../../src/store/keys/slab-allocator.ts";
+import { headerBytes } from "../../../src/store/keys/version-layout.ts";
 import type { KeyVersion } from "../../../src/store/operations/command.ts";
 import { type StoredValue, storeLimits } from "../../../src/store/operations/command.ts";
 import { fc } from "../../harness/properties.ts";
@@ -38,7 +39,7 @@ const counted = (create: typeof allocate) =>
  */
 function freeAndOverwrite(this: SlabAllocator, record: number): void {
   recordCount -= 1;
-  this.bytes[slabIndex(record)]!.fill(0x7f, byteOffset(record), byteOffset(record) + 68);
+  this.bytes[slabIndex(record)]!.fill(0x7f, byteOffset(record), byteOffset(record) + headerBytes);
   free.call(this, record);
 }
 
@@ -371,7 +372,94 @@ test("recent versions can still be read as changes and at earlier revisions afte
   expect(read()).toEqual(before);
 });
 
+test("thousands of keys stay sorted while they are added, resized, deleted and scanned", () => {
+  const table = new KeyTable({ historyChangesMax: 3000, historyBytesMax: 1 << 30 });
+  const random = seededRandom(3);
+  const live = new Set<string>();
+  const anyName = () => `${"\xffa".slice(random.below(3))}${random.below(2000)}`;
+  const change = (count: number, deletedShare: number) => {
+    for (let step = 0; step < count; step++) {
+      const name = anyName();
+      const isDeletion = random.below(100) < 100 * deletedShare;
+      if (isDeletion) table.delete(name, toRevision(table.revision + 1));
+      else put(table, name, value(random.below(40), 1), table.revision + 1);
+      live[isDeletion ? "delete" : "add"](name);
+      table.limitHistory();
+      if (step % 100 === 0) table.reclaim();
+    }
+  };
+  for (const deletedShare of [0, 0.5, 0.98, 0.1]) {
+    change(12_000, deletedShare);
+    const sorted = [...live].sort();
+    expect([...table.keysFrom("")]).toEqual(sorted);
+    for (const bound of ["", "a", "a1\u0100", "\xff", "\u0100", anyName(), anyName()]) {
+      const before = sorted.filter((name) => name < bound);
+      expect([...table.keysFrom(bound)]).toEqual(sorted.slice(before.length));
+      expect(table.countBetween("", bound)).toBe(before.length);
+      expect([...table.readableKeysBefore(bound, table.revision)]).toEqual(before.reverse());
+    }
+    table.compact(table.revision);
+    const progress = table.beginScan();
+    const scanned: string[] = [];
+    while (!table.isScanComplete(progress)) {
+      change(2500, deletedShare);
+      scanned.push(...readVersions(table, progress, 30_000).map((version) => version.key));
+    }
+    table.endScan();
+    expect(scanned).toEqual(sorted);
+  }
+});
+
+test("every field of a version keeps its largest value, in the table and in a restored copy", () => {
+  const table = new KeyTable();
+  const name = "k".repeat(storeLimits.keyBytesMax);
+  const content = value(storeLimits.valueBytesMax, 1);
+  const created = toRevision(2 ** 48 - 2 ** 33 - 7);
+  const options = { lease: 2 ** 48 - 3, leaseTag: 0xfffe, expiresAt: 2 ** 46 + 5 };
+  table.author = 0xfedcba;
+  table.put(name, value(0, 0), { revision: created, lease: 0 });
+  table.put(name, content, { ...options, revision: toRevision(2 ** 48 - 1) });
+  const restored = new KeyTable();
+  restored.beginRestore(table.compactRevision, table.revision);
+  const progress = table.beginScan();
+  while (!table.isScanComplete(progress))
+    table.readScan(progress, 1, (version) => expect(restored.restore(version)).toBe(true));
+  const tooHigh = { ...table.changeAt(1), key: "other", authorNumber: 2 ** 24 };
+  expect(restored.restore(toVersionView(tooHigh))).toBe(false);
+  restored.endRestore();
+  for (const one of [table, restored]) {
+    const [newest, oldest] = one.versionsOf(name, table.revision);
+    const { key: readKey, value: readValue, ...metadata } = newest!;
+    expect([readKey === name, Bun.deepEquals(readValue, content)]).toEqual([true, true]);
+    const common = { created, authorNumber: 0xfedcba };
+    expect(metadata).toEqual({ ...options, ...common, revision: table.revision, version: 2 });
+    expect(oldest).toMatchObject({ ...common, revision: created, version: 1, lease: 0 });
+  }
+});
+
 describe("the key table's memory", () => {
+  test("holds each key once, with at most 90 bytes of overhead, even after most are deleted", () => {
+    const table = new KeyTable();
+    const random = seededRandom(1);
+    const names = Array.from({ length: 60_000 }, () => `${random.below(2 ** 30)}`.padEnd(40, "x"));
+    const overheadBytes = () => (table.allocatedBytes + table.indexBytes) / table.size - 40;
+    for (const name of names) put(table, name, value(0, 0), table.revision + 1);
+    expect(overheadBytes()).toBeLessThan(70);
+    for (const name of names.slice(12_000)) table.delete(name, toRevision(table.revision + 1));
+    table.compact(table.revision);
+    reclaimAll(table);
+    expect(overheadBytes()).toBeLessThan(90);
+  });
+
+  test("does not grow when half of the values change their size", () => {
+    const table = new KeyTable();
+    for (let at = 0; at < 4000; at++) put(table, `key-${at}`, value(1000, 1), at + 2);
+    for (let at = 0; at < 4000; at += 2) put(table, `key-${at}`, value(900, 1), at + 5000);
+    table.compact(table.revision);
+    reclaimAll(table);
+    expect(table.allocatedBytes).toBeLessThan(1.1 * table.liveBytes);
+  });
+
   test("has at most 10% overhead for 4 KiB values, and is released without further writes", () => {
     const table = new KeyTable();
     for (let at = 0; at < 1500; at++) put(table, `key-${at}`, value(4096, 1), at + 2);

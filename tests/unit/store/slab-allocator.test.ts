@@ -19,12 +19,12 @@ const size = fc.oneof(
   fc.integer({ min: 1, max: 200_000 }),
 );
 
-test("a slot is large enough for its record, and at most a fifth of it is wasted", () => {
+test("a slot is large enough for its record, and at most a sixteenth of it is wasted", () => {
   for (let bytes = 1; bytes <= 1 << 20; bytes += bytes < 4096 ? 1 : 997) {
     const room = sizeClass(bytes);
     expect(room).toBeGreaterThanOrEqual(bytes);
     expect(room % 16).toBe(0);
-    expect(room - bytes).toBeLessThanOrEqual(Math.max(15, room / 5));
+    expect(room - bytes).toBeLessThanOrEqual(Math.max(15, room / 16));
   }
 });
 

@@ -216,7 +216,7 @@ test("a block can begin with many small keys and end with a large one", () => {
 test("each call to the serializer visits a limited number of keys, even if all of them have changed recently", () => {
   const store = createStore();
   const apply = createApplier(store);
-  for (let sequence = 1; sequence <= 3000; sequence++) {
+  for (let sequence = 1; sequence <= 11_500; sequence++) {
     const operation = putOperation(`k${sequence}`, encodeUtf8("v"));
     apply({ kind: "request", session: 1, sequence, acknowledged: sequence, operation });
   }
