@@ -32,7 +32,6 @@ import { maxRevision, nextRevision, noRevision, type Revision } from "../../base
 import { joinWords, readU48, writeU48 } from "../../base/little-endian.ts";
 import {
   emptyRevision,
-  type KeyMetadata,
   type KeyVersion,
   type LeaseId,
   type LeaseTag,
@@ -263,6 +262,7 @@ export class KeyTable {
   /** Compacted versions that a scan still needs. They are freed after the scan ends. */
   readonly #held = new RowQueue(1);
   #externalValues: ExternalValues | null = null;
+  readonly #view = createView();
 
   constructor(limits: HistoryLimits = storeLimits, hashSeed?: number) {
     this.#newest = new HashIndex((record, key) => this.#hasKey(record, key), hashSeed);
@@ -340,7 +340,7 @@ export class KeyTable {
     if (record === noRecord) return undefined;
     const range = this.#keyRange(record);
     const length = this.#valueLength(record);
-    if (this.#externalFor(length) !== null) return this.#readValue(range, length);
+    if (this.#externalFor(length) !== null) return this.#readValue(this.#viewOf(record));
     return range.bytes.subarray(range.to, range.to + length);
   }
 
@@ -864,7 +864,9 @@ export class KeyTable {
       let newest = noRecord;
       const count = Math.min(scanKeysMax, live.length + deleted.length);
       while (liveAt + deletedAt < count && bytes < bytesMin) {
-        newest = this.#isBefore(live[liveAt], deleted[deletedAt]) ? live[liveAt++]! : deleted[deletedAt++]!;
+        newest = this.#isBefore(live[liveAt], deleted[deletedAt])
+          ? live[liveAt++]!
+          : deleted[deletedAt++]!;
         const record = this.#versionAt(newest, scan.revision);
         if (record !== noRecord && this.#isVisibleAtCompaction(scan, record)) add(record);
       }
@@ -982,7 +984,7 @@ export class KeyTable {
     by: 1 | -1,
   ): void {
     if (listener?.valuesPrefix === undefined || !key.startsWith(listener.valuesPrefix)) return;
-    listener.onValue?.(key, this.#readValue(this.#keyRange(record), this.#valueLength(record)), by);
+    listener.onValue?.(key, this.#readValue(this.#viewOf(record)), by);
   }
 
   // Records
@@ -1047,11 +1049,14 @@ export class KeyTable {
     const external = this.#externalFor(value.to - value.from);
     if (external === null) copyRange(value, bytes, valueAt);
     else writeU48(bytes, valueAt, external.add(value));
-    if (header.lease !== noLease) writeLeaseTrailer(bytes, this.#trailerAt(record), header);
+    const valueEnd = valueAt + (external === null ? value.to - value.from : handleBytes);
+    if (header.lease !== noLease) writeLeaseTrailer(bytes, valueEnd, header);
     this.#setItemHash(record, hashItem(keyHash, value, header.revision));
   }
 
-  #readValue({ bytes, to }: ByteRange, length: number): Uint8Array {
+  #readValue({ bytes, keyFrom, keyLength, valueLength }: VersionView): Uint8Array {
+    const to = keyFrom + keyLength;
+    const length = valueLength ?? 0;
     const external = this.#externalFor(length);
     if (external !== null) return external.read(readU48(bytes, to), length);
     return sliceForReading(bytes, to, to + length);
@@ -1068,7 +1073,7 @@ export class KeyTable {
 
   /** Returns the size of a record up to the end of its value. */
   #valueEnd(keyLength: number, valueLength: number): number {
-    const isExternal = this.#externalFor(valueLength) !== null;
+    const isExternal = this.#externalValues !== null && this.#externalFor(valueLength) !== null;
     return headerBytes + keyLength + (isExternal ? handleBytes : Math.max(0, valueLength));
   }
 
@@ -1082,11 +1087,6 @@ export class KeyTable {
     const at = byteOffset(record) >> 2;
     const trailerBytes = hasLeaseTrailer(words, at) ? leaseTrailerBytes : 0;
     return this.#valueEnd(readKeyLength(words, at), readValueLength(words, at)) + trailerBytes;
-  }
-
-  /** Returns the offset of a record's lease trailer in its slab. The record must have one. */
-  #trailerAt(record: SlabPointer): number {
-    return byteOffset(record) + this.#bytesOf(record) - leaseTrailerBytes;
   }
 
   /** Replaces the key's contribution to the content hash with `itemHash`. */
@@ -1113,17 +1113,13 @@ export class KeyTable {
   }
 
   #leaseOf(record: SlabPointer): LeaseId {
-    if (!hasLeaseTrailer(this.#wordsOf(record), byteOffset(record) >> 2)) return noLease;
-    return readLease(this.#slabs.bytes[slabIndex(record)]!, this.#trailerAt(record));
-  }
-
-  /** The record must have a lease, as for `#writtenExpiry`. */
-  #leaseTagOf(record: SlabPointer): number {
-    return readLeaseTag(this.#slabs.bytes[slabIndex(record)]!, this.#trailerAt(record));
-  }
-
-  #writtenExpiry(record: SlabPointer): number | undefined {
-    return readExpiry(this.#slabs.bytes[slabIndex(record)]!, this.#trailerAt(record));
+    const slab = slabIndex(record);
+    const words = this.#slabs.words[slab]!;
+    const begin = byteOffset(record);
+    const at = begin >> 2;
+    if (!hasLeaseTrailer(words, at)) return noLease;
+    const valueEnd = this.#valueEnd(readKeyLength(words, at), readValueLength(words, at));
+    return readLease(this.#slabs.bytes[slab]!, begin + valueEnd);
   }
 
   /** Returns the version that this one replaced. Requires `#isAfterCompaction(record)`. */
@@ -1148,39 +1144,30 @@ export class KeyTable {
   }
 
   #storedValue(record: SlabPointer): StoredValue {
-    const value = this.#readValue(this.#keyRange(record), this.#valueLength(record));
-    const { revision, created, version, lease } = this.#metadataOf(record);
+    const view = this.#viewOf(record);
+    const { revision, created, version, lease } = view;
+    const value = this.#readValue(view);
     // The fields are listed explicitly, here and in `#versionOf`, because an object spread is
     // several times slower.
     const stored = { value, revision, created, version, lease };
     if (lease === noLease) return stored;
-    const expiresAt = this.expiryOf(lease) ?? this.#writtenExpiry(record);
-    return withExpiry(withLeaseTag(stored, this.#leaseTagOf(record)), expiresAt);
-  }
-
-  #metadataOf(record: SlabPointer): KeyMetadata {
-    const words = this.#wordsOf(record);
-    const at = byteOffset(record) >> 2;
-    return {
-      revision: readRevision(words, at),
-      created: readCreated(words, at),
-      version: words[at + atVersion]! >>> 0,
-      lease: this.#leaseOf(record),
-    };
+    const { leaseTag, expiresAt } = view;
+    return withExpiry(withLeaseTag(stored, leaseTag), this.expiryOf(lease) ?? expiresAt);
   }
 
   #versionOf(record: SlabPointer): KeyVersion {
-    const range = this.#keyRange(record);
-    const key = toBinaryString(range.bytes, range.from, range.to);
-    const valueLength = this.#valueLength(record);
-    const value = valueLength === tombstone ? null : this.#readValue(range, valueLength);
-    const { revision, created, version, lease } = this.#metadataOf(record);
-    return this.#withLease({ key, value, revision, created, version, lease }, record);
+    const view = this.#viewOf(record);
+    const { bytes, keyFrom, keyLength, revision, created, version, lease } = view;
+    const key = toBinaryString(bytes, keyFrom, keyFrom + keyLength);
+    const value = view.valueLength === null ? null : this.#readValue(view);
+    const item = { key, value, revision, created, version, lease };
+    return lease === noLease ? item : withExpiry(withLeaseTag(item, view.leaseTag), view.expiresAt);
   }
 
-  #withLease<Item extends KeyMetadata>(item: Item, record: SlabPointer): Item {
-    if (item.lease === noLease) return item;
-    return withExpiry(withLeaseTag(item, this.#leaseTagOf(record)), this.#writtenExpiry(record));
+  /** Returns a view of a record. The view is valid only until the next call. */
+  #viewOf(record: SlabPointer): VersionView {
+    this.#readView(record, this.#view);
+    return this.#view;
   }
 
   /**
@@ -1189,19 +1176,21 @@ export class KeyTable {
    */
   #readView(record: SlabPointer, view: ReusedView): void {
     const words = this.#slabs.words[slabIndex(record)]!;
-    const at = byteOffset(record) >> 2;
+    const begin = byteOffset(record);
+    const at = begin >> 2;
     const valueLength = readValueLength(words, at);
     view.bytes = this.#slabs.bytes[slabIndex(record)]!;
-    view.keyFrom = byteOffset(record) + headerBytes;
+    view.keyFrom = begin + headerBytes;
     view.keyLength = readKeyLength(words, at);
     view.valueLength = valueLength === tombstone ? null : valueLength;
     view.revision = readRevision(words, at);
     view.created = readCreated(words, at);
     view.version = words[at + atVersion]! >>> 0;
     view.authorNumber = readAuthor(words, at);
-    view.lease = hasLeaseTrailer(words, at) ? this.#leaseOf(record) : noLease;
-    view.leaseTag = view.lease === noLease ? 0 : this.#leaseTagOf(record);
-    view.expiresAt = view.lease === noLease ? undefined : this.#writtenExpiry(record);
+    const trailerAt = hasLeaseTrailer(words, at) ? begin + this.#valueEnd(view.keyLength, valueLength) : null;
+    view.lease = trailerAt === null ? noLease : readLease(view.bytes, trailerAt);
+    view.leaseTag = trailerAt === null ? 0 : readLeaseTag(view.bytes, trailerAt);
+    view.expiresAt = trailerAt === null ? undefined : readExpiry(view.bytes, trailerAt);
   }
 
   /** Returns the version that is visible at `revision`, which may be a tombstone. */

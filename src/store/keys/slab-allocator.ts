@@ -159,7 +159,7 @@ export class SlabAllocator {
     if (info.usedSlots === 0 && (partial.length > 1 || info.slotBytes > sharedSlabRecordBytesMax)) {
       partial.splice(partial.indexOf(slab), 1);
       if (slab === this.#movedSlab)
- this.#examinedBytes = Math.max(0, this.#examinedBytes - info.unusedOffset);
+        this.#examinedBytes = Math.max(0, this.#examinedBytes - info.unusedOffset);
       this.#reduceFreed(info.unusedOffset);
       this.#releaseSlab(slab);
     }
