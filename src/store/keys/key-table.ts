@@ -56,13 +56,14 @@ import {
   sizeClass,
   slabIndex,
 } from "./slab-allocator.ts";
-import { compare, SortedRecords } from "./sorted-records.ts";
+import { SortedRecords } from "./sorted-records.ts";
 import {
   atChange,
   atItemHash,
   atKeyHash,
   atVersion,
   columns,
+  compareKey,
   createView,
   type ExternalValues,
   type Header,
@@ -72,22 +73,21 @@ import {
   keyOf,
   keyRangeOf,
   leafOf,
-  leaseTrailerBytes,
   milestoneFor,
   noLeaf,
   type ReusedView,
   readAuthor,
   readCreated,
-  readExpiry,
   readKeyLength,
   readLease,
-  readLeaseTag,
+  readLeaseTrailer,
   readRevision,
   readValueLength,
   tombstone,
   uint32Range,
   type VersionView,
   versionOverheadBytes,
+  withLeaseTrailer,
   writeHeader,
   writeLeaseTrailer,
 } from "./version-layout.ts";
@@ -431,7 +431,8 @@ export class KeyTable {
       const position = --this.#unindexedEnd;
       if (this.#changes.get(position, columns.isDeletion) === 0) continue;
       const record = this.#changes.get(position, columns.written);
-      if (this.#newest.find(this.#keyRange(record)) === record) this.#deletedKeys.add(record);
+      const key = this.#keyRange(record);
+      if (this.#newest.find(key) === record) this.#deletedKeys.add(record, key);
     }
   }
 
@@ -501,15 +502,13 @@ export class KeyTable {
       newest === noRecord
         ? this.#createRecord(key, header)
         : this.#replaceRecord(newest, header, historyBytes);
-    if (isNew)
-      this.#setWord(record, atKeyHash, hashKey(toBinaryString(key.bytes, key.from, key.to)));
     if (record !== newest) {
       this.#newest.set(hash, { previous: newest, record });
       if (!isNew) this.#liveKeys.replace({ previous: newest, record });
     }
     this.#writeValue(record, value, header);
     if (isNew) {
-      this.#liveKeys.add(record);
+      this.#liveKeys.add(record, key);
       this.#size += 1;
     }
     const bytes = versionOverheadBytes + key.to - key.from + valueLength;
@@ -547,7 +546,7 @@ export class KeyTable {
     const record = this.#replaceRecord(newest, header, historyBytes);
     this.#newest.set(hash, { previous: newest, record });
     this.#setItemHash(record, 0);
-    this.#deletedKeys.add(record);
+    this.#deletedKeys.add(record, range);
     this.#size -= 1;
     this.#releaseSome();
     return previousLease;
@@ -885,7 +884,7 @@ export class KeyTable {
   /** Compares two records by key. A missing record sorts last. */
   #isBefore(one: SlabPointer | undefined, other: SlabPointer | undefined): boolean {
     if (one === undefined || other === undefined) return one !== undefined;
-    return compare(this.#slabs, one, this.#keyRange(other), 0) < 0;
+    return compareKey(this.#slabs, one, this.#keyRange(other), 0) < 0;
   }
 
   /**
@@ -957,7 +956,7 @@ export class KeyTable {
     const keyHash = hashKey(key);
     this.#setWord(record, atKeyHash, keyHash);
     this.#setItemHash(record, hashItem(keyHash, value, this.#revisionOf(record)));
-    this.#liveKeys.add(record);
+    this.#liveKeys.add(record, range);
     this.#size += 1;
     this.liveBytes += this.#historyBytesOf(record);
     this.sizes.add(range, this.#itemBytesOf(record));
@@ -1041,17 +1040,22 @@ export class KeyTable {
     return end - ((end - this.#wordOf(record, atChange)) >>> 0);
   }
 
-  /** Writes a record's value, and its lease trailer if it has one. */
+  /** Writes a record's value, its hashes, and its lease trailer if it has one. */
   #writeValue(record: SlabPointer, value: ByteRange, header: Header): void {
-    const bytes = this.#slabs.bytes[slabIndex(record)]!;
-    const valueAt = byteOffset(record) + headerBytes + header.keyLength;
-    const keyHash = this.#wordOf(record, atKeyHash) >>> 0;
+    const slab = slabIndex(record);
+    const bytes = this.#slabs.bytes[slab]!;
+    const words = this.#slabs.words[slab]!;
+    const begin = byteOffset(record);
+    const valueAt = begin + headerBytes + header.keyLength;
     const external = this.#externalFor(value.to - value.from);
     if (external === null) copyRange(value, bytes, valueAt);
     else writeU48(bytes, valueAt, external.add(value));
     const valueEnd = valueAt + (external === null ? value.to - value.from : handleBytes);
-    if (header.lease !== noLease) writeLeaseTrailer(bytes, valueEnd, header);
-    this.#setItemHash(record, hashItem(keyHash, value, header.revision));
+    if (header.lease !== noLease) writeLeaseTrailer(words, valueEnd, header);
+    const keyHashAt = (begin >> 2) + atKeyHash;
+    if (header.version === 1)
+      words[keyHashAt] = hashKey(toBinaryString(bytes, begin + headerBytes, valueAt));
+    this.#setItemHash(record, hashItem(words[keyHashAt]! >>> 0, value, header.revision));
   }
 
   #readValue({ bytes, keyFrom, keyLength, valueLength }: VersionView): Uint8Array {
@@ -1078,15 +1082,15 @@ export class KeyTable {
   }
 
   #bytesFor({ keyLength, valueLength, lease }: Header): number {
-    const trailerBytes = lease === noLease ? 0 : leaseTrailerBytes;
-    return this.#valueEnd(keyLength, valueLength ?? tombstone) + trailerBytes;
+    const bytes = this.#valueEnd(keyLength, valueLength ?? tombstone);
+    return lease === noLease ? bytes : withLeaseTrailer(bytes);
   }
 
   #bytesOf(record: SlabPointer): number {
     const words = this.#wordsOf(record);
     const at = byteOffset(record) >> 2;
-    const trailerBytes = hasLeaseTrailer(words, at) ? leaseTrailerBytes : 0;
-    return this.#valueEnd(readKeyLength(words, at), readValueLength(words, at)) + trailerBytes;
+    const bytes = this.#valueEnd(readKeyLength(words, at), readValueLength(words, at));
+    return hasLeaseTrailer(words, at) ? withLeaseTrailer(bytes) : bytes;
   }
 
   /** Replaces the key's contribution to the content hash with `itemHash`. */
@@ -1113,13 +1117,12 @@ export class KeyTable {
   }
 
   #leaseOf(record: SlabPointer): LeaseId {
-    const slab = slabIndex(record);
-    const words = this.#slabs.words[slab]!;
+    const words = this.#slabs.words[slabIndex(record)]!;
     const begin = byteOffset(record);
     const at = begin >> 2;
     if (!hasLeaseTrailer(words, at)) return noLease;
     const valueEnd = this.#valueEnd(readKeyLength(words, at), readValueLength(words, at));
-    return readLease(this.#slabs.bytes[slab]!, begin + valueEnd);
+    return readLease(words, begin + valueEnd);
   }
 
   /** Returns the version that this one replaced. Requires `#isAfterCompaction(record)`. */
@@ -1187,10 +1190,11 @@ export class KeyTable {
     view.created = readCreated(words, at);
     view.version = words[at + atVersion]! >>> 0;
     view.authorNumber = readAuthor(words, at);
-    const trailerAt = hasLeaseTrailer(words, at) ? begin + this.#valueEnd(view.keyLength, valueLength) : null;
-    view.lease = trailerAt === null ? noLease : readLease(view.bytes, trailerAt);
-    view.leaseTag = trailerAt === null ? 0 : readLeaseTag(view.bytes, trailerAt);
-    view.expiresAt = trailerAt === null ? undefined : readExpiry(view.bytes, trailerAt);
+    view.lease = noLease;
+    view.leaseTag = 0;
+    view.expiresAt = undefined;
+    if (hasLeaseTrailer(words, at))
+      readLeaseTrailer(words, begin + this.#valueEnd(view.keyLength, valueLength), view);
   }
 
   /** Returns the version that is visible at `revision`, which may be a tombstone. */

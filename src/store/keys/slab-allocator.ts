@@ -22,7 +22,7 @@ export type SlabPointer = number;
 export const noRecord: SlabPointer = -1;
 
 const slabBytes = 1 << 16;
-const offsetBits = 12;
+export const offsetBits = 12;
 const slabsMax = 2 ** (32 - offsetBits) - 1;
 /** Largest record that shares a slab with other records. A larger record gets its own slab. */
 const sharedSlabRecordBytesMax = slabBytes / 8;

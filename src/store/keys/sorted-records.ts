@@ -10,15 +10,15 @@
  */
 import { assert } from "../../base/assert.ts";
 import type { ByteRange } from "../../base/bytes.ts";
-import { byteOffset, type SlabAllocator, type SlabPointer, slabIndex } from "./slab-allocator.ts";
+import type { SlabAllocator, SlabPointer } from "./slab-allocator.ts";
 import {
-  headerBytes,
-  keyLengthAt,
+  compareKey,
   keyOf,
   keyRangeOf,
   leafOf,
   leavesMax,
   noLeaf,
+  type Sought,
   setLeaf,
 } from "./version-layout.ts";
 
@@ -31,12 +31,6 @@ const mergedRecordsMax = 192;
 /** A shrinking leaf looks for a neighbor to merge with whenever its count is a multiple of this. */
 const mergeInterval = 16;
 const releasedLeaf = new Int32Array(0);
-
-/** A key to search for, or a bound of a range. */
-type Sought = ByteRange & {
-  /** If true, the bound sorts after every key that starts with these bytes. */
-  readonly isAfterPrefix?: boolean;
-};
 
 /** A position in the set: an index into `#order`, and an index into that leaf. */
 type Position = { readonly leafAt: number; readonly at: number };
@@ -61,13 +55,12 @@ export class SortedRecords {
     return this.#leaves.reduce((sum, { byteLength }) => sum + byteLength, 0);
   }
 
-  /** Adds a record. The set must not contain another record with the same key. */
-  add(record: SlabPointer): void {
+  /** Adds a record whose key is `key`. The set must not contain that key yet. */
+  add(record: SlabPointer, key: ByteRange): void {
     if (this.#order.length === 0) {
       this.#order.push(this.#createLeaf());
       return this.#insert(this.#order[0]!, 0, record);
     }
-    const key = keyRangeOf(this.#slabs, record);
     const leafAt = this.#findLeaf(key);
     const leaf = this.#order[leafAt]!;
     const at = this.#search(leaf, key);
@@ -170,7 +163,7 @@ export class SortedRecords {
     let sharedAbove = 0;
     for (let middle = high; low < high; middle = (low + high + 1) >>> 1) {
       const first = this.#leaves[this.#order[middle]!]![0]!;
-      const order = compare(this.#slabs, first, sought, Math.min(sharedBelow, sharedAbove));
+      const order = compareKey(this.#slabs, first, sought, Math.min(sharedBelow, sharedAbove));
       if (order === 0) return middle;
       if (order < 0) {
         low = middle;
@@ -195,7 +188,7 @@ export class SortedRecords {
     let sharedAbove = 0;
     for (let middle = high - 1; low < high; middle = (low + high) >>> 1) {
       const sharedBytes = Math.min(sharedBelow, sharedAbove);
-      const order = compare(this.#slabs, records[middle]!, sought, sharedBytes);
+      const order = compareKey(this.#slabs, records[middle]!, sought, sharedBytes);
       if (order === 0) return middle;
       if (order < 0) {
         low = middle + 1;
@@ -265,32 +258,6 @@ export class SortedRecords {
     this.#leaves[leaf] = releasedLeaf;
     this.#freeLeaves.push(leaf);
   }
-}
-
-/**
- * Compares a record's key with `sought`. The result is negative if the record's key is less, 0 if
- * the two keys are equal, and positive otherwise. The magnitude of a nonzero result is the length
- * of the keys' common prefix plus one.
- *
- * The first `sharedBytes` bytes are known to match and are skipped.
- */
-export function compare(
-  slabs: SlabAllocator,
-  record: SlabPointer,
-  sought: Sought,
-  sharedBytes: number,
-): number {
-  const stored = slabs.bytes[slabIndex(record)]!;
-  const begin = byteOffset(record);
-  const length = keyLengthAt(stored, begin);
-  const { bytes, from, to } = sought;
-  const end = Math.min(length, to - from);
-  for (let byte = sharedBytes; byte < end; byte++) {
-    const difference = stored[begin + headerBytes + byte]! - bytes[from + byte]!;
-    if (difference !== 0) return difference < 0 ? ~byte : byte + 1;
-  }
-  if (length < to - from || sought.isAfterPrefix === true) return ~end;
-  return length === end ? 0 : end + 1;
 }
 
 const scratchBound = new Uint8Array(4096);

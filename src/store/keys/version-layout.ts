@@ -25,20 +25,20 @@
  * 40       the key, followed by the value or by the value's handle in `ExternalValues`
  * ```
  *
- * If the key has a lease or a TTL, a LEASE TRAILER follows the value:
+ * If the key has a lease or a TTL, a LEASE TRAILER follows the value, at the next multiple of 4:
  *
  * ```
  *  0  u48  lease ID
  *  6  u16  lease tag (lease-tags.ts), or 0
- *  8  u48  `expiresAt` at the time of the write, or 0 if the key has no TTL
+ *  8  u64  `expiresAt` at the time of the write, or 0 if the key has no TTL
  * ```
  */
 import { type ByteRange, emptyBytes, toBinaryString } from "../../base/bytes.ts";
 import { noRevision, type Revision } from "../../base/ids.ts";
-import { joinWords, readU16, readU48, writeU16, writeU48 } from "../../base/little-endian.ts";
+import { joinWords } from "../../base/little-endian.ts";
 import { type KeyMetadata, type LeaseId, noLease } from "../operations/command.ts";
 import type { RowQueue } from "./row-queue.ts";
-import { byteOffset, type SlabAllocator, type SlabPointer, slabIndex } from "./slab-allocator.ts";
+import { byteOffset, offsetBits, type SlabAllocator, type SlabPointer, slabIndex } from "./slab-allocator.ts";
 
 /**
  * A view of a version whose key and value are stored back to back in `bytes`. The object is reused
@@ -87,7 +87,8 @@ export type ExternalValues = {
 export const handleBytes = 6;
 
 export const headerBytes = 40;
-export const leaseTrailerBytes = 14;
+/** Returns the size of a record that has a lease trailer, given the size without it. */
+export const withLeaseTrailer = (bytes: number): number => ((bytes + 3) & -4) + 16;
 /** The `at...` constants are the offsets of a record's fields, in 32-bit words. */
 export const atKeyHash = 0;
 export const atItemHash = 1;
@@ -191,19 +192,50 @@ export const readAuthor = (words: Int32Array, at: number): number =>
   ((words[at + atValueLength]! & 0xff) << 8) |
   ((words[at + atLeaf]! & 0xff) << 16);
 
-/**
- * Like `readKeyLength`, but for the record that starts at byte `begin`. A caller that also reads
- * the key then needs only one view of the slab, which saves a cache miss.
- */
-export function keyLengthAt(bytes: Uint8Array, begin: number): number {
-  const at = begin + 4 * atKeyLength + 1;
-  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16)) & keyLengthMask;
+export function keyRangeOf(slabs: SlabAllocator, record: SlabPointer): ByteRange {
+  const slab = slabIndex(record);
+  const begin = byteOffset(record);
+  const from = begin + headerBytes;
+  return {
+    bytes: slabs.bytes[slab]!,
+    from,
+    to: from + readKeyLength(slabs.words[slab]!, begin >> 2),
+  };
 }
 
-export function keyRangeOf(slabs: SlabAllocator, record: SlabPointer): ByteRange {
-  const bytes = slabs.bytes[slabIndex(record)]!;
-  const begin = byteOffset(record);
-  return { bytes, from: begin + headerBytes, to: begin + headerBytes + keyLengthAt(bytes, begin) };
+/** A key to search for, or a bound of a range. */
+export type Sought = ByteRange & {
+  /** If true, the bound sorts after every key that starts with these bytes. */
+  readonly isAfterPrefix?: boolean;
+};
+
+/**
+ * Compares a record's key with `sought`. The result is negative if the record's key is less, 0 if
+ * the two keys are equal, and positive otherwise. The magnitude of a nonzero result is the length
+ * of the keys' common prefix plus one.
+ *
+ * The first `sharedBytes` bytes are known to match and are skipped.
+ */
+export function compareKey(
+  slabs: SlabAllocator,
+  record: SlabPointer,
+  sought: Sought,
+  sharedBytes: number,
+): number {
+  // A search calls this function many times, so `slabIndex` and `byteOffset` are inlined.
+  const stored = slabs.bytes[record >>> offsetBits]!;
+  const begin = (record & ((1 << offsetBits) - 1)) << 4;
+  // Reading the length through the slab's other view would cost another cache miss.
+  const at = begin + 4 * atKeyLength + 1;
+  const length = (stored[at]! | (stored[at + 1]! << 8) | (stored[at + 2]! << 16)) & keyLengthMask;
+  const { bytes, from, to } = sought;
+  const end = Math.min(length, to - from);
+  for (let byte = sharedBytes; byte < end; byte++) {
+    const difference = stored[begin + headerBytes + byte]! - bytes[from + byte]!;
+    if (difference !== 0) return difference < 0 ? ~byte : byte + 1;
+  }
+  if (length < to - from || sought.isAfterPrefix === true) return ~end;
+  return length === end ? 0 : end + 1;
 }
 
 export function keyOf(slabs: SlabAllocator, record: SlabPointer): string {
@@ -220,17 +252,30 @@ export function setLeaf(slabs: SlabAllocator, record: SlabPointer, leaf: number)
   words[at] = (leaf << 8) | (words[at]! & 0xff);
 }
 
-// The functions below access the lease trailer that starts at byte `at`.
+// The functions below access a lease trailer. `valueEnd` is the offset in the slab, in bytes, at
+// which the record's value ends.
 
-export function writeLeaseTrailer(bytes: Uint8Array, at: number, metadata: KeyMetadata): void {
-  writeU48(bytes, at, metadata.lease);
-  writeU16(bytes, at + 6, metadata.leaseTag ?? 0);
-  writeU48(bytes, at + 8, metadata.expiresAt ?? 0);
+export function writeLeaseTrailer(
+  words: Int32Array,
+  valueEnd: number,
+  metadata: KeyMetadata,
+): void {
+  const { lease, leaseTag = 0, expiresAt = 0 } = metadata;
+  const at = (valueEnd + 3) >> 2;
+  words[at] = lease;
+  words[at + 1] = (leaseTag << 16) | (lease / uint32Range);
+  words[at + 2] = expiresAt;
+  words[at + 3] = expiresAt / uint32Range;
 }
 
-export const readLease = (bytes: Uint8Array, at: number): LeaseId => readU48(bytes, at);
+export function readLease(words: Int32Array, valueEnd: number): LeaseId {
+  const at = (valueEnd + 3) >> 2;
+  return joinWords(words[at]! >>> 0, words[at + 1]! & 0xffff);
+}
 
-export const readLeaseTag = (bytes: Uint8Array, at: number): number => readU16(bytes, at + 6);
-
-export const readExpiry = (bytes: Uint8Array, at: number): number | undefined =>
-  readU48(bytes, at + 8) || undefined;
+export function readLeaseTrailer(words: Int32Array, valueEnd: number, view: ReusedView): void {
+  const at = (valueEnd + 3) >> 2;
+  view.lease = readLease(words, valueEnd);
+  view.leaseTag = words[at + 1]! >>> 16;
+  view.expiresAt = joinWords(words[at + 2]! >>> 0, words[at + 3]!) || undefined;
+}

@@ -32,7 +32,6 @@ import {
   type ExternalValues,
   handleBytes,
   headerBytes,
-  leaseTrailerBytes,
   milestoneFor,
   readKeyLength,
   readRevision,
@@ -41,6 +40,7 @@ import {
   uint32Range,
   type VersionView,
   versionOverheadBytes,
+  withLeaseTrailer,
   writeHeader,
   writeLeaseTrailer,
 } from "./version-layout.ts";
@@ -161,14 +161,13 @@ export class VersionLoader {
     const valueEnd = headerBytes + copiedBytes + (isExternal ? handleBytes : 0);
     const hasLease = version.lease !== noLease;
     // Nothing is freed while a snapshot loads, so the slot is fresh and filled with zeros.
-    const record = slabs.allocate(valueEnd + (hasLease ? leaseTrailerBytes : 0));
+    const record = slabs.allocate(hasLease ? withLeaseTrailer(valueEnd) : valueEnd);
     const words = slabs.words[slabIndex(record)]!;
     const at = byteOffset(record) >> 2;
     writeHeader(words, at, version);
     words[at + atChange] = changes.end;
     this.#copyTo(record, copiedBytes);
-    if (hasLease)
-      writeLeaseTrailer(slabs.bytes[slabIndex(record)]!, byteOffset(record) + valueEnd, version);
+    if (hasLease) writeLeaseTrailer(words, byteOffset(record) + valueEnd, version);
     if (isExternal) this.#addExternalValue(record, version, externalValues);
     else if (valueLength !== null) {
       const pending = this.#pending;
