@@ -1,9 +1,9 @@
 /**
  * Measures the quota that results from each memory limit, and the peak memory of three nodes whose
- * store is filled to that quota. This process generates the load. For embedded nodes, the memory of
- * an idle application is subtracted from the peak. Linux only.
+ * store is filled to that quota. Fails if a node exceeds its limit. Where possible, each node runs
+ * in a memory cgroup of that size. This process generates the load. For embedded nodes, the memory
+ * of an idle application is added to the limit and subtracted from the peak. Linux only.
  */
-import { randomBytes } from "node:crypto";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { must } from "../../../src/base/assert.ts";
@@ -12,30 +12,28 @@ import { createApplication, findRuntimes, packLibrary } from "../../shared/appli
 import { temporaryFolder } from "../../shared/cluster.ts";
 import { executable, fail, output, say, stopAtExit } from "../../shared/programs.ts";
 import { number } from "../table.ts";
+import { type Cgroup, createCgroup } from "./cgroup.ts";
 import { memoryOf, peakOf } from "./memory.ts";
+import { type Boat, callOptions, queueName, type Shape, shapes, tinyKey } from "./quota-shapes.ts";
 import { notMeasured, type Row, row } from "./row.ts";
 
 const mib = 2 ** 20;
 const ids = [1, 2, 3] as const;
 const watchCount = 200_000;
-const options = { timeoutMs: 120_000 };
 /** Minimum time for which a follower is paused. It is longer than a leader waits for a follower. */
 const pauseMsMin = 3000;
 
 /**
- * The data shapes to test. Tiny keys are written in transactions, which is faster and replaces more
- * versions per byte of log.
+ * The fraction of the data that is replaced in one phase. It is more than the history holds, and
+ * more than a leader keeps in its log for a paused follower.
  */
-const shapes = [
-  { name: "tiny keys", value: randomBytes(1), keysPerRequest: 200, writers: 16 },
-  { name: "values of 1 MiB", value: randomBytes(mib), keysPerRequest: 1, writers: 16 },
-] as const;
-type Shape = (typeof shapes)[number];
+const turnoverShare = 1 / 4;
 
 type Member = { readonly id: number } & Readonly<Record<"peers" | "listen" | "data", string>>;
 
 type Site = {
   readonly name: string;
+  readonly limitBytes: number;
   /** Returns a node's command line, and the baseline memory of the same process without a node. */
   readonly prepare: () => Promise<Program>;
 };
@@ -43,6 +41,7 @@ type Program = { readonly words: (member: Member) => string[]; readonly bareByte
 
 const standalone = (memoryMib: number): Site => ({
   name: `--memory-max ${memoryMib}MiB`,
+  limitBytes: memoryMib * mib,
   prepare: async () => ({
     words: ({ id, peers, listen, data }) => [
       ...[executable, "node", "--id", `${id}`, "--peers", peers, "--data", data, "--insecure"],
@@ -66,6 +65,7 @@ async function embeddedSites(memoryMib: number): Promise<readonly Site[]> {
   let application: string | undefined;
   return (await findRuntimes()).map(({ name, path }) => ({
     name: `memoryBytes of ${memoryMib} MiB on ${name}`,
+    limitBytes: memoryBytes,
     async prepare() {
       application ??= await createApplication(await packLibrary(), programs);
       const [bare, node] = [join(application, "bare.mjs"), join(application, "node.mjs")];
@@ -87,14 +87,14 @@ type Choice = {
 
 export async function quotaRows({ only, withPeaks, basePort }: Choice): Promise<readonly Row[]> {
   if (memoryOf(process.pid) === null) return [notMeasured("quota", "needs /proc")];
-  const sites = [...(await embeddedSites(128)), ...[200, 512, 1024].map(standalone)];
+  const sites = [...(await embeddedSites(128)), ...[200, 256, 512, 1024].map(standalone)];
   const rows: Row[] = [];
   for (const site of sites) {
     for (const shape of withPeaks ? shapes : [null]) {
       const name = shape === null ? site.name : `${site.name}, ${shape.name}`;
       if (!name.includes(only)) continue;
       say(name);
-      const run = new Run(await site.prepare(), shape ?? shapes[0], basePort);
+      const run = new Run({ ...site, ...(await site.prepare()) }, shape ?? shapes[0]!, basePort);
       rows.push(
         ...(await run.measure(withPeaks)).map(({ what, measured }) =>
           row(`${name}: ${what}`, measured),
@@ -106,61 +106,79 @@ export async function quotaRows({ only, withPeaks, basePort }: Choice): Promise<
 }
 
 const sized = (value: number): string => `${number(value / mib)} MiB`;
-const keyOf = (at: number): string => at.toString(36).padStart(5, "0");
-type Boat = Awaited<ReturnType<typeof connect>>;
 
 class Run {
   readonly #rows: Row[] = [];
-  readonly #program: Program;
+  readonly #program: Site & Program;
   readonly #shape: Shape;
   readonly #addresses: readonly string[];
   readonly #folder = temporaryFolder();
   readonly #processes = new Map<number, Bun.Subprocess>();
-  /** The sequence numbers of the requests that succeeded while the store was being filled. */
+  readonly #cgroups = new Map<number, Cgroup | null>();
+  /** The numbers of the batches that were added, oldest first. */
   readonly #stored: number[] = [];
+  #nextBatch = 0;
+  #peakBytes = 0;
+  /** Rejected when a node exits by itself, for example because the kernel has killed it. */
+  readonly #failure = Promise.withResolvers<never>();
 
-  constructor(program: Program, shape: Shape, basePort: number) {
+  constructor(program: Site & Program, shape: Shape, basePort: number) {
     this.#program = program;
     this.#shape = shape;
     this.#addresses = ids.map((id) => `127.0.0.1:${basePort + id}`);
   }
 
   async measure(withPeaks: boolean): Promise<readonly Row[]> {
+    const killed: Bun.Subprocess[] = [];
     const kill = (): void => {
-      for (const child of this.#processes.values()) child.kill("SIGKILL");
+      killed.push(...this.#processes.values());
+      this.#processes.clear();
+      for (const child of killed) child.kill("SIGKILL");
     };
     const cancel = stopAtExit(kill);
     try {
+      const { limitBytes, bareBytes } = this.#program;
+      for (const id of ids)
+        this.#cgroups.set(id, createCgroup(`node${id}`, limitBytes + bareBytes));
+      if (this.#cgroups.get(1) === null) say("  without cgroups, which need root and cgroup v1");
       for (const id of ids) this.#start(id);
-      await using boat = await connect({ nodes: this.#addresses, ...options });
-      await boat.put("first", "", options);
+      await using boat = await connect({ nodes: this.#addresses, ...callOptions });
+      await boat.put("first", "", callOptions);
       await this.#readQuota();
-      if (withPeaks) await this.#measurePeaks(boat);
+      if (withPeaks) await Promise.race([this.#measurePeaks(boat), this.#failure.promise]);
     } finally {
       cancel();
       kill();
-      await Promise.all([...this.#processes.values()].map(({ exited }) => exited));
+      await Promise.all(killed.map(({ exited }) => exited));
+      for (const cgroup of this.#cgroups.values()) cgroup?.remove();
       rmSync(this.#folder, { recursive: true, force: true });
     }
+    if (this.#peakBytes > this.#program.limitBytes)
+      fail(`with ${this.#program.name}, a node has used ${sized(this.#peakBytes)}`);
     return this.#rows;
   }
 
   async #measurePeaks(boat: Boat): Promise<void> {
     const { term } = await boat.status();
     await this.#peak("while it is filled", () => this.#fill(boat));
-    // This grows the log to the size of the store, so every node also writes a snapshot.
-    await this.#peak("while all keys are overwritten", () => this.#writeAll(boat));
+    const count = number(this.#stored.length * this.#shape.batchSize);
+    say(`  ${count} fit`);
+    this.#rows.push(row("keys or jobs that fit", count));
+    await this.#peak("while data is replaced", () => this.#replace(boat));
     const { leader, term: termAfter } = await boat.status();
     const follower = (must(leader, "the cluster has a leader") % ids.length) + 1;
     await this.#peak("with a paused follower, and while that catches up", async () => {
       const child = must(this.#processes.get(follower), "the follower runs");
       child.kill("SIGSTOP");
-      await Promise.all([this.#writeAll(boat), Bun.sleep(pauseMsMin)]);
+      await Promise.all([this.#replace(boat), Bun.sleep(pauseMsMin)]);
       child.kill("SIGCONT");
-      await Promise.all([this.#writeAll(boat, 1 / 2), this.#catchUp(boat)]);
+      await Promise.all([this.#replace(boat), this.#catchUp(boat)]);
+      const log = readFileSync(join(this.#folder, `${follower}.log`), "utf8");
+      if (!log.includes("installed the snapshot")) say("  the follower needed no snapshot");
     });
     await this.#peak("at a start", async () => {
       const child = must(this.#processes.get(follower), "the follower runs");
+      this.#processes.delete(follower);
       child.kill("SIGKILL");
       await child.exited;
       this.#start(follower);
@@ -168,10 +186,10 @@ class Run {
     });
     await this.#peak(`with ${number(watchCount)} watches, during writes`, async () => {
       const watches = Array.from({ length: watchCount }, (_, at) =>
-        boat.watch({ key: `watched/${keyOf(at)}` }),
+        boat.watch({ key: `watched/${tinyKey(at)}` }),
       );
       await Promise.all(watches.map(({ ready }) => ready));
-      await this.#writeAll(boat, 1 / 2);
+      await this.#replace(boat);
     });
     this.#rows.push(row("elections while it is written", `${termAfter - term}`));
   }
@@ -179,11 +197,14 @@ class Run {
   #start(id: number): void {
     const peers = this.#addresses.map((address, at) => `${ids[at]}=${address}`).join(",");
     const [listen, data] = [this.#addresses[id - 1]!, join(this.#folder, `${id}`)];
-    const child = Bun.spawn(this.#program.words({ id, peers, listen, data }), {
+    const words = this.#program.words({ id, peers, listen, data });
+    const child = Bun.spawn(this.#cgroups.get(id)?.enclose(words) ?? words, {
       stdout: "ignore",
       stderr: Bun.file(`${data}.log`),
-      onExit: (_, code) => {
-        if (code !== null) fail(`node ${id} has ended: ${readFileSync(`${data}.log`, "utf8")}`);
+      onExit: (exited, code, signal) => {
+        if (this.#processes.get(id) !== exited) return;
+        const log = readFileSync(`${data}.log`, "utf8").slice(-2000);
+        this.#failure.reject(new Error(`node ${id} has ended (${code ?? signal}): ${log}`));
       },
     });
     this.#processes.set(id, child);
@@ -195,18 +216,19 @@ class Run {
     for (; ; await Bun.sleep(200)) {
       const { space } = JSON.parse(await output([...status, this.#addresses.join(",")]));
       if (space?.isEnforced !== true) continue;
+      say(`  quota: ${sized(space.quotaBytes)}`);
       return void this.#rows.push(row("quota", sized(space.quotaBytes)));
     }
   }
 
-  /** Writes new keys until the store is full. */
+  /** Adds new batches until the store is full. */
   #fill(boat: Boat): Promise<void> {
-    let next = 0;
     return this.#withWriters(async () => {
-      for (let at = next++; ; at = next++) {
+      for (;;) {
+        const batch = this.#nextBatch++;
         try {
-          await this.#write(boat, at);
-          this.#stored.push(at);
+          await this.#shape.add(boat, batch);
+          this.#stored.push(batch);
         } catch (error) {
           if (error instanceof BoatError && error.code === "store-full") return;
           throw error;
@@ -215,24 +237,23 @@ class Run {
     });
   }
 
-  /** Overwrites the given fraction of the keys. */
-  #writeAll(boat: Boat, share = 1): Promise<void> {
-    const stored = this.#stored;
-    let next = 0;
-    return this.#withWriters(async () => {
-      while (next < share * stored.length) await this.#write(boat, stored[next++]!);
-    });
+  /** Replaces the oldest `turnoverShare` of the data. The store is full again afterward. */
+  async #replace(boat: Boat): Promise<void> {
+    const { add, turnover, batchSize } = this.#shape;
+    const batches = this.#stored.splice(0, Math.ceil(turnoverShare * this.#stored.length));
+    if (turnover === "overwrite") this.#stored.push(...batches);
+    if (turnover === "work") await completeJobs(boat, batches.length * batchSize);
+    else {
+      const change = turnover === "overwrite" ? add : turnover;
+      await this.#withWriters(async () => {
+        while (batches.length > 0) await change(boat, batches.shift()!);
+      });
+    }
+    if (turnover !== "overwrite") await this.#fill(boat);
   }
 
   async #withWriters(write: () => Promise<void>): Promise<void> {
     await Promise.all(Array.from({ length: this.#shape.writers }, write));
-  }
-
-  #write(boat: Boat, at: number): Promise<unknown> {
-    const { value, keysPerRequest } = this.#shape;
-    if (keysPerRequest === 1) return boat.put(keyOf(at), value, options);
-    const keys = Array.from({ length: keysPerRequest }, (_, k) => keyOf(at * keysPerRequest + k));
-    return boat.txn({ do: keys.map((put) => ({ put, value })) }, options);
   }
 
   /** Waits until every node has applied all entries that the leader has applied so far. */
@@ -254,8 +275,20 @@ class Run {
     const startedAt = performance.now();
     await work();
     const peaks = pids().map((pid) => peakOf(pid) - this.#program.bareBytes);
+    this.#peakBytes = Math.max(this.#peakBytes, ...peaks);
     const seconds = number((performance.now() - startedAt) / 1000);
     say(`  ${when} (${seconds} s): ${peaks.map(sized).join(", ")}`);
     this.#rows.push(row(`peak of a node ${when}`, sized(Math.max(...peaks))));
   }
+}
+
+async function completeJobs(boat: Boat, count: number): Promise<void> {
+  const done = Promise.withResolvers<void>();
+  let left = count;
+  const handle = (): void => {
+    if (--left === 0) done.resolve();
+  };
+  const worker = await boat.queue(queueName).work(handle, { concurrency: 500 });
+  await done.promise;
+  await worker.stop();
 }
