@@ -185,6 +185,11 @@ export type MachinePacing = {
    * `memoryBytes`.
    */
   heldBytes(): number;
+  /**
+   * Memory used by the machine's service, such as its watches. The service keeps this number up to
+   * date. It shares one budget with the backlog (replica/snapshots/backlog.ts).
+   */
+  serviceBytes?: number;
   canReclaim(): boolean;
   /** Spends about a millisecond freeing unused memory. This does not change the state. */
   reclaim(): void;

@@ -2,30 +2,39 @@
  * Divides a node's memory and disk space into budgets for its log and its requests, and computes
  * the largest store size that fits in the remaining space (docs/reference/limits.md, "Quota").
  */
+import { latestLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import { requestLimits } from "../replica/pending-writes.ts";
+import { backlogLimits } from "../replica/snapshots/backlog.ts";
 import { defaultSnapshotSettings } from "../replica/snapshots/snapshot-file.ts";
 import { storeLimits } from "../store/operations/command.ts";
-import { reserveBytesOf } from "../store/operations/limits.ts";
+import { compactKeysLevel, reserveBytesOf } from "../store/operations/limits.ts";
 import { watcherLimits } from "../store/operations/watch-messages.ts";
 
 const mib = 2 ** 20;
 
 /**
- * Memory set aside for the runtime, its compiled code and uncollected garbage. A node that runs as
- * a thread needs less than a separate process, because the application has already loaded most of
- * the runtime.
- *
- * On Bun, a thread actually uses about 12 MiB more than the value given here. However, raising the
- * value would lower the store's quota. No release may lower the quota, since existing stores could
- * end up full.
+ * Memory set aside for the runtime, its compiled code, uncollected garbage and the unused space in
+ * slabs. The last two grow with the store, so the amount is
+ * `max(bytesMin, baseBytes + overheadPerStoreByte * store size)`. A node that runs as a thread needs
+ * less than a separate process, because the application has already loaded most of the runtime.
  */
-const runtimeBytes = { process: 152 * mib, thread: 57 * mib } as const;
+const overheads = {
+  process: { bytesMin: 152 * mib, baseBytes: 116 * mib },
+  thread: { bytesMin: 65 * mib, baseBytes: 48 * mib },
+} as const;
+const overheadPerStoreByte = 1 / 5;
+/** Bytes of memory for each byte of the history, whose changes have a row besides their records. */
+const memoryPerHistoryByte = 1.25;
 /**
- * Bytes of memory needed for each byte of the store's quota. The overhead covers unused space in
- * memory slabs and uncollected garbage. The amount of garbage grows with the heap.
+ * The values that determine the quota below `compactKeysLevel`. They must never change. A lower
+ * quota could leave an existing store full, and a store with a higher quota might not fit in the
+ * memory of an earlier release after a rollback.
  */
-const memoryPerStoreByte = 1.25;
+const earlierLevels = {
+  runtimeBytes: { process: 152 * mib, thread: 57 * mib },
+  memoryPerStoreByte: 1.25,
+} as const;
 /**
  * The disk space that a node needs, as a multiple of the store's size. The space must hold the
  * current snapshot, the next snapshot, the log between the two, and the log that accumulates while
@@ -54,7 +63,7 @@ export type Budgets = {
   /**
    * The size limit for the backlog when the store is at its quota. The backlog consists of the log
    * entries and old key versions that stay in memory for a snapshot or a lagging follower. The
-   * leader throttles writes to keep the backlog within this limit.
+   * leader throttles writes to keep the backlog within this limit. Watches borrow from it.
    */
   readonly backlogBytes: number;
   /** Maximum amount of snapshot data written in one replica turn. */
@@ -63,6 +72,8 @@ export type Budgets = {
   readonly secondStateBytes: number;
   /** Size of the largest store that fits in memory. */
   readonly storeBytes: number;
+  /** Like `storeBytes`, but for a store below `compactKeysLevel`. */
+  readonly earlierStoreBytes: number;
 };
 
 /**
@@ -89,17 +100,21 @@ export function budgetsFor(machine: {
   const historyBytes = Math.min(storeLimits.historyBytesMax, Math.max(2 * mib, share));
   const watchBytes = Math.min(watcherLimits.keptBytesMax, Math.max(2 * mib, share));
   const backlogBytes = (machine.isEmbedded === true ? 2 : 3) * wholeMib(machine.memoryBytes / 32);
-  // Three of the budgets are counted twice:
-  //
-  // - `pendingBytes`, because the client streams can buffer an equal amount.
-  // - `historyBytes`, because an old key version can occupy up to twice its accounted size.
-  // - `watchBytes`, because the watched keys themselves can take up an equal amount.
-  const budgetBytes = backlogBytes + 2 * pendingBytes + 2 * historyBytes + 2 * watchBytes;
-  const ownBytes = runtimeBytes[machine.isEmbedded === true ? "thread" : "process"];
-  const roomBytes = (machine.memoryBytes - ownBytes - budgetBytes) / memoryPerStoreByte;
-  // Locks and jobs may exceed the store's quota by a reserved amount, so leave space for that
-  // reserve.
-  const storeBytes = wholeMib(roomBytes - reserveBytesOf(roomBytes));
+  // The watched keys can take up as much as the changes that are kept for watches. Both are in one
+  // pool with the backlog, whose capacity shrinks as they grow (replica/snapshots/backlog.ts).
+  const poolBytes = Math.max(backlogBytes, backlogLimits.ownShare * backlogBytes + 2 * watchBytes);
+  // `pendingBytes` is counted twice, because the client streams can buffer an equal amount.
+  const budgetBytes = poolBytes + 2 * pendingBytes + memoryPerHistoryByte * historyBytes;
+  const host = machine.isEmbedded === true ? "thread" : "process";
+  const { bytesMin, baseBytes } = overheads[host];
+  const roomBytes = Math.min(
+    machine.memoryBytes - budgetBytes - bytesMin,
+    (machine.memoryBytes - budgetBytes - baseBytes) / (1 + overheadPerStoreByte),
+  );
+  const earlierBudgetBytes = backlogBytes + 2 * (pendingBytes + historyBytes + watchBytes);
+  const earlierRoomBytes =
+    (machine.memoryBytes - earlierLevels.runtimeBytes[host] - earlierBudgetBytes) /
+    earlierLevels.memoryPerStoreByte;
   return {
     logBytes,
     keptLogBytes,
@@ -108,15 +123,23 @@ export function budgetsFor(machine: {
     watchBytes,
     backlogBytes,
     sliceBytes: Math.min(defaultSnapshotSettings.sliceBytesMax, backlogBytes / 8),
-    // Divide by 8 because tiny keys take up eight times as much space in memory as they do in a
-    // snapshot.
+    // Divide by 8 because keys and their indexes can take up several times as much space in memory
+    // as they do in a snapshot.
     secondStateBytes: Math.min(defaultSnapshotSettings.secondStateBytesMax, backlogBytes / 8),
     // The segment size also depends on the available memory, because a node reads each journal
     // segment into memory in full at startup.
     segmentBytes: Math.min(machine.segmentBytesMax, share),
-    storeBytes: Math.max(quotaBytesMin, storeBytes),
+    storeBytes: quotaWithin(roomBytes),
+    earlierStoreBytes: quotaWithin(earlierRoomBytes),
   };
 }
+
+/** Returns the quota that fits in `roomBytes` together with its reserve for locks and jobs. */
+const quotaWithin = (roomBytes: number): number =>
+  Math.max(quotaBytesMin, wholeMib(roomBytes - reserveBytesOf(roomBytes)));
+
+export const storeBytesAt = (budgets: Budgets, level: number = latestLevel): number =>
+  level >= compactKeysLevel ? budgets.storeBytes : budgets.earlierStoreBytes;
 
 export type DiskUse = {
   /**
@@ -138,8 +161,13 @@ export function diskReserveBytes(budgets: Budgets): number {
   return logBytes + keptLogBytes + pendingBytes + 2 * segmentBytes + 4 * historyBytes;
 }
 
-export function capacityOf(budgets: Budgets, { roomBytes, snapshotBytes }: DiskUse): Capacity {
-  const { historyBytes, storeBytes } = budgets;
+export function capacityOf(
+  budgets: Budgets,
+  { roomBytes, snapshotBytes }: DiskUse,
+  level: number = latestLevel,
+): Capacity {
+  const { historyBytes } = budgets;
+  const storeBytes = storeBytesAt(budgets, level);
   const copyBytes = (roomBytes - diskReserveBytes(budgets)) / diskCopies;
   // `copyBytes` is the disk space allotted to one copy of the store. If the store has shrunk, the
   // current snapshot may exceed that allotment. The oversized snapshot and an equally large log

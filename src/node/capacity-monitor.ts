@@ -3,7 +3,7 @@
  * monitor has no timer of its own. Instead, it checks at the start of each replica turn whether a
  * measurement is due.
  */
-import { distantPast, type Millis } from "../base/ids.ts";
+import { distantPast, type FeatureLevel, type Millis } from "../base/ids.ts";
 import type { Capacity } from "../machine/quota.ts";
 import { type FolderSpace, measureFolder, measureFreeBytes } from "../platform/resources.ts";
 import {
@@ -27,7 +27,7 @@ const timing = {
 
 export type CapacityMonitor = {
   readonly budgets: Budgets;
-  readonly capacity: () => Capacity;
+  readonly capacity: (level: FeatureLevel) => Capacity;
   /** Returns the free disk space minus the amount reserved for the budgets. */
   readonly spareDiskBytes: () => number;
   readonly beforeTurn: (
@@ -80,7 +80,7 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
   };
   return {
     budgets,
-    capacity: () => capacityOf(budgets, disk),
+    capacity: (level) => capacityOf(budgets, disk, level),
     spareDiskBytes: () => disk.freeBytes - diskReserveBytes(budgets),
     beforeTurn,
   };

@@ -191,6 +191,7 @@ export const replayOptions = <Machine extends StateMachine>(
     }
     if (entry.kind !== "level") return true;
     if (entry.body <= supportedLevel) machine.setLevel?.(entry.body);
+    while (machine.pacing?.hasWork === true) machine.pacing.advance();
     return entry.body <= supportedLevel;
   },
 });

@@ -48,7 +48,7 @@ import { decodePutKey, viewPlainPut } from "./operations/plain-put.ts";
 import { mustDropPayloads } from "./queues/payloads.ts";
 import { StoreDeserializer, StoreSerializer } from "./snapshot-sections.ts";
 import type { Store } from "./store.ts";
-import { beginCommand, createStore, readStore, setLevel } from "./store.ts";
+import { beginCommand, beginLevel, createStore, readStore, setLevel } from "./store.ts";
 import { clusterTimeOf } from "./time/clock.ts";
 import { readChangePage } from "./watches/change-pages.ts";
 import { WatcherGroup } from "./watches/watchers.ts";
@@ -85,10 +85,10 @@ type StoreOptions = {
    */
   readonly sliceKeys?: number | undefined;
   /**
-   * Returns this node's current memory and disk capacity for the store. If this option is omitted
-   * or the function returns null, there is no limit.
+   * Returns this node's current memory and disk capacity for a store at the given level. If this
+   * option is omitted or the function returns null, there is no limit.
    */
-  readonly capacity?: () => Capacity | null;
+  readonly capacity?: (level: FeatureLevel) => Capacity | null;
   /**
    * Returns the URLs at which this node's gateway serves etcd clients. Called once at startup. By
    * default there are none.
@@ -141,7 +141,8 @@ export function storeDefinition(options: StoreOptions = {}): MachineDefinition<S
     createLimitMeter: () => {
       const uses = new StoreUses();
       return {
-        measure: ({ store }, now) => uses.measure(store, options.capacity?.() ?? null, now),
+        measure: ({ store }, now) =>
+          uses.measure(store, options.capacity?.(store.level) ?? null, now),
       };
     },
     createFacts: (host) => [
@@ -191,6 +192,7 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
         store.queues.indexBytes +
         Math.max(0, store.keys.historyBytes - store.keys.limits.historyBytesMax),
       heldBytes: () => store.keys.heldBytes,
+      serviceBytes: 0,
       canReclaim: () => store.keys.canReclaim,
       reclaim: () => store.keys.reclaim(),
     };
@@ -311,7 +313,8 @@ export class StoreMachine implements StateMachine<StoreCommand, ReadOperation, R
   }
 
   setLevel(level: FeatureLevel): void {
-    setLevel(this.store, level, this.#limitsAt(level));
+    this.#summaryBefore = this.#summary();
+    beginLevel(this.store, level, this.#limitsAt(level));
   }
 
   /** The encoded store identity that is appended to responses to clients (messages.ts). */

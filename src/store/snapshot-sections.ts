@@ -665,7 +665,7 @@ export class StoreDeserializer implements SectionLoader<Store> {
     for (const key of keys.keysFrom("")) {
       const id = keys.leaseOf(key);
       const lease = leases.byId.get(id);
-      if (lease !== undefined) attachKey(lease, key);
+      if (lease !== undefined) attachKey(leases, lease, key);
       else if (id !== 0 && !leases.ttls.has(id)) return null;
     }
     return this.store;

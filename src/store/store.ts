@@ -51,7 +51,13 @@ import {
   viewAt,
 } from "./keys/keyspace.ts";
 import { measurePrefixes } from "./keys/prefix-sizes.ts";
-import { changeQuota, type StoreFull, shortageOfGrowth } from "./keys/quota.ts";
+import {
+  changeQuota,
+  refuseAuthor,
+  type StoreFull,
+  shortageOfGrowth,
+  unboundedDeletionBytesMax,
+} from "./keys/quota.ts";
 import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
 import { convertLeases, listLeasesAndTtls } from "./leases/key-ttls.ts";
 import {
@@ -83,6 +89,7 @@ import {
 import { noIdentity, type StoreIdentity } from "./operations/identity.ts";
 import { encodeInteger, incrementValue } from "./operations/increment.ts";
 import { limitsAt } from "./operations/levels.ts";
+import { itemBytesAt } from "./operations/limits.ts";
 import { isPlainPut } from "./operations/plain-put.ts";
 import { affectsSlots } from "./operations/queue-keys.ts";
 import { queueRulesAt } from "./operations/queue-rules.ts";
@@ -141,7 +148,7 @@ export function createStore(changedLimits: Partial<StoreLimits> = {}, hashSeed?:
     retention: null,
     levelLimits: limits,
     clientUrls: [],
-    access: new AccessTable(keyspace.keys.sizes),
+    access: new AccessTable(keyspace.keys.sizes, keyspace.authors),
     identity: noIdentity,
   };
   store.keys.expiryOf = (lease) => {
@@ -160,11 +167,23 @@ export function setLevel(
   level: FeatureLevel,
   limits: StoreLimits = limitsAt(level),
 ): void {
+  beginLevel(store, level, limits);
+  while (store.slices.hasWork) store.slices.advance();
+}
+
+/** Like `setLevel`, but may leave unfinished work in `store.slices`. */
+export function beginLevel(store: Store, level: FeatureLevel, limits: StoreLimits): void {
   assert(level >= store.level, "the feature level never decreases");
   store.level = level;
   store.queues.setLevel(level);
   store.levelLimits = limits;
   updateLimits(store);
+  const { keys, queues, slices } = store;
+  const before = keys.itemBytes;
+  keys.itemBytes = itemBytesAt(level);
+  if (keys.itemBytes === before) return;
+  keys.sizes.recount(keys, slices);
+  queues.recount(before, slices);
 }
 
 export function setQuota(store: Store, quota: Capacity): void {
@@ -302,7 +321,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     case "delete-range": {
       if (needsIndexUpdate(store, firstKey(operation)))
         return applyAsStep(store, context, operation);
-      const deleted = keysToDelete(keys, operation, operation.isUnbounded === true);
+      const budget = operation.isUnbounded ? { bytes: unboundedDeletionBytesMax(store) } : null;
+      const deleted = keysToDelete(keys, operation, budget);
       if (deleted === null) return { kind: "range-too-large" };
       deleteKeys(store, deleted, revision);
       return { kind: "range-deleted", revision: keys.revision, keys: deleted.length };
@@ -356,6 +376,8 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     }
     case "access": {
       const { change } = operation;
+      const full = store.access.addsAuthor(change) ? refuseAuthor(store) : null;
+      if (full !== null) return full;
       if (change.kind === "users")
         return usersReply(applyUserChange(store.access, context.index, change.change));
       const answer = applyAccessChange(store.access, context.index, change);

@@ -13,6 +13,7 @@ import { nextRevision, noRevision, type Revision } from "../base/ids.ts";
 import { quotaBytesOf } from "../machine/quota.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
 import {
+  type DeletionBudget,
   deleteKey,
   firstKey,
   getKey,
@@ -23,7 +24,12 @@ import {
   putValue,
 } from "./keys/keyspace.ts";
 import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
-import { refuseAdmissions, shortageOfWrites, usedBytes } from "./keys/quota.ts";
+import {
+  refuseAdmissions,
+  shortageOfWrites,
+  unboundedDeletionBytesMax,
+  usedBytes,
+} from "./keys/quota.ts";
 import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
@@ -91,6 +97,7 @@ export function applyTransaction(
 ): Reply {
   const view = new TransactionView(store, transaction.isUnbounded === true);
   if (store.quota !== null) view.roomBytes = quotaBytesOf(store.quota) - usedBytes(store);
+  if (view.isUnbounded) view.deletionBudget = { bytes: unboundedDeletionBytesMax(store) };
   const leases = new TransactionLeases(store.leases, entry);
   const selected = selectBranch(view, transaction);
   if (view.isUnbounded) view.rangeKeysMax = Number.POSITIVE_INFINITY;
@@ -130,6 +137,8 @@ class TransactionView implements QueueView {
   readonly rules: QueueRules;
   readonly #leases: Leases;
   readonly isUnbounded: boolean;
+  /** Set if the transaction is unbounded. */
+  deletionBudget: DeletionBudget | null = null;
   /** The buffered writes by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, StoredValue | null>();
   /** The writes made by "admit" steps, which count toward the rate limits' share of the quota. */
@@ -357,7 +366,7 @@ function runOperation(
       view.delete(operation.key);
       return { kind: "deleted", revision };
     case "delete-range": {
-      const keys = keysToDelete(view, operation, view.isUnbounded);
+      const keys = keysToDelete(view, operation, view.deletionBudget);
       if (keys === null) view.isRangeTooLarge = true;
       else for (const key of keys) view.delete(key);
       return { kind: "range-deleted", revision: view.revision, keys: keys?.length ?? 0 };

@@ -38,7 +38,7 @@ export function convertStore(
     const version = { key, ...item, created: item.revision, version: 1 };
     assert(keys.restore(toVersionView(version)), "each key is added once");
     if (item.lease === noLease) continue;
-    attachKey(must(leases.byId.get(item.lease), "the lease of a key exists"), key);
+    attachKey(leases, must(leases.byId.get(item.lease), "the lease of a key exists"), key);
     leaseByRevision.set(item.revision, item.lease);
   }
   keys.endRestore();

@@ -81,7 +81,7 @@ test.each([
 ])("warns only from 80% of the quota: a store of 1,000 bytes with a quota of %d", (bytes, text) => {
   const cluster = startCluster(1);
   cluster.server(1).capacity = { memoryBytes: bytes, diskBytes: bytes, historyBytes: 5000 };
-  const operation = putOperation("k", new Uint8Array(1000 - 162));
+  const operation = putOperation("k", new Uint8Array(1000 - 73));
   cluster.client().submit(operation, { timeoutMs: 5000, onResult: () => {} });
   cluster.clock.advance(3000);
   expect(diagnose(cluster).text).toBe(text);

@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { formatAddress } from "../../src/base/address.ts";
-import { millis, noIndex } from "../../src/base/ids.ts";
+import { featureLevel, millis, noIndex } from "../../src/base/ids.ts";
 import { limitLines, spaceLines } from "../../src/cli/commands/cluster/status.ts";
 import { clusterSpace } from "../../src/client/status/cluster-space.ts";
 import { diagnoseCluster } from "../../src/client/status/diagnosis.ts";
@@ -83,21 +83,21 @@ test("the session limit warns only while the sessions' clients have been active 
 });
 
 test("the store's largest prefix is found even if measuring takes several steps", () => {
-  const { send, messages, statuses } = startCluster({ memoryBytes: 3_000_000 });
+  const { send, messages, statuses } = startCluster({ memoryBytes: 1_500_000 });
   send(
     batch(measuredKeysMax, (at) => put(`a/${at}`, 0)),
-    batch(2000, (at) => put(`b (level 9)/${at}`, 300)),
+    batch(2000, (at) => put(`b (level 9)/${at}`, 200)),
   );
   expect(spaceLines(clusterSpace(statuses()))[1]).toStartWith(
-    'The largest is prefix "a/", with 1.6 MiB.',
+    'The largest is prefix "a/", with 761 KiB.',
   );
-  send({ kind: "delete-range", prefix: "a/", from: "", to: "" }, put("b (level 9)/", 1_500_000));
+  send({ kind: "delete-range", prefix: "a/", from: "", to: "" }, put("b (level 9)/", 680_000));
   expect(statuses()[0]!.limits[0]!.top?.name).toBe('prefix "b (level 9)/"');
   expect(messages()[0]!.activity.status).not.toContain("(level 9)");
 });
 
 test("the space for rate limits triggers a warning before it runs out", () => {
-  const { send, problem } = startCluster({ memoryBytes: 10_000 });
+  const { send, problem } = startCluster({ memoryBytes: 4800 });
   const key = (at: number) => `rate-limit/ip/${at}`;
   send(batch(8, (at) => ({ kind: "admit", key: key(at), limit: 1, windowMs: 1e6, cost: 1 })));
   expect(problem()).toMatch(
@@ -129,7 +129,7 @@ test("the diagnosis reports the named key closest to its quota, with its current
 test("a nearly full disk triggers a warning even if it does not determine the quota", () => {
   const { cluster, capacity, send, problem } = startCluster({ servers: 3 });
   cluster.server(2).capacity = { ...capacity, diskBytes: 1000 };
-  send(put("k", 738));
+  send(put("k", 827));
   expect(problem()).toBe(
     "the disk of node 2 is nearly full (the store uses 900 bytes, and the node has space for 1000 bytes).",
   );
@@ -154,7 +154,8 @@ test("a node counts watches and recently used channels, and reports their top us
 test.each([true, false])(
   "sizes are reported by prefix (the node can measure them: %p)",
   async (canMeasure) => {
-    const bench = new SessionStore();
+    // Nodes that cannot measure sizes have the size formula of the levels below 6.
+    const bench = new SessionStore(featureLevel(5));
     bench.write(batch(1500, (at) => put(`user/${1000 + at}/name`, at === 70 ? 500 : 0)));
     for (const key of ["a", "user/0", "user/z", "user/1070/mail", "user0"])
       bench.write(put(key, 100));

@@ -6,7 +6,7 @@ import { procFile } from "../../shared/programs.ts";
 export type Cgroup = {
   /** Returns a command line that runs `words` inside the cgroup. */
   readonly enclose: (words: readonly string[]) => string[];
-  /** Removes the cgroup, whose processes must have exited. */
+  /** Waits until the cgroup's processes, which must have been killed, are gone, and removes it. */
   readonly remove: () => void;
 };
 
@@ -28,6 +28,10 @@ export function createCgroup(name: string, limitBytes: number): Cgroup | null {
   const procs = join(folder, "cgroup.procs");
   return {
     enclose: (words) => ["sh", "-c", 'echo $$ > "$0" && exec "$@"', procs, ...words],
-    remove: () => rmdirSync(folder),
+    remove() {
+      for (let waits = 0; waits < 500 && procFile(join(folder, "tasks")); waits++)
+        Bun.sleepSync(10);
+      rmdirSync(folder);
+    },
   };
 }

@@ -25,7 +25,8 @@ const pauseMsMin = 3000;
 
 /**
  * The fraction of the data that is replaced in one phase. It is more than the history holds, and
- * more than a leader keeps in its log for a paused follower.
+ * more than a leader keeps in its log for a paused follower. Half as many jobs are enough, because
+ * a job is written three times.
  */
 const turnoverShare = 1 / 4;
 
@@ -135,7 +136,10 @@ class Run {
       this.#processes.clear();
       for (const child of killed) child.kill("SIGKILL");
     };
-    const cancel = stopAtExit(kill);
+    const cancel = stopAtExit(() => {
+      kill();
+      this.#removeCgroups();
+    });
     try {
       const { limitBytes, bareBytes } = this.#program;
       for (const id of ids)
@@ -150,12 +154,16 @@ class Run {
       cancel();
       kill();
       await Promise.all(killed.map(({ exited }) => exited));
-      for (const cgroup of this.#cgroups.values()) cgroup?.remove();
+      this.#removeCgroups();
       rmSync(this.#folder, { recursive: true, force: true });
     }
     if (this.#peakBytes > this.#program.limitBytes)
       fail(`with ${this.#program.name}, a node has used ${sized(this.#peakBytes)}`);
     return this.#rows;
+  }
+
+  #removeCgroups(): void {
+    for (const cgroup of this.#cgroups.values()) cgroup?.remove();
   }
 
   async #measurePeaks(boat: Boat): Promise<void> {
@@ -237,10 +245,11 @@ class Run {
     });
   }
 
-  /** Replaces the oldest `turnoverShare` of the data. The store is full again afterward. */
+  /** Replaces the oldest part of the data. The store is full again afterward. */
   async #replace(boat: Boat): Promise<void> {
     const { add, turnover, batchSize } = this.#shape;
-    const batches = this.#stored.splice(0, Math.ceil(turnoverShare * this.#stored.length));
+    const share = turnover === "work" ? turnoverShare / 2 : turnoverShare;
+    const batches = this.#stored.splice(0, Math.ceil(share * this.#stored.length));
     if (turnover === "overwrite") this.#stored.push(...batches);
     if (turnover === "work") await completeJobs(boat, batches.length * batchSize);
     else {

@@ -25,6 +25,7 @@ import {
 } from "../../client/restore-mark.ts";
 import { clusterSpace } from "../../client/status/cluster-space.ts";
 import { readPages } from "../../connection/pages.ts";
+import { firstLevel } from "../../machine/feature-level.ts";
 import { systemRandom } from "../../platform/system.ts";
 import {
   type KeyVersion,
@@ -35,7 +36,7 @@ import {
 import type { StoreIdentity } from "../../store/operations/identity.ts";
 import { droppableBytesOf } from "../../store/operations/job-record.ts";
 import { chooseSuccessor } from "../../store/operations/jump.ts";
-import { itemBytes, leaseBytes, ttlBytes } from "../../store/operations/limits.ts";
+import { itemBytesAt, leaseBytes, ttlBytes } from "../../store/operations/limits.ts";
 import { isTurnKey, queuesPrefix } from "../../store/operations/queue-keys.ts";
 import { Batches, BatchWriter } from "../batch-writer.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
@@ -325,17 +326,18 @@ class Restore {
    */
   async #checkFit(work: Work): Promise<void> {
     const { copy } = work.loaded;
-    const saved = new Size(work.store.identity.id !== noStore);
+    const statuses = await this.#destination.source.statuses();
+    const level = Math.max(firstLevel, ...statuses.map((status) => status.level));
+    const saved = new Size(level, work.store.identity.id !== noStore);
     const unknownTtls = new UnknownTtls();
     for (const page of copy.pages()) {
       saved.add(page);
       for (const item of page) unknownTtls.check(copy, item);
     }
     await this.#warn(...unknownTtls.warnings);
-    const statuses = await this.#destination.source.statuses();
     const space = clusterSpace(statuses);
     if (space === null || space.usedBytes + saved.bytes <= space.quotaBytes) return;
-    const replaced = new Size(false);
+    const replaced = new Size(level, false);
     for await (const { items } of this.#listCurrent(work)) replaced.add(items);
     const neededBytes = Math.max(0, space.usedBytes - replaced.bytes) + saved.bytes;
     // A store that is over its quota still accepts writes that do not increase its size.
@@ -601,13 +603,15 @@ class Size {
   #keyBytes = 0;
   readonly #leases = new Set<LeaseId>();
   readonly #becomeTtls: boolean;
+  readonly #itemBytes: ReturnType<typeof itemBytesAt>;
 
   /**
    * Pass true for `becomeTtls` if the destination cluster is at feature level 3 or higher. At those
    * levels, a saved lease is restored as a TTL, which the quota counts per key instead of per
    * lease.
    */
-  constructor(becomeTtls: boolean) {
+  constructor(level: number, becomeTtls: boolean) {
+    this.#itemBytes = itemBytesAt(level);
     this.#becomeTtls = becomeTtls;
   }
 
@@ -617,7 +621,7 @@ class Size {
 
   add(items: readonly KeyVersion[]): void {
     for (const { key, value, lease, expiresAt } of items) {
-      this.#keyBytes += itemBytes(key.length, value!.length);
+      this.#keyBytes += this.#itemBytes(key.length, value!.length);
       this.droppableBytes += droppableBytesOf(key, value!);
       if (lease === noLease) continue;
       if (expiresAt !== undefined || this.#becomeTtls) this.#keyBytes += ttlBytes;

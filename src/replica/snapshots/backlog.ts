@@ -41,6 +41,13 @@ export const backlogLimits = {
    */
   freeShare: 1 / 4,
   /**
+   * The state machine's service (the watches) shares the backlog's memory. Whatever the service
+   * uses beyond `freeServiceBytes` is taken from `backlogBytesMax`, but the backlog always keeps
+   * `ownShare` of it. Watches alone therefore never cause throttling.
+   */
+  ownShare: 1 / 3,
+  freeServiceBytes: 1 << 20,
+  /**
    * Fraction of `backlogBytesMax` that is available while a snapshot is loading. Entries that
    * arrive during the load are not packed into compact blocks, so each entry takes up several times
    * its encoded size in memory.
@@ -167,9 +174,12 @@ export class Backlog {
     const heldBytes = pacing?.heldBytes() ?? 0;
     const freeBytes = Math.max(0, stateBytesMax - (pacing?.memoryBytes() ?? 0)) - heldBytes;
     this.#heldBytes = Math.max(0, -freeBytes);
+    const serviceBytes = (pacing?.serviceBytes ?? 0) - backlogLimits.freeServiceBytes;
+    const lentBytesMax = (1 - backlogLimits.ownShare) * backlogBytesMax;
+    const lentBytes = Math.min(Math.max(0, serviceBytes), lentBytesMax);
     this.#roomBytes = applier.isLoading
       ? loadingShare * backlogBytesMax
-      : backlogBytesMax + freeShare * Math.max(0, freeBytes);
+      : backlogBytesMax - lentBytes + freeShare * Math.max(0, freeBytes);
 
     const measured = { bytes: journalBytes + heldBytes, base: log.base.index, at: now };
     const hasChanged =

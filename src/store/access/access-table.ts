@@ -56,7 +56,7 @@ export class AccessTable {
    * The names of all past and present principals. Names are never removed, because a key version
    * can outlive its author.
    */
-  readonly authors: string[] = [];
+  readonly authors: string[];
   readonly #authorNumbers = new Map<string, number>();
   /**
    * Tracks the number of bytes stored in selected key ranges. If a principal has a quota, all
@@ -64,7 +64,8 @@ export class AccessTable {
    */
   readonly sizes: RangeSizes;
 
-  constructor(sizes = new RangeSizes()) {
+  constructor(sizes = new RangeSizes(), authors: string[] = []) {
+    this.authors = authors;
     this.sizes = sizes;
   }
 
@@ -100,6 +101,13 @@ export class AccessTable {
     this.byName.delete(name);
     this.bySerial.delete(serial);
     if (key !== null) this.byKeyId.delete(key.id);
+  }
+
+  /** Returns true if the change would add a name to `authors`. */
+  addsAuthor(change: AccessChange): boolean {
+    const added = change.kind === "users" ? change.change : change;
+    const isNew = added.kind === "create-key" || added.kind === "add-user";
+    return isNew && !this.#authorNumbers.has(added.name);
   }
 
   addAuthor(name: string): number {

@@ -8,7 +8,7 @@
  * keeps limiting the quota. However, the member's last reported disk size is ignored after a while.
  * Otherwise, the disk of one stopped node could keep the whole store from growing.
  */
-import { addMs, featureLevel, type NodeId } from "../../base/ids.ts";
+import { addMs, type FeatureLevel, featureLevel, type NodeId } from "../../base/ids.ts";
 import { type Sexp, tagged } from "../../base/sexpr.ts";
 import { type Capacity, diskBytesOfMajority, scarceResource } from "../../machine/quota.ts";
 import type { Announcement } from "../../protocol/peer-messages.ts";
@@ -34,7 +34,7 @@ const diskTolerance = 1 / 16;
  */
 export function capacityFact(
   host: FactHost<{ readonly store: Store }>,
-  ownCapacity: () => Capacity | null,
+  ownCapacity: (level: FeatureLevel) => Capacity | null,
 ): Fact<Extract<Announcement, { kind: "capacity" }>> {
   const dropLog = new DropLog(host);
   return {
@@ -42,7 +42,9 @@ export function capacityFact(
     levels: { announced: featureLevel(2), proposed: featureLevel(2) },
     isUrgent: false,
     announcement() {
-      const capacity = ownCapacity();
+      // While a snapshot loads, the level is unknown, and a guess could lower the quota.
+      const level = host.machine()?.store.level;
+      const capacity = level === undefined ? null : ownCapacity(level);
       return capacity && { kind: "capacity", capacity };
     },
     beginRound() {
@@ -84,8 +86,8 @@ export function capacityFact(
      * ```
      */
     describe() {
-      const capacity = ownCapacity();
       const store = host.machine()?.store;
+      const capacity = store === undefined ? null : ownCapacity(store.level);
       if (capacity === null || store === undefined) return [];
       const quota = store.quota === null ? [] : [describeCapacity("quota", store.quota)];
       const used = tagged("used", reportedStoreBytes(store));

@@ -211,9 +211,11 @@ export class KeyTable {
    */
   liveBytes = 0;
   readonly sizes = new RangeSizes();
+  /** The quota's formula for the size of a key, which depends on the feature level. */
+  itemBytes = itemBytes;
   /**
-   * Size of the compacted versions that a snapshot scan still needs, calculated with the quota's
-   * size formula. This number can differ between replicas.
+   * Size of the compacted versions that a snapshot scan still needs. Each key counts twice, because
+   * a deleted key also keeps its tombstone. This number can differ between replicas.
    */
   heldBytes = 0;
   limits: StoreLimits;
@@ -513,7 +515,10 @@ export class KeyTable {
     }
     const bytes = versionOverheadBytes + key.to - key.from + valueLength;
     this.liveBytes += isNew ? bytes : bytes - historyBytes;
-    this.sizes.add(key, isNew ? itemBytes(key.to - key.from, valueLength) : bytes - historyBytes);
+    this.sizes.add(
+      key,
+      isNew ? this.itemBytes(key.to - key.from, valueLength) : bytes - historyBytes,
+    );
     this.#releaseSome();
     return previousLease;
   }
@@ -530,7 +535,7 @@ export class KeyTable {
     const previousLease = this.#leaseOf(newest);
     const historyBytes = this.#historyBytesOf(newest) + versionOverheadBytes + key.length;
     this.liveBytes -= this.#historyBytesOf(newest);
-    this.sizes.add(range, -itemBytes(key.length, this.#valueLength(newest)));
+    this.sizes.add(range, -this.itemBytes(key.length, this.#valueLength(newest)));
     this.#liveKeys.remove(newest);
     const header = {
       keyLength: key.length,
@@ -699,6 +704,10 @@ export class KeyTable {
   }
 
   #itemBytesOf(record: SlabPointer): number {
+    return this.itemBytes(this.#keyLength(record), this.#valueLength(record));
+  }
+
+  #heldBytesOf(record: SlabPointer): number {
     return itemBytes(this.#keyLength(record), Math.max(0, this.#valueLength(record)));
   }
 
@@ -713,7 +722,7 @@ export class KeyTable {
     if (replaced === noRecord) return;
     if (scan !== null) {
       if (this.#existedAtScanStart(replaced)) {
-        this.heldBytes += this.#itemBytesOf(replaced);
+        this.heldBytes += this.#heldBytesOf(replaced);
         return this.#held.push([replaced]);
       }
       // The running scan may still follow this key's chain of versions to reach an older version.
@@ -730,7 +739,7 @@ export class KeyTable {
     if (held.begin === this.#releasableHeldEnd) return;
     const version = held.get(held.begin, 0);
     held.dropBefore(held.begin + 1);
-    this.heldBytes -= this.#itemBytesOf(version);
+    this.heldBytes -= this.#heldBytesOf(version);
     this.#releaseTombstone(this.#keyRange(version));
     this.#slabs.free(version);
   }

@@ -23,7 +23,7 @@ import { withLeaseTag } from "../operations/lease-tags.ts";
 import { withExpiry } from "../operations/times.ts";
 import { QueueTable } from "../queues/queue-table.ts";
 import { KeyTable } from "./key-table.ts";
-import type { SizedKeys } from "./quota.ts";
+import { deletionBytes, type SizedKeys } from "./quota.ts";
 import { Slices } from "./slices.ts";
 
 export type Keyspace = SizedKeys & { slices: Slices };
@@ -33,6 +33,7 @@ export const createKeyspace = (limits: StoreLimits, hashSeed?: number): Keyspace
   return {
     keys,
     leases: createLeases(limits, keys),
+    authors: [],
     keyLengths: 0,
     level: firstLevel,
     quota: null,
@@ -61,7 +62,7 @@ export function putValue(
   store.queues.beforeWrite(key, value);
   const previous = keys.put(key, value, { revision, lease, leaseTag: owner?.tag, expiresAt });
   if (keys.size > size) store.keyLengths += key.length;
-  if (owner !== undefined) attachKey(owner, key);
+  if (owner !== undefined) attachKey(leases, owner, key);
   if (hasTtl) leases.ttls.attach(lease, key);
   if (previous !== noLease && previous !== owner?.id) detachKey(leases, previous, key);
 }
@@ -176,14 +177,17 @@ function fillPage(
   return { kind: "listed", revision, items, continueAfter: null };
 }
 
+/** The memory that the unbounded deletes of one log entry may still use. */
+export type DeletionBudget = { bytes: number };
+
 /**
- * Returns the keys in a range. Unless `isUnbounded` is true, returns null if the range contains
- * more keys than a single log entry may delete.
+ * Returns the keys in a range, or null if the range contains more keys than a single log entry may
+ * delete. An unbounded delete has a `budget`, which replaces the usual limits.
  */
 export function keysToDelete(
   view: KeyView,
   range: KeyRange,
-  isUnbounded: boolean,
+  budget: DeletionBudget | null,
 ): readonly string[] | null {
   const isCurrent = view instanceof KeyTable;
   const keys: string[] = [];
@@ -193,7 +197,11 @@ export function keysToDelete(
     if (!isCurrent && view.peek(key) === undefined) continue;
     keys.push(key);
     bytes += key.length;
-    if (isUnbounded || keys.length === 1) continue;
+    if (budget !== null) {
+      budget.bytes -= deletionBytes(key.length);
+      if (budget.bytes < 0) return null;
+    }
+    if (budget !== null || keys.length === 1) continue;
     if (keys.length > view.limits.rangeKeysMax || bytes > view.limits.deletedKeyBytesMax)
       return null;
   }

@@ -3,7 +3,6 @@
  * can serve other requests between pages.
  */
 import { isInRange } from "../operations/command.ts";
-import { itemBytes } from "../operations/limits.ts";
 import { groupOf, type SizesOperation, type SizesReply } from "../operations/sizes.ts";
 import type { KeyTable } from "./key-table.ts";
 import { firstKey } from "./keyspace.ts";
@@ -25,7 +24,7 @@ export function measurePrefixes(table: KeyTable, operation: SizesOperation): Siz
     const group = groups.get(prefix) ?? { prefix, keys: 0, bytes: 0 };
     if (group.keys === 0) groups.set(prefix, group);
     group.keys += 1;
-    group.bytes += itemBytes(key.length, table.peek(key)!.value.length);
+    group.bytes += table.itemBytes(key.length, table.peek(key)!.value.length);
     passed += 1;
     keyBytes += key.length;
     if (passed < measuredKeysMax && groups.size < listKeysMax && keyBytes < listBytesMax / 2)

@@ -4,7 +4,8 @@
  * the same writes.
  *
  * The size formula is part of feature level 2. Level 3 adds the reserve (reserve.ts), quotas for
- * named keys, and a cap on the share used by rate limits.
+ * named keys, and a cap on the share used by rate limits. Level 6 has a new formula, which never
+ * charges more for a key or a lease, and also counts the queues' index and old authors' names.
  */
 
 import type { FeatureLevel } from "../../base/ids.ts";
@@ -12,6 +13,11 @@ import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota
 import type { Leases } from "../leases/leases.ts";
 import { type LeaseId, noLease, type Reply } from "../operations/command.ts";
 import {
+  attachedKeyBytes,
+  authorBytes,
+  compactKeyOverheadBytes,
+  compactKeysLevel,
+  freeAuthors,
   itemBytes,
   keyOverheadBytes,
   leaseBytes,
@@ -35,6 +41,7 @@ import {
   reserveShares,
   reserveUseOf,
 } from "./reserve.ts";
+import { versionOverheadBytes } from "./version-layout.ts";
 
 /**
  * The storage quota of a named key (a credential). `intervals` are the key ranges that the
@@ -47,6 +54,8 @@ export type SizedKeys = {
   readonly keys: KeyTable;
   readonly leases: Leases;
   readonly queues: QueueTable;
+  /** The names of all past and present principals (access/access-table.ts). */
+  readonly authors: string[];
   /** The feature level at which the next command is applied. */
   level: FeatureLevel;
   /** Total length of all live keys, in bytes. */
@@ -67,16 +76,21 @@ export type SizedKeys = {
 };
 
 /**
- * Returns the number of bytes that the keys and leases take. Each key is charged for its
- * value, twice its own length, and `keyOverheadBytes`. `KeyTable.liveBytes` already covers the
- * value, one copy of the key and 64 bytes of overhead, so this function adds the rest.
+ * Returns the number of bytes that the store takes without the queues' index. The size of the keys
+ * is the sum of `KeyTable.itemBytes`. `KeyTable.liveBytes` already covers the values, one copy of
+ * each key and `versionOverheadBytes`, so this function adds the rest.
  */
-export const storedBytes = ({ keys, keyLengths, leases }: SizedKeys): number =>
-  keys.liveBytes +
-  keyLengths +
-  keys.size * (keyOverheadBytes - 64) +
-  leases.byId.size * leaseBytes +
-  leases.ttls.size * ttlBytes;
+export function storedBytes({ keys, keyLengths, leases, authors, level }: SizedKeys): number {
+  const { size } = keys;
+  const commonBytes =
+    keys.liveBytes -
+    size * versionOverheadBytes +
+    leases.byId.size * leaseBytes +
+    leases.ttls.size * ttlBytes;
+  if (level < compactKeysLevel) return commonBytes + size * keyOverheadBytes + keyLengths;
+  const authorsBytes = Math.max(0, authors.length - freeAuthors) * authorBytes;
+  return commonBytes + size * compactKeyOverheadBytes + leases.attachedBytes + authorsBytes;
+}
 
 /** Returns the number of bytes that count toward the store's quota. */
 export const usedBytes = (store: SizedKeys): number => storedBytes(store) + indexCharge(store);
@@ -141,6 +155,28 @@ export function shortageOfLease(store: SizedKeys): Shortage | null {
   const ofStore = afterReserve(store, overrunOfStore(store, growthBytes), "session");
   return ofStore && { ofKey: null, ofStore, growthBytes, writtenKeys: [] };
 }
+
+/** Checks that the store can remember the name of one more named key or user. */
+export function refuseAuthor(store: SizedKeys): StoreFull | null {
+  if (store.level < compactKeysLevel || store.authors.length < freeAuthors) return null;
+  return overrunOfStore(store, authorBytes)?.reply ?? null;
+}
+
+/**
+ * Returns the memory that one entry's unbounded deletes may use (see `deletionBytes`). A deleted
+ * key stays in memory until its revision is compacted, so deleting a full store of small keys at
+ * once would need twice the store's memory. The deletes may use the free part of the quota, and
+ * borrow from the node's budgets (node/budgets.ts), which are idle while the entry is applied.
+ */
+export function unboundedDeletionBytesMax(store: SizedKeys): number {
+  const { quota, level } = store;
+  if (quota === null || level < compactKeysLevel) return Number.POSITIVE_INFINITY;
+  const freeBytes = Math.max(0, quota.memoryBytes - storedBytes(store) - store.queues.indexBytes);
+  return freeBytes + Math.max(8 << 20, quota.memoryBytes / 8 + 2 * quota.historyBytes);
+}
+
+/** Returns the memory for a key's tombstone, its change, and its place in the list of deletions. */
+export const deletionBytes = (keyLength: number): number => 144 + 2 * keyLength;
 
 function overrunOfStore(store: SizedKeys, growthBytes: number): Overrun | null {
   const { quota } = store;
@@ -244,19 +280,24 @@ export function shortageOfWrites(store: SizedKeys, writes: KeyWrites): Shortage 
   let keyGrowthBytes = 0;
   const addedKeys = new Map<LeaseId, number>();
   let addedTtls = 0;
-  const add = (version: KeyWrite | undefined, count: number): void => {
+  let attachedBytes = 0;
+  const add = (key: string, version: KeyWrite | undefined, count: number): void => {
     const id = version?.lease ?? noLease;
     if (version?.expiresAt !== undefined) addedTtls += count;
-    else if (id !== noLease) addedKeys.set(id, (addedKeys.get(id) ?? 0) + count);
+    else if (id !== noLease) {
+      addedKeys.set(id, (addedKeys.get(id) ?? 0) + count);
+      if (store.level >= compactKeysLevel) attachedBytes += count * attachedKeyBytes(key.length);
+    }
   };
   for (const [key, write] of writes) {
     const stored = store.keys.peek(key);
-    if (stored !== undefined) keyGrowthBytes -= itemBytes(key.length, stored.value.length);
-    if (write !== null) keyGrowthBytes += itemBytes(key.length, write.value.length);
-    add(stored, -1);
-    add(write, 1);
+    if (stored !== undefined)
+      keyGrowthBytes -= store.keys.itemBytes(key.length, stored.value.length);
+    if (write !== null) keyGrowthBytes += store.keys.itemBytes(key.length, write.value.length);
+    add(key, stored, -1);
+    add(key, write, 1);
   }
-  let growthBytes = keyGrowthBytes + addedTtls * ttlBytes;
+  let growthBytes = keyGrowthBytes + addedTtls * ttlBytes + attachedBytes;
   // Add `leaseBytes` for each new lease, and subtract it for each lease that ends because it loses
   // its last key. A put that renews a key's TTL replaces one lease with another, so the two amounts
   // cancel out.
@@ -306,8 +347,8 @@ export function refuseAdmissions(store: SizedKeys, writes: KeyWrites): StoreFull
   for (const [key, write] of writes) {
     const stored = keys.peek(key);
     hasNewName ||= stored === undefined;
-    if (stored !== undefined) growthBytes -= itemBytes(key.length, stored.value.length);
-    if (write !== null) growthBytes += itemBytes(key.length, write.value.length);
+    if (stored !== undefined) growthBytes -= keys.itemBytes(key.length, stored.value.length);
+    if (write !== null) growthBytes += keys.itemBytes(key.length, write.value.length);
   }
   const share = hasNewName ? rateLimitShares.newNames : rateLimitShares.all;
   const quotaBytes = Math.floor(share * quotaBytesOf(quota));

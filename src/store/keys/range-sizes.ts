@@ -5,7 +5,7 @@
  */
 import type { ByteRange } from "../../base/bytes.ts";
 import { droppableBytesOf } from "../operations/job-record.ts";
-import { itemBytes, lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";
+import { lockPrefixes, rateLimitPrefix } from "../operations/limits.ts";
 import { type Intervals, isAtLeast, prefixInterval } from "../operations/rights.ts";
 import type { Slices } from "./slices.ts";
 
@@ -28,6 +28,7 @@ type Segment = {
 };
 
 type Keys = {
+  itemBytes(keyLength: number, valueLength: number): number;
   keysFrom(from: string): Iterator<string, undefined>;
   countBetween(from: string, end: string): number;
   peek(key: string): { readonly value: Uint8Array } | undefined;
@@ -119,11 +120,17 @@ export class RangeSizes {
       slices.add(keys.countBetween(segment.from, end), () => {
         const key = remaining.next().value!;
         const { value } = keys.peek(key)!;
-        segment.bytes += itemBytes(key.length, value.length);
+        segment.bytes += keys.itemBytes(key.length, value.length);
         segment.droppableBytes += droppableBytesOf(key, value);
       });
     }
     this.#uncounted.clear();
+  }
+
+  /** Computes the sizes of all tracked segments again, after the size formula has changed. */
+  recount(keys: Keys, slices: Slices): void {
+    for (const segment of this.#segments) if (segment.covers > 0) this.#uncounted.add(segment);
+    this.count(keys, slices);
   }
 
   /**

@@ -38,7 +38,13 @@ import { noRevision, type Revision } from "../../base/ids.ts";
 import { joinWords } from "../../base/little-endian.ts";
 import { type KeyMetadata, type LeaseId, noLease } from "../operations/command.ts";
 import type { RowQueue } from "./row-queue.ts";
-import { byteOffset, offsetBits, type SlabAllocator, type SlabPointer, slabIndex } from "./slab-allocator.ts";
+import {
+  byteOffset,
+  offsetBits,
+  type SlabAllocator,
+  type SlabPointer,
+  slabIndex,
+} from "./slab-allocator.ts";
 
 /**
  * A view of a version whose key and value are stored back to back in `bytes`. The object is reused

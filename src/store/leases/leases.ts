@@ -23,7 +23,7 @@ import {
   storeLimits,
 } from "../operations/command.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
-import { lockLeasesShare } from "../operations/limits.ts";
+import { attachedKeyBytes, lockLeasesShare } from "../operations/limits.ts";
 import { EndedLeases } from "./ended-leases.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 import { type HashedKeys, TtlTable } from "./ttl-table.ts";
@@ -47,6 +47,8 @@ export type Leases = {
   limits: StoreLimits;
   /** All ordinary leases by ID, in creation order. */
   readonly byId: Map<LeaseId, Lease>;
+  /** The sum of `attachedKeyBytes` over the keys of all ordinary leases. */
+  attachedBytes: number;
   readonly expiryHeap: ExpiryHeap;
   readonly ttls: TtlTable;
   readonly ended: EndedLeases;
@@ -60,6 +62,7 @@ export type Leases = {
 export const createLeases = (limits: Partial<StoreLimits>, keys: HashedKeys): Leases => ({
   limits: { ...storeLimits, ...limits },
   byId: new Map(),
+  attachedBytes: 0,
   expiryHeap: new ExpiryHeap(),
   ttls: new TtlTable(keys),
   ended: new EndedLeases(),
@@ -154,10 +157,11 @@ export function hasRoomForKeys(leases: Leases, lease: Lease, keys: readonly stri
   );
 }
 
-export function attachKey(lease: Lease, key: string): void {
+export function attachKey(leases: Leases, lease: Lease, key: string): void {
   if (lease.keys.has(key)) return;
   lease.keys.add(key);
   lease.keyBytes += key.length;
+  leases.attachedBytes += attachedKeyBytes(key.length);
 }
 
 /**
@@ -173,6 +177,7 @@ export function detachKey(leases: Leases, id: LeaseId, key: string): void {
   }
   lease.keys.delete(key);
   lease.keyBytes -= key.length;
+  leases.attachedBytes -= attachedKeyBytes(key.length);
   if (lease.origin === "put" && lease.keys.size === 0) removeLease(leases, lease);
 }
 

@@ -99,7 +99,7 @@ export class TransactionLeases {
     for (const [id, keys] of attached) {
       const ttl = this.#ttlOf(id);
       if (ttl !== undefined) leases.ttls.hold(id, ttl);
-      else for (const key of keys) attachKey(leases.byId.get(id)!, key);
+      else for (const key of keys) attachKey(leases, leases.byId.get(id)!, key);
     }
     return true;
   }

@@ -166,11 +166,16 @@ export const firstLevelLimits: StoreLimits = {
  */
 export const storeLimits = secondLevelLimits;
 
+/** The feature level from which the quota counts a key once, and nodes offer a larger quota. */
+export const compactKeysLevel = 6;
 /**
- * Approximate memory overhead of a key, on top of its contents. `leaseBytes` is the approximate
- * memory used by a lease.
+ * What the quota charges for a key on top of its contents, below `compactKeysLevel`.
+ * `compactKeyOverheadBytes` is the charge from that level on. It is the average memory use of a
+ * record's header, its padding and its entries in the two indexes (keys/key-table.ts).
  */
 export const keyOverheadBytes = 160;
+export const compactKeyOverheadBytes = 72;
+/** Approximate memory used by a lease. */
 export const leaseBytes = 512;
 /**
  * Approximate memory used by a key's TTL. At feature level 3 and above, a TTL is counted as this
@@ -190,11 +195,32 @@ export const expiryTtlsMax = 4000;
 export const expiryRange = { min: 1e11, max: Date.UTC(4000, 0) } as const;
 
 /**
- * Returns the size of a key and its value as the quota counts it. The key counts twice, because it
- * is stored both in its record and in the sorted index.
+ * Returns the size of a key and its value as the quota counts it below `compactKeysLevel`. No level
+ * charges more, so this is also an upper bound, which the limits on single writes use.
  */
 export const itemBytes = (keyLength: number, valueLength: number): number =>
   keyOverheadBytes + 2 * keyLength + valueLength;
+
+const compactItemBytes: typeof itemBytes = (keyLength, valueLength) =>
+  compactKeyOverheadBytes + keyLength + valueLength;
+
+/** Returns the quota's formula for the size of a key and its value at a feature level. */
+export const itemBytesAt = (level: number): typeof itemBytes =>
+  level >= compactKeysLevel ? compactItemBytes : itemBytes;
+
+/**
+ * Returns the additional size of a key that is attached to a lease, from `compactKeysLevel` on. The
+ * lease keeps its own copy of the key. Such a key costs as much as at the lower levels.
+ */
+export const attachedKeyBytes = (keyLength: number): number =>
+  keyOverheadBytes - compactKeyOverheadBytes + keyLength;
+
+/**
+ * The store remembers the name of every named key and user that has ever existed. From
+ * `compactKeysLevel` on, each name beyond the first `freeAuthors` counts as `authorBytes`.
+ */
+export const freeAuthors = 20_000;
+export const authorBytes = 160;
 
 /**
  * The feature level that introduces the reserve, which is extra space above the quota for locks,

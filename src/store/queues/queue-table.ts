@@ -7,7 +7,7 @@
 import { ownString } from "../../base/bytes.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import type { KeyWrites } from "../keys/reserve.ts";
-import { itemBytes } from "../operations/limits.ts";
+import type { Slices } from "../keys/slices.ts";
 import {
   type QueueKeyKind,
   queueKindOf,
@@ -67,6 +67,12 @@ const usageParts: Partial<Record<QueueKeyKind, keyof Usage>> = {
   done: "completed",
   recent: "completed",
 };
+
+const usagePartOf = (
+  kind: QueueKeyKind | null,
+  indexed: IndexedKey | CompletedKey | null,
+): keyof Usage =>
+  indexed?.kind === "completed" ? "completed" : ((kind && usageParts[kind]) ?? "other");
 
 export const oldIndexKinds = ["group", "place", "lastTurns", "turns"] as const;
 
@@ -138,9 +144,7 @@ export class QueueTable {
     if (queue === null) return;
     const kind = queueKindOf(key, this.#lastPrefix.length);
     const indexed = parseIndexedKey(queue.name, kind, key, value);
-    const part =
-      indexed?.kind === "completed" ? "completed" : ((kind && usageParts[kind]) ?? "other");
-    queue[part] += by * itemBytes(key.length, value.length);
+    queue[usagePartOf(kind, indexed)] += by * this.#table.itemBytes(key.length, value.length);
     queue.keyCount += by;
     const bytes = jobBytes(key.length, value.length);
     if (indexed?.kind === "completed") this.#countCompleted(queue, indexed, { key, bytes, by });
@@ -150,6 +154,20 @@ export class QueueTable {
     this.byName.delete(queue.name);
     this.#chargedBytes -= indexCharges.queue(queue.name.length);
     this.#last = null;
+  }
+
+  /** Converts the queues' sizes from the formula `before` to the key table's current one. */
+  recount(before: KeyTable["itemBytes"], slices: Slices): void {
+    const table = this.#table;
+    const remaining = table.keysFrom(queuesPrefix);
+    slices.add(table.countBetween(queuesPrefix, `${queuesPrefix}\u0100`), () => {
+      const key = remaining.next().value!;
+      const queue = this.#queueOf(key);
+      if (queue === null) return;
+      const kind = queueKindOf(key, this.#lastPrefix.length);
+      const indexed = parseIndexedKey(queue.name, kind, key, table.valueViewOf(key)!);
+      queue[usagePartOf(kind, indexed)] += table.itemBytes(key.length, 0) - before(key.length, 0);
+    });
   }
 
   /** Returns the queue that a key belongs to, and makes it the `#last` one. */

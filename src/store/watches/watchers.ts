@@ -56,9 +56,16 @@ import { WatcherScans } from "./watcher-scans.ts";
  * work per replica turn. `isFull` is false if the batch ended because no revisions were left or the
  * send window was used up.
  */
+/** Approximate memory used by a filter, on top of its key. Packed filters use much less. */
+const filterOverheadBytes = 100;
+
 type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
-type Host = ServiceHost<{ readonly store: Store; readonly access: StoreAccess }>;
+type Host = ServiceHost<{
+  readonly pacing: { serviceBytes?: number };
+  readonly store: Store;
+  readonly access: StoreAccess;
+}>;
 
 export class WatcherGroup implements MachineService {
   readonly #host: Host;
@@ -164,6 +171,8 @@ export class WatcherGroup implements MachineService {
     const scans = this.#scans;
     if (scans === null) return;
     scans.follow(this.#table);
+    const filterBytes = scans.filterBytes + scans.filterCount * filterOverheadBytes;
+    this.#host.machine().pacing.serviceBytes = scans.keptBytes + filterBytes;
     if (this.#limitReachedAt !== null) {
       const pauseMs = watcherLimits.pauseTurns * (now - this.#limitReachedAt);
       this.#resumeAt = addMs(now, Math.min(pauseMs, watcherLimits.pauseMsMax));
@@ -435,6 +444,7 @@ export class WatcherGroup implements MachineService {
     if (this.#watchers.size > 0) return;
     this.#scans?.release([]);
     this.#scans = null;
+    this.#host.machine().pacing.serviceBytes = 0;
     this.#limitReachedAt = null;
   }
 }

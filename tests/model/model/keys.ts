@@ -20,7 +20,7 @@ export const entriesOf = (keys: Keys, prefix: string): [string, number][] =>
 
 /** Returns the number of bytes that the keys count toward the quota, excluding their TTLs. */
 export const bytesOf = (keys: Keys, namespace: string): number =>
-  [...keys].reduce((sum, [key, { bytes }]) => sum + bytes + 2 * (namespace + key).length + 160, 0);
+  [...keys].reduce((sum, [key, { bytes }]) => sum + bytes + (namespace + key).length + 72, 0);
 
 /** Applies a key call to the model and returns the expected reply. */
 export function callKeys(keys: Keys, clock: Clock, call: KeyCall): unknown {

@@ -181,7 +181,9 @@ export class StoreModel {
     for (const key of new Set([...this.#versions.keys(), ...writes.keys()])) {
       const held = writes.has(key) ? writes.get(key) : this.#valueAt(key, Number.POSITIVE_INFINITY);
       if (held == null) continue;
-      size += 160 + 2 * key.length + held.value.length;
+      const isAttached = held.lease !== 0 && held.expiresAt === undefined;
+      size += this.level >= 6 && !isAttached ? 72 + key.length : 160 + 2 * key.length;
+      size += held.value.length;
       if (held.expiresAt === undefined) leases.add(held.lease);
       else size += 40;
     }

@@ -105,16 +105,18 @@ test.each([
 });
 
 test.each([
-  [25, true],
-  [26, false],
+  [25, 5, true],
+  [26, 5, false],
+  [26, 6, true],
+  [36, 6, false],
 ])(
-  "with a store of %d MiB, a client can lower the memory limit to 128 MiB: %p",
-  async (storeMib, isLowered) => {
+  "with a store of %d MiB at level %d, a client can lower the memory limit to 128 MiB: %p",
+  async (storeMib, level, isLowered) => {
     const { node, log } = hold();
     await node.start();
     Object.assign(node.run, {
       config: { memoryBytesMax: 1 << 30, segmentBytesMax: 1 << 20, isEmbedded: true },
-      admission: { storeBytes: () => storeMib << 20 },
+      admission: { level, storeBytes: () => storeMib << 20 },
     });
     expect(await node.adopt(memory(128 << 20), {})).toBe(isLowered);
     expect(log.warn).toHaveBeenCalledTimes(isLowered ? 0 : 1);

@@ -68,7 +68,7 @@ test("a quota applies to a named key and its children, but not to its locks or t
     await expect(create({ write: "web/", quotaBytes })).rejects.toThrow("a whole number from 1");
   const web = await cluster.connect({ secret: await create({ write: "web/", quotaBytes: 1000 }) });
   const secret = await web.childKey({ write: "web/7/", ttlMs: 60_000 });
-  await web.put("web/a", "x".repeat(700));
+  await web.put("web/a", "x".repeat(900));
   for (const boat of [web, await cluster.connect({ secret })])
     await expect(boat.put("web/7/b", "")).rejects.toMatchObject({
       ...{ code: "store-full", applied: "no" },
@@ -76,7 +76,7 @@ test("a quota applies to a named key and its children, but not to its locks or t
     });
   expect(await web.lock("web/deploy", () => "held")).toBe("held");
   await billing.put("billing/a", "x".repeat(5000));
-  expect((await operator.namedKeys())[1]).toMatchObject({ quotaBytes: 1000, usedBytes: 870 });
+  expect((await operator.namedKeys())[1]).toMatchObject({ quotaBytes: 1000, usedBytes: 977 });
 });
 
 test("a prefix that would accidentally cover all queues or locks is rejected", async () => {

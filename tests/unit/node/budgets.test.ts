@@ -44,17 +44,32 @@ test("docs/reference/limits.md lists the correct quotas for several memory sizes
   expect(document).toContain(`| quota | ${quotas.map(formatBytes).join(" | ")} |`);
 });
 
-// These are the highest quotas of any release. A lower quota could leave an existing store full
-// after an upgrade.
+// A lower quota could leave an existing store full after an upgrade, and a higher one could keep a
+// store from fitting after a rollback.
 test.each([
   [false, { 200: 4, 300: 50, 512: 162, 1024: 451 }],
   [true, { 128: 32, 160: 51, 256: 107, 512: 258, 1024: 578 }],
-])("no quota is lower than in an earlier release (embedded: %p)", (isEmbedded, released) => {
-  for (const [memoryMib, quotaMib] of Object.entries(released)) {
-    const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded };
-    const { storeBytes } = budgetsFor({ ...machine, memoryBytes: Number(memoryMib) * mib });
-    expect(storeBytes).toBeGreaterThanOrEqual(quotaMib * mib);
-  }
+])(
+  "below level 6, the quotas are those of earlier releases (embedded: %p)",
+  (isEmbedded, released) => {
+    for (const [memoryMib, quotaMib] of Object.entries(released)) {
+      const machine = { diskBytes: Infinity, segmentBytesMax: mib, isEmbedded };
+      const own = budgetsFor({ ...machine, memoryBytes: Number(memoryMib) * mib });
+      const disk = { roomBytes: Infinity, snapshotBytes: 0 };
+      expect(capacityOf(own, disk, 5).memoryBytes).toBe(quotaMib * mib);
+      expect(capacityOf(own, disk, 6).memoryBytes).toBe(own.storeBytes);
+    }
+  },
+);
+
+test("raising the level to 6 never lowers the quota, whatever the memory and the disk", () => {
+  for (const isEmbedded of [false, true])
+    for (const diskBytes of [40 * mib, 500 * mib, Infinity])
+      for (let size = isEmbedded ? 128 : 200; size < 2 ** 20; size = Math.ceil(size * 1.02)) {
+        const machine = { memoryBytes: size * mib, diskBytes, segmentBytesMax: mib, isEmbedded };
+        const { storeBytes, earlierStoreBytes } = budgetsFor(machine);
+        expect(storeBytes).toBeGreaterThanOrEqual(earlierStoreBytes);
+      }
 });
 
 test("docs/reference/limits.md lists the correct quotas for an embedded node", () => {

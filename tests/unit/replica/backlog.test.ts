@@ -206,3 +206,14 @@ test("writes are not throttled if the backlog fits in space that the store has f
   expect(replicaOf(trio.leader).snapshots.backlog.slowdown).toBeNull();
   trio.until(() => keys.heldBytes === 0);
 });
+
+test("the memory that watches use is taken from the backlog, which keeps a third of its capacity", () => {
+  const trio = new Trio({ backlogBytesMax: 12 << 20 });
+  const replica = replicaOf(trio.leader);
+  const capacityWith = (serviceMib: number) => {
+    replica.applier.machine.pacing!.serviceBytes = serviceMib << 20;
+    trio.run(trio.overwrite());
+    return Math.round((4 * replica.snapshots.backlog.keptLogBytesMax) / 2 ** 20);
+  };
+  expect([0, 1, 5, 100].map(capacityWith)).toEqual([12, 12, 8, 4]);
+});

@@ -2,7 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { logIndex, term } from "../../../src/base/ids.ts";
+import { featureLevel, logIndex, term } from "../../../src/base/ids.ts";
 import { RequestCodec } from "../../../src/protocol/requests.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
@@ -32,11 +32,14 @@ const batch = (...success: TxnOperation[]): Operation => ({
 });
 const grant = (lease: number) => ({ kind: "lease-grant", ttlMs: 5000, lease }) as const;
 
-/** The size of the store that `filledStore` returns, which has three keys and two leases. */
+/**
+ * The size of the store that `filledStore` returns, which has three keys and two leases. That store
+ * is at level 5. compact-quota.test.ts tests the charges of level 6.
+ */
 const filledBytes = 160 + 2 + 10 + (160 + 2 + 1) + (160 + 8 + 10) + 2 * 512;
 
 function filledStore(quotaBytes: number): SessionStore {
-  const bench = new SessionStore();
+  const bench = new SessionStore(featureLevel(5));
   for (const write of [put("a", 10), putOperation("n", encodeUtf8("9")), put("lock", 10, ttl)])
     bench.write(write);
   bench.write(grant(77));

@@ -121,6 +121,7 @@ test("locks can still get leases after other clients have reached the lease limi
 
 test("new rate limits may use a fifth of the quota and existing ones a quarter, leaving the rest for other keys", () => {
   const bench = new SessionStore();
+  bench.apply({ kind: "time", unixMs: 1.8e12, doubtMs: 0 });
   setQuota(bench, 100_000);
   const admit = (at: number) =>
     bench.write({ kind: "admit", key: `rate-limit/${at}`, limit: 1e6, windowMs: 1e6, cost: 1 });
@@ -136,21 +137,21 @@ test("new rate limits may use a fifth of the quota and existing ones a quarter, 
 });
 
 test.each<[string, number, Operation]>([
-  ["a plain put", 160 + 10 + 5, put("web/b", 5)],
+  ["a plain put", 72 + 5 + 5, put("web/b", 5)],
   ["a transaction", 1, batch(del("web/a"), put("web/b", 101))],
   [
     "a compare-and-set",
     1,
     { kind: "cas", key: "web/a", expected: new Uint8Array(100), value: new Uint8Array(101) },
   ],
-  ["a job", 160 + 2 * 22, put("queue/web/m/:waiting/1", 0)],
+  ["a job", 72 + 22, put("queue/web/m/:waiting/1", 0)],
 ])(
   "%s needs %d bytes of the named key's quota, which includes data that existed before the key",
   (_, bytes, operation) => {
     for (const missing of [0, 1]) {
       const bench = new SessionStore();
       for (const key of ["config/a", "web/a", "web0"]) bench.write(put(key, 100));
-      const quotaBytes = 270 + bytes - missing;
+      const quotaBytes = 177 + bytes - missing;
       const write = createKey(bench, "web", ["web/"], quotaBytes);
       bench.restart();
       const reply = write(operation);
@@ -188,8 +189,8 @@ test("a named key's quota can be raised, lowered, removed and set again during o
     bench.restart();
     return [1, 2].map(() => write(put(`web/${count++}`, 100)).kind === "written");
   };
-  // Each put uses 270 bytes of the quota.
-  expect([300, 810, 500, undefined, 1620].map(putsWith)).toEqual([
+  // Each put uses 177 bytes of the quota.
+  expect([300, 531, 500, undefined, 1062].map(putsWith)).toEqual([
     ...[
       [true, false],
       [true, true],
@@ -225,7 +226,7 @@ test("the sizes of overlapping prefixes stay correct as keys and quotas are adde
       for (const { grants, quota } of access.byName.values()) {
         const own = [...keys].filter(([key]) => key.startsWith(grants[0]!.from));
         const bytes = own.reduce(
-          (sum, [key, { value }]) => sum + 160 + 2 * key.length + value.length,
+          (sum, [key, { value }]) => sum + 72 + key.length + value.length,
           0,
         );
         if (quota !== null) expect(keys.sizes.bytesIn(quota.intervals)).toBe(bytes);

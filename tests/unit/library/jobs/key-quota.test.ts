@@ -49,7 +49,7 @@ test("a chain of jobs that add their successors stalls once it has used half of 
 test("pausing many queues fails with store-full once the quota reserve is used up", async () => {
   const { boat } = await start();
   const pause = (at) => boat.queue(`app/${"q".repeat(900)}${at}`).pause();
-  const error = await errorOf(Promise.all(times(200, pause)));
+  const error = await errorOf(Promise.all(times(400, pause)));
   expect(error).toMatchObject({ code: "store-full" });
   await t.cluster.advance("1s");
   expect(await usedBytes()).toBeWithin(quotaBytes + reserveBytes - 5000, quotaBytes + reserveBytes);

@@ -1,0 +1,109 @@
+/** Tests the charges of feature level 6, and the change to them when the level is raised. */
+import { expect, test } from "bun:test";
+import { featureLevel } from "../../../src/base/ids.ts";
+import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { lockIntervals } from "../../../src/store/keys/range-sizes.ts";
+import { Slices } from "../../../src/store/keys/slices.ts";
+import type { Operation, TxnOperation } from "../../../src/store/operations/command.ts";
+import { readStore } from "../../../src/store/store.ts";
+import { createKey, put, SessionStore } from "./session-store.ts";
+
+const setQuota = (bench: SessionStore, memoryBytes: number) =>
+  bench.apply({ kind: "quota", quota: { memoryBytes, diskBytes: memoryBytes, historyBytes: 999 } });
+const batch = (...success: TxnOperation[]) =>
+  ({ kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] }) as const;
+const onLease = (key: string, bytes: number) =>
+  put(key, bytes, { expiry: { kind: "lease", lease: 77 } });
+
+function finish({ store: { slices } }: SessionStore): void {
+  while (slices.hasWork) slices.advance();
+}
+
+test.each<[string, number, Operation]>([
+  ["a new key", 72 + 3 + 5, put("new", 5)],
+  ["a longer value", 1, put("plain", 11)],
+  ["a new key with a lease", 160 + 2 * 3, onLease("new", 0)],
+  ["attaching a key to a lease", 88 + 5, onLease("plain", 10)],
+  ["a longer value without the lease", 200 - (88 + 8), put("attached", 210)],
+  ["a transaction", 88 + 5, batch({ kind: "delete", key: "plain" }, onLease("other", 10))],
+])("%s needs %d bytes of quota", (_, bytes, operation) => {
+  const bench = new SessionStore();
+  bench.write({ kind: "lease-grant", ttlMs: 5000, lease: 77 });
+  bench.write(batch(put("plain", 10), onLease("attached", 10)));
+  bench.restart();
+  const before = 512 + (72 + 5 + 10) + (160 + 2 * 8 + 10);
+  expect(usedBytes(bench.store)).toBe(before);
+  // A large ordinary key keeps the write from using the reserve.
+  const write = () => bench.write(batch(operation as TxnOperation, put("large", 2000))).kind;
+  setQuota(bench, before + bytes + 2077 - 1);
+  expect(write()).toBe("store-full");
+  setQuota(bench, before + bytes + 2077);
+  expect(write()).toBe("transacted");
+  expect(usedBytes(bench.store)).toBe(before + bytes + 2077);
+  bench.write({ kind: "lease-revoke", lease: 77 });
+  expect(bench.store.leases.attachedBytes).toBe(0);
+});
+
+test("raising the level recounts every size in slices, and gives the sizes of a level 6 store", () => {
+  const sizesAfter = (firstLevel: number) => {
+    const bench = new SessionStore(featureLevel(firstLevel));
+    createKey(bench, "web", ["web/"], 1e6);
+    for (const prefix of ["web/", "lock/a/", "queue/a/:waiting/", "queue/b/:failure/", "queue/"])
+      for (let at = 0; at < 5; at++) bench.write(put(prefix + at, at));
+    bench.store.slices = new Slices(2);
+    bench.machine.setLevel(featureLevel(6));
+    expect(bench.machine.pacing.hasWork).toBe(firstLevel < 6);
+    finish(bench);
+    const { keys, queues, access } = bench.store;
+    return {
+      store: usedBytes(bench.store),
+      locks: keys.sizes.bytesIn(lockIntervals),
+      namedKey: keys.sizes.bytesIn(access.byName.get("web")!.quota!.intervals),
+      queues: [...queues.byName.values()].map(({ open, failed }) => [open, failed]),
+      prefixes: readStore(bench.store, { kind: "sizes", prefix: "", from: "", to: "", after: "" }),
+    };
+  };
+  const raised = sizesAfter(5);
+  expect(raised).toEqual(sizesAfter(6));
+  expect(raised.namedKey).toBe(5 * (72 + 5) + 10);
+  expect(raised.prefixes).toMatchObject({ items: { 2: { prefix: "web/", bytes: 395 } } });
+});
+
+test("an unbounded delete is refused if its tombstones would not fit in memory, from level 6 on", () => {
+  const deleteAll = (prefix: string) =>
+    ({ kind: "delete-range", prefix, from: "", to: "", isUnbounded: true }) as const;
+  const filled = (level: number) => {
+    const bench = new SessionStore(featureLevel(level));
+    // Deleting the keys under one prefix needs 6 MB, and a small store may always use 8 MiB.
+    for (const prefix of ["a/1/", "a/2/"])
+      for (let at = 0; at < 30; at++) bench.write(put(`${prefix}${at}`.padEnd(100_000), 0));
+    setQuota(bench, usedBytes(bench.store));
+    return bench;
+  };
+  expect(filled(5).write(deleteAll("a/"))).toMatchObject({ keys: 60 });
+  const bench = filled(6);
+  const both = { ...batch(deleteAll("a/1/"), deleteAll("a/2/")), isUnbounded: true } as const;
+  for (const operation of [deleteAll("a/"), both])
+    expect(bench.write(operation)).toEqual({ kind: "range-too-large" });
+  expect(bench.store.keys.size).toBe(60);
+  expect(bench.write(deleteAll("a/1/"))).toMatchObject({ keys: 30 });
+  const roomy = filled(6);
+  setQuota(roomy, 2 * usedBytes(roomy.store));
+  expect(roomy.write(both).kind).toBe("transacted");
+});
+
+test("the names of past named keys and users count toward the quota once there are 20,000", () => {
+  const bench = new SessionStore();
+  for (let at = 1; at < 20_000; at++) bench.store.access.addAuthor(`past-${at}`);
+  setQuota(bench, 200);
+  const addUser = (name: string) =>
+    bench.write({
+      kind: "access",
+      change: { kind: "users", change: { kind: "add-user", name, passwordHash: null } },
+    }).kind;
+  expect(["free", "charged", "refused", "past-1"].map(addUser)).toEqual([
+    ...["access", "access", "store-full", "access"],
+  ]);
+  bench.restart();
+  expect(usedBytes(bench.store)).toBe(160);
+});
