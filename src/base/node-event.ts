@@ -52,6 +52,7 @@ const warningCodes = [
   "clock-jumped",
   "node-removed",
   "commits-lost",
+  "legacy-refused",
 ] as const;
 type WarningCode = (typeof warningCodes)[number];
 

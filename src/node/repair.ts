@@ -83,6 +83,7 @@ async function runRepair(
     keys: options.keys,
     datagramBytesMax: transport.datagramBytesMax,
     isMtuFixed: options.isMtuFixed,
+    legacyPolicy: options.legacyPolicy,
     onDatagram: (datagram) => driver.onDatagram(datagram),
     onDropped: (reason) => repairing.counters.add(`dropped-${reason}`),
   });

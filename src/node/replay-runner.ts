@@ -9,6 +9,7 @@ import type { FileDisk } from "../platform/disk.ts";
 import { ReplicaDriver } from "../platform/replica-driver.ts";
 import { type Machine, openSecureSocket } from "../platform/secure-socket.ts";
 import { systemClock, systemRandom } from "../platform/system.ts";
+import type { LegacyPolicy } from "../protocol/channel/host.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
 import type { MachineDefinition } from "../replica/machine-definition.ts";
@@ -41,6 +42,7 @@ export type StandInOptions = {
    */
   readonly listen: Address;
   readonly isMtuFixed: boolean;
+  readonly legacyPolicy?: LegacyPolicy;
   /**
    * Transport settings, except for the cluster ID and incarnation, which are read from the journal.
    */
@@ -120,6 +122,7 @@ async function startAnswering(options: StandInOptions): Promise<() => void> {
     keys: options.keys,
     datagramBytesMax: transport.datagramBytesMax,
     isMtuFixed: options.isMtuFixed,
+    legacyPolicy: options.legacyPolicy,
     onDatagram: (datagram) => driver.onDatagram(datagram),
     onDropped: () => undefined,
   });

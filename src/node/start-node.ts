@@ -272,9 +272,14 @@ async function serve(
       if (address !== undefined) driver.push({ kind: "port-refused", address });
     },
     onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
+    legacyPolicy: {
+      allows: replica.legacyPeers.allows,
+      onRefused: (peer) => driver.push({ kind: "legacy-refused", peer }),
+    },
   });
   defer(() => socket.close());
   replica.channelUse = socket.limitUse;
+  replica.legacyClients = socket.legacyClients;
   const locationRecorder: LocationRecorder = new LocationRecorder({
     // The location recorder gets its own `Disk` instance, because its syncs must not block the
     // event loop or be mistaken for journal syncs.
@@ -452,7 +457,9 @@ async function openNodeJournal(
     );
   checkNotCopied(disk, node);
   const transport = { ...addresses, datagramBytesMax, release };
-  const standIn = { ...options, listen, transport, isMtuFixed: config.isMtuFixed };
+  // The feature level is unknown until the journal is open, so only the operator's setting applies.
+  const legacyPolicy = { allows: () => config.legacyHandshake !== false, onRefused: () => {} };
+  const standIn = { ...options, listen, transport, legacyPolicy, isMtuFixed: config.isMtuFixed };
   const opened = config.repair
     ? await openOrRepair({ ...standIn, journal })
     : await runReplay(openJournalInSteps(journal), standIn);
@@ -600,6 +607,7 @@ const replicaSettings = (
     electionMsMax: electionMsMaxFor(config.electionMsMin),
   },
   gatewayProblems: config.gatewayProblems,
+  legacyHandshake: config.legacyHandshake,
   startFlags: {
     initialMembers: config.peers.size > 1 ? initialConfiguration(config).voters : [],
     bootstrapsAlone: config.bootstrap && config.join === null && config.peers.size === 1,

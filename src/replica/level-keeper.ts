@@ -27,6 +27,7 @@ import {
 } from "../base/ids.ts";
 import { firstLevel } from "../machine/feature-level.ts";
 import type { AdminOutcome } from "../protocol/admin-messages.ts";
+import type { LegacyPeer } from "../protocol/channel/host.ts";
 import type { LevelMessage } from "../protocol/peer-messages.ts";
 import { memberIds } from "../raft/membership.ts";
 import { proposalRefusal, type step } from "../raft/raft.ts";
@@ -44,6 +45,8 @@ type PeerLevel = {
   askedAt: Millis;
   /** Number of level requests sent to the peer since its last response. */
   unanswered: number;
+  /** The last time that we refused the peer because it only supports the legacy handshake. */
+  refusedAt: Millis;
 };
 
 /**
@@ -98,6 +101,15 @@ export class LevelKeeper {
     peer.level = level;
     peer.confirmedAt = askedAt as Millis;
     peer.unanswered = 0;
+  }
+
+  /**
+   * Notes that a peer was refused because of its handshake. Such a peer cannot receive our level
+   * requests, but the handshake has already shown that its release is too old. Peers without
+   * streams predate feature levels and could not decode that answer, so they remain unconfirmed.
+   */
+  onLegacyRefused(now: Millis, { remote, hasStream }: LegacyPeer): void {
+    if (remote.node !== 0 && hasStream) this.#peer(remote.node).refusedAt = now;
   }
 
   /**
@@ -167,6 +179,7 @@ export class LevelKeeper {
     const wasWarned = this.#peer(id).unanswered >= questionsBeforeWarning;
     const level = this.#confirmedLevel(now, id);
     if (level !== null) return level >= required ? null : releaseTooOld;
+    if (now - this.#peer(id).refusedAt < state.settings.timing.electionMsMax) return releaseTooOld;
     if (!wasWarned && this.#peer(id).unanswered >= questionsBeforeWarning) {
       const text =
         `n${state.settings.me} cannot add n${id}: n${id} has not confirmed feature level ${required}. ` +
@@ -248,7 +261,13 @@ export class LevelKeeper {
     const known = this.#peers.get(id);
     if (known !== undefined) return known;
     if (this.#peers.size >= peersMax) this.#peers.delete(this.#peers.keys().next().value!);
-    const added = { level: null, confirmedAt: distantPast, askedAt: distantPast, unanswered: 0 };
+    const added = {
+      level: null,
+      confirmedAt: distantPast,
+      askedAt: distantPast,
+      unanswered: 0,
+      refusedAt: distantPast,
+    };
     this.#peers.set(id, added);
     return added;
   }

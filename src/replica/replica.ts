@@ -39,6 +39,7 @@ import type { MeasuredUse } from "../machine/shared-limits.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { ActivityRequest, NodeActivity } from "../protocol/activity.ts";
 import { isChangesQuery } from "../protocol/backup-messages.ts";
+import type { LegacyPeer } from "../protocol/channel/host.ts";
 import type { DatagramToSend, ReceivedDatagram } from "../protocol/datagram.ts";
 import { lostCommitsToSexp } from "../protocol/lost-commits.ts";
 import type {
@@ -91,6 +92,7 @@ import { PlannedStop } from "./failover/planned-stop.ts";
 import { RemovalMonitor } from "./failover/removal-monitor.ts";
 import { IdentityHandshake } from "./identity-handshake.ts";
 import { IdlePolicy } from "./idle/idle-policy.ts";
+import { LegacyPeers } from "./legacy-peers.ts";
 import { LevelKeeper } from "./level-keeper.ts";
 import { LinkMonitor } from "./link-monitor.ts";
 import { LostCommitCheck } from "./lost-commit-check.ts";
@@ -139,6 +141,8 @@ export type ReplicaInput =
    * address.
    */
   | { readonly kind: "port-refused"; readonly address: Address }
+  /** The channels have refused a process, because `legacyPeers` does not allow its handshake. */
+  | { readonly kind: "legacy-refused"; readonly peer: LegacyPeer }
   /**
    * Asks the server to take a snapshot before shutting down, which speeds up the next start. This
    * input is sent only if `snapshots.hasWorkBeforeStop` is true. The server keeps serving requests
@@ -277,6 +281,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
    * later.
    */
   channelUse: (now: Millis) => MeasuredUse | null = () => null;
+  /** Lists the clients that use the legacy handshake. It is assigned later, like `channelUse`. */
+  legacyClients: (since: Millis) => readonly LegacyPeer[] = () => [];
+  readonly legacyPeers: LegacyPeers;
   readonly #limitMonitor: LimitMonitor;
   readonly #settings: ReplicaSettings;
   readonly #definition: MachineDefinition<Machine>;
@@ -509,6 +516,13 @@ export class Replica<Machine extends StateMachine = StateMachine> {
           : null,
       warn: (text) => report({ code: "quota-near", text }),
     });
+    this.legacyPeers = new LegacyPeers({
+      me,
+      isEnabled: settings.legacyHandshake ?? true,
+      level: () => applier.level,
+      clientsSince: (since) => this.legacyClients(since),
+      warn: (text) => report({ code: "legacy-refused", text }),
+    });
     const keeping = { state, applier, transport, proposer: this.#timerProposer };
     this.#facts = (facts ?? []).map((fact) => new FactKeeper(fact, keeping));
     this.#step(this.state, now, { kind: "start" });
@@ -667,6 +681,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         ...this.#facts.flatMap((fact) => fact.describe()),
         ...this.backupServer.describe(this.#now),
         ...this.#limitMonitor.describe(this.#now, { showsUsers }),
+        ...(showsUsers ? this.legacyPeers.describe(this.#now) : []),
         ...lostCommitsToSexp(this.#lostCommitCheck.reports),
       ],
       disk: this.#isDiskFull ? "full" : this.persister.isStalled(this.#now) ? "stalled" : null,
@@ -801,6 +816,9 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.#transferLeadership(input.target);
       case "port-refused":
         return this.#leaderMonitor.onRefused(this.#now, input.address);
+      case "legacy-refused":
+        this.#levels.onLegacyRefused(this.#now, input.peer);
+        return this.legacyPeers.onRefused(this.#now, input.peer);
       case "snapshot-before-stop":
         return this.snapshots.prepareStop();
       case "hand-over":

@@ -93,6 +93,8 @@ export type ReplicaTransportSettings = AddressSettings & {
    * included in the server's status.
    */
   readonly gatewayProblems?: (() => readonly string[]) | undefined;
+  /** Whether older releases may connect with the legacy handshake. The default is true. */
+  readonly legacyHandshake?: boolean | undefined;
   /** The software version to report in the status. */
   readonly release?: string;
   /**

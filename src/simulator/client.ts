@@ -70,7 +70,7 @@ export function openSocket(
     random: seededRandom(address.port * 2 ** 32 + Math.floor(clock.now())),
     transmit: (datagrams) => socket.send(datagrams),
     onChannelLost: (to) => hints?.onChannelLost(to),
-    ...(options.isOld === true ? {} : simStreams(datagramBytesMax)),
+    ...(options.isOld === true ? { supportsNoise: false } : simStreams(datagramBytesMax)),
   });
   let alarmAt = noDeadline;
   let cancelAlarm = (): void => {};

@@ -11,7 +11,7 @@ import { addMs, type FeatureLevel, type Millis, type NodeId, noDeadline } from "
 import type { Network } from "../base/network.ts";
 import type { NodeEvent } from "../base/node-event.ts";
 import { type Random, seededRandom } from "../base/random.ts";
-import { firstLevel, latestLevel } from "../machine/feature-level.ts";
+import { firstLevel, latestLevel, noiseLevel } from "../machine/feature-level.ts";
 import type { Capacity } from "../machine/quota.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
 import type { DatagramToSend } from "../protocol/datagram.ts";
@@ -57,6 +57,7 @@ export type SimServerSettings = Pick<
   | "snapshots"
   | "packing"
   | "supportedLevel"
+  | "legacyHandshake"
   | keyof AddressFlags
 > & {
   readonly id: NodeId;
@@ -287,6 +288,11 @@ export class SimServer {
       transmit: (datagrams) => network.send(datagrams),
       // Releases that only support feature level 1 do not have streams.
       ...(this.supportedLevel === firstLevel ? {} : simStreams(this.#settings.datagramBytesMax)),
+      supportsNoise: this.supportedLevel >= noiseLevel,
+      legacyPolicy: {
+        allows: (remote) => this.replica?.legacyPeers.allows(remote) ?? true,
+        onRefused: (peer) => this.push({ kind: "legacy-refused", peer }),
+      },
       onDropped: (reason) => this.#countDropped(reason),
     });
     this.#running = { network, channels, ...this.createProcess(opening) };
@@ -407,6 +413,7 @@ export class SimServer {
     const step = this.runRaftStep;
     const replica = new Replica({ settings, definition, journal, recovered, random, now, step });
     replica.channelUse = (at) => this.#running?.channels.limitUse(at) ?? null;
+    replica.legacyClients = (since) => this.#running?.channels.legacyClients(since) ?? [];
     return { kind: "replica", replica, journal } as const;
   }
 
