@@ -1,7 +1,7 @@
 /**
  * Extends the sample data in application-data.ts with the features of level 6: `bytesPerGroup`,
- * snoozed and interrupted jobs, data that was dropped for a write, and jobs that ended in a full
- * store.
+ * pauses with an end, snoozed, interrupted and crashed jobs, data that was dropped for a write, and
+ * jobs that ended in a full store.
  */
 import { expect } from "bun:test";
 import { type Boat, SnoozeError } from "../../src/index.ts";
@@ -15,6 +15,19 @@ export async function writeLevel6Data(boat: Boat, part: string): Promise<void> {
   const sized = boat.queue<string>(`${part}-sized`);
   await sized.setLimits(limits);
   await sized.add("x".repeat(2000), { id: "large", group: "full", delayMs: 25 * yearMs });
+
+  await sized.pause({ forMs: 26 * yearMs });
+  await sized.pause({ group: "full", forMs: 27 * yearMs });
+
+  // Claim a job with a lease that has already expired, as if its worker had crashed.
+  const crashed = boat.queue<string>(`${part}-crashed`);
+  await crashed.add("crashed", { id: "crashed", keepIdMs: 24 * yearMs });
+  const prefix = `queue/${part}-crashed/:`;
+  const take = { take: `${prefix}waiting/`, into: `${prefix}running/`, clock: `${prefix}clock` };
+  await boat.txn({ do: [take] });
+  const rescuer = await crashed.work(() => "rescued", quiet);
+  await crashed.result("crashed");
+  await rescuer.stop();
 
   const later = boat.queue<string>(`${part}-later`);
   for (const id of ["snoozed", "interrupted"]) await later.add(id, { id });
@@ -64,6 +77,8 @@ export async function finishJobsBeyondQuota(
 export async function expectLevel6DataToContinue(boat: Boat, part: string): Promise<void> {
   const sized = boat.queue<string>(`${part}-sized`);
   expect(await sized.limits()).toEqual(limits);
+  const paused = { isPaused: true, pausedUntil: expect.any(Number) };
+  expect([await sized.summary(), ...(await sized.groups())]).toMatchObject([paused, paused]);
   const adding = sized.add("x".repeat(1000), { group: "full" });
   expect(await adding.catch(({ code }) => code)).toBe("group-full");
 

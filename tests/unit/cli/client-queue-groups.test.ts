@@ -32,7 +32,7 @@ test("a group that floods a queue can be found, capped, paused and cancelled", a
   await run("pause hooks --group acme");
   const [, first, second] = (await run("groups hooks")).stdout.split("\n");
   expect([first, second.includes("\x1b")]).toEqual([
-    "       3        0        0        0  1.4 KiB  acme  (paused)",
+    "       3        0        0        0    1.4 KiB  acme  (paused)",
     false,
   ]);
   expect(JSON.parse((await run("show hooks --group acme --json")).stdout)).toMatchObject({

@@ -4,7 +4,7 @@ import { seededRandom } from "../../../src/base/random.ts";
 import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
 import { freeIndexBytes } from "../../../src/store/queues/index-charges.ts";
 import { jobs, putOf } from "./job-keys.ts";
-import { keys, Queue, times } from "./queue-store.ts";
+import { keys, plainRank, Queue, times } from "./queue-store.ts";
 import { createKey, put } from "./session-store.ts";
 
 const txn = (...success) => ({
@@ -116,4 +116,30 @@ test("queues do not see each other's groups and jobs", () => {
     times(3, () => [keys.all]),
   );
   expect(bench.take(9).ids).toEqual([1]);
+});
+
+test.each([
+  [5, "transacted"],
+  [6, "txn-refused"],
+])("at level %d, a job beyond `bytesPerGroup` is %s", (level, kind) => {
+  const bench = new Queue(level);
+  bench.setLimits({ bytesPerGroup: 1 });
+  const step = {
+    kind: "schedule",
+    prefix: keys.grouped,
+    clock: keys.clock,
+    unique: "",
+    delayMs: 0,
+  };
+  expect(bench.write({ ...step, value: new Uint8Array(), rank: 1, group: "g" }).kind).toBe(kind);
+});
+
+test("a plain put of a job is refused if its key fits but its new group does not", () => {
+  const bench = new Queue();
+  bench.add(times(2000, (id) => ({ id, group: `g${id}` })));
+  setQuota(bench, usedBytes(bench.store) + 500);
+  const kinds = ["new", "g1"].map(
+    (group) => bench.write(putOf(jobs.grouped(1, "q", group, plainRank))).kind,
+  );
+  expect(kinds).toEqual(["store-full", "written"]);
 });

@@ -237,3 +237,20 @@ test("the reported usage counts data that can be dropped only up to three quarte
   const { quota } = bench.store.access.byName.get("web");
   expect(reportedKeyBytes(bench.store, quota)).toBe(Math.floor(0.75 * quota.bytes));
 });
+
+test("a named key can drop the data in a range that another key's quota once split", () => {
+  const bench = withJobs();
+  const write = quotas["a named key's quota"](bench, 0);
+  createKey(bench, "inner", ["web/b/"], 1e9);
+  bench.write({ kind: "access", change: { kind: "revoke-key", name: "inner" } });
+  expect(write(put("web/grows", 20 * freedBytes)).kind).toBe("written");
+});
+
+test("the index entries of the jobs that lose their data count as freed space", () => {
+  const bench = withJobs();
+  bench.add(times(2000, (id) => ({ id, group: `g${id}` })));
+  const write = quotas["the store's quota"](bench, 0);
+  write(put("web/grows", 3 * freedBytes + 100));
+  expect(dropped(bench)).toEqual([1, 2, 3]);
+  expect(usedBytes(bench.store)).toBeLessThanOrEqual(bench.store.quota.memoryBytes);
+});

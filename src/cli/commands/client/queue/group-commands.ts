@@ -27,6 +27,9 @@ import { clientArgs } from "../context.ts";
 import { countNames, formatCountsLine, formatPause, groupJson } from "./format-jobs.ts";
 import { name, onlyAsFlag, printDone, withQueue } from "./queue-calls.ts";
 
+/** The size column is wider than the counts, because of sizes such as "1023 bytes". */
+const sizeCell = (text: string): string => text.padStart(10);
+
 const groupsCommand = command({
   description: "List the groups in a queue, largest backlog of waiting and delayed jobs first.",
   args: {
@@ -47,12 +50,12 @@ const groupsCommand = command({
         formatCountsLine(
           [
             ...countNames.map((state) => one[state]),
-            one.bytes === undefined ? "-" : formatBytes(one.bytes),
+            sizeCell(one.bytes === undefined ? "-" : formatBytes(one.bytes)),
           ],
           one.isPaused ? `${one.group}  (${formatPause(one)})` : one.group,
         ),
       );
-      const heading = formatCountsLine([...countNames, "size"], "group");
+      const heading = formatCountsLine([...countNames, sizeCell("size")], "group");
       await output.print({
         text: () => [output.colors.dim(heading), ...rows].join("\n"),
         json: () => ({ ok: true, name: call.args.name, groups: groups.map(groupJson) }),
