@@ -3,19 +3,27 @@
  * customers have chosen. It is therefore carried as data, and becomes text only here, with all of
  * its flags.
  */
-import { encodeUtf8, toHex } from "./bytes.ts";
+import { encodeUtf8 } from "./bytes.ts";
 import { replaceInvisible } from "./printable.ts";
 
 /**
- * Quotes a word for a POSIX shell. A word with invisible characters gets the form `$'…'`, which
- * can be printed safely and still stands for the same bytes.
+ * Quotes a word for a POSIX shell. A word with invisible characters is written as a call of
+ * `printf`, which can be printed safely and still stands for the same bytes.
  */
 export function shellQuote(text: string): string {
   if (/^[\w@%+=:,./-]+$/.test(text)) return text;
   if (replaceInvisible(text, () => "") === text) return `'${text.replaceAll("'", "'\\''")}'`;
-  const escapeBytes = (part: string): string => toHex(encodeUtf8(part)).replace(/../g, "\\x$&");
-  return `$'${replaceInvisible(text.replace(/['\\]/g, escapeBytes), escapeBytes)}'`;
+  // The shell removes newlines at the end of a command's output, so they need another form.
+  let end = text.length;
+  while (text[end - 1] === "\n") end -= 1;
+  if (end < text.length)
+    return `${shellQuote(text.slice(0, end))}$'${"\\n".repeat(text.length - end)}'`;
+  const format = replaceInvisible(text.replace(/^-|['\\%!]/g, toOctal), toOctal);
+  return `"$(printf '${format}')"`;
 }
+
+const toOctal = (text: string): string =>
+  Array.from(encodeUtf8(text), (byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
 
 /**
  * Formats a command. `flags` must already be quoted. If an argument looks like a flag, the

@@ -92,6 +92,7 @@ export function makeSpace(
   shortage: Shortage | null,
   revision: Revision,
 ): StoreFull | null {
+  if (shortage === null) return null;
   const plan = planDrops(store, shortage);
   if (plan.kind === "store-full") return plan;
   dropData(store, plan.keys, revision);

@@ -23,6 +23,7 @@ const names = [
   "-all",
   "a\u001b[2J'b\\n",
   "line\nbreak\ttab\u202e\u0085",
+  "-100%!\u0007\n\n",
   "größe 日本",
 ];
 
