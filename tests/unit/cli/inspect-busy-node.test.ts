@@ -5,10 +5,13 @@ import { openLogs } from "../../../src/cli/commands/inspect/log-files.ts";
 import { scanAsAtStartup } from "../../../src/cli/commands/inspect/log-reader.ts";
 import { PinnedFiles } from "../../../src/cli/commands/inspect/pinned-files.ts";
 import { findStartError } from "../../../src/cli/commands/inspect/verify.ts";
+import { rootCommand } from "../../../src/cli/commands/root.ts";
+import { ClusterObserver } from "../../../src/connection/cluster-observer.ts";
 import * as disks from "../../../src/platform/disk.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
 import { restoreStubs, stub } from "../../harness/stubs.ts";
 import { Folder, inspect, LogWriter, put, register } from "./inspect-support.ts";
+import { runArgv } from "./support.ts";
 
 afterEach(restoreStubs);
 
@@ -62,11 +65,14 @@ test.each(modes.map((flags) => [flags]))(
   "inspect %j succeeds whenever the node replaces its files",
   async (flags) => {
     // Every file is first opened 64 times to reserve descriptors, so most early accesses are alike.
-    for (const access of [1, 2, 30, 66, 68, 70, 72, 75, 80]) {
+    for (const access of [1, 2, 30, 31, 66, 67, 70, 75, 80]) {
       using folder = new Folder();
       const node = busyNode(folder);
+      node.log.write([put("k", "v")]).advanceCommit();
       const seen = interfereAt(access, () => {
-        node.write(access % 2 === 0 ? 6 : 1);
+        // Only some of the snapshots coincide with a rotation.
+        if (access % 2 === 0) node.write(6);
+        else node.log.write([put("k", "v")]).advanceCommit();
         node.compact();
       });
       const { exit, stdout, stderr } = await inspect(folder, ["data/node1.log", ...flags]);
@@ -164,13 +170,23 @@ test.each([
   ["the only member", alone, true],
   ["a member of a larger cluster", undefined, false],
 ])(
-  "--verify reports damage in the oldest segment of %s, and whether the node can start",
+  "--verify and doctor report damage in the oldest segment of %s, and whether the node can start",
   async (_, members, canStart) => {
     using folder = new Folder();
     const { log } = busyNode(folder, members);
     await Bun.write(folder.file("node1.000000000000001.log"), "noise");
     const { exit, stderr } = await inspect(folder, ["data/node1.log", "--verify"]);
     expect([exit, stderr.includes("the node can still start")]).toEqual([6, canStart]);
+    stub(ClusterObserver.prototype, "observe", async () => []);
+    const { stdout } = await runArgv(rootCommand, [
+      "cluster",
+      "doctor",
+      "--data",
+      folder.path,
+      "--nodes",
+      "127.0.0.1:1",
+    ]);
+    expect(stdout).toContain(canStart ? "node 1 can start" : "node 1 cannot start");
     if (canStart) log.restart();
     else expect(() => log.restart()).toThrow("damaged");
   },

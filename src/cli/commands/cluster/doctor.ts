@@ -41,7 +41,7 @@ import { withClusterFlags } from "../../output/format-error.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { columnsOf, wrapLine } from "../../output/layout.ts";
 import { openLogs } from "../inspect/log-files.ts";
-import { type LogScan, scanLog } from "../inspect/log-reader.ts";
+import { type LogScan, scanAsAtStartup } from "../inspect/log-reader.ts";
 import { findStartError } from "../inspect/verify.ts";
 import {
   levelJson,
@@ -177,7 +177,7 @@ function checkStoppedNodes(
       const path = join(dataFolder, activeSegmentName(node));
       const log = must(openLogs([path], "log")[0], "a path has a log");
       try {
-        const scan = scanLog(log, "first-segment");
+        const scan = scanAsAtStartup(log);
         return { node, last: scan.last, error: findStartError(scan) };
       } finally {
         log.close();
