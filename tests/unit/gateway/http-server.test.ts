@@ -2,6 +2,7 @@
  * Tests the HTTP gateway against a node in this process: the role that each route requires, its
  * responses, and graceful shutdown.
  */
+
 import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -22,6 +23,7 @@ import { formatSecret } from "../../../src/platform/secret-text.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { getOperation, putOperation } from "../../../src/store/operations/command.ts";
 import { operationSchema, replySchema } from "../../../src/store/operations/encoding.ts";
+import { freePorts } from "../../harness/ports.ts";
 import { linesOf, until } from "./served-etcd.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-"));
@@ -216,7 +218,7 @@ test("GET and HEAD return the same headers, which stop other sites from embeddin
 });
 
 test("health and metrics describe only the gateway's own node if it has one, but status describes all", async () => {
-  const stopped = { id: 2, address: { host: "127.0.0.1", port: 1 } };
+  const stopped = { id: 2, address: { host: "127.0.0.1", port: await freePorts() } };
   const nodes = [{ id: 1, address }, stopped];
   using own = startGateway({ nodes, ownNode: nodes[0] });
   const text = async (http: typeof own, route: string) => (await http.ask(route)).text();
@@ -238,7 +240,12 @@ test("health and metrics describe only the gateway's own node if it has one, but
   const unknown = { ...stopped, id: null };
   using unnamed = startGateway({ nodes: [unknown, nodes[0]], ownNode: unknown });
   expect((await unnamed.seen("GET /status"))[1].nodes).toMatchObject([
-    { id: null, address: "127.0.0.1:1", error: expect.any(String), matches: {} },
+    {
+      id: null,
+      address: `127.0.0.1:${stopped.address.port}`,
+      error: expect.any(String),
+      matches: {},
+    },
     described,
   ]);
 });

@@ -179,27 +179,43 @@ const history = { everyBytes: 50_000, keptBytesMax: 20_000 };
 const segmentBytesMax = 30_000;
 
 test.each([
-  ["frequent", eager],
+  ["frequent", { ...eager, replayFactor: 0.01 }],
   ["rare", { ...eager, replayFactor: 1000 }],
 ])(
   "with %s snapshots, a single node keeps the most log that its limits allow, and no more",
   (_, costRule) => {
     const world = new World(1, { ...history, costRule }, { segmentBytesMax });
     const server = world.leader;
-    world.work(80);
-    for (let cycle = 0; cycle < 8; cycle++) {
-      world.work(5);
-      // The history is trimmed by whole segments, each time that one is closed.
-      const sizes = segmentSizesOf(server);
-      const bytes = sizes.reduce((sum, size) => sum + size);
-      const historyBytes = Math.max(50_000, replicaOf(server).snapshots.current.id.bytes) + 50_000;
-      expect(bytes).toBeWithin(100_000, historyBytes + 2 * Math.max(...sizes));
-      if (cycle % 4 > 0) continue;
-      world.stop(server);
-      world.start(server);
+    // This write fails, so the log grows but the snapshot does not.
+    const write = {
+      kind: "cas",
+      key: "k",
+      expected: new Uint8Array(1),
+      value: new Uint8Array(1500),
+    };
+    for (let count = 1; count <= 160; count++) {
+      world.run(write);
+      if (count === 100) {
+        world.stop(server);
+        world.start(server);
+      }
+      if (count < 70) continue;
+      // The history is trimmed by whole segments of 8 KiB, each time that one is closed.
+      const bytes = segmentSizesOf(server).reduce((sum, size) => sum + size);
+      expect(bytes).toBeWithin(100_000, 125_000);
     }
   },
 );
+
+test("a single node gives up its history if the disk is nearly full", () => {
+  let spareBytes = Infinity;
+  const world = new World(1, { costRule: eager }, { spareDiskBytes: () => spareBytes });
+  world.work(30);
+  expect(segmentSizesOf(world.leader).length).toBeGreaterThan(7);
+  spareBytes = 0;
+  world.work(5);
+  expect(segmentSizesOf(world.leader).length).toBeLessThan(5);
+});
 
 test("a single node does not read its history at startup, even if that history is damaged", () => {
   const world = new World(1, { costRule: eager });
@@ -216,7 +232,11 @@ test("a single node does not read its history at startup, even if that history i
 });
 
 test("a single node reads its whole log if the journal does not refer to the snapshot", () => {
-  const world = new World(1, { costRule: { ...eager, replayUsMin: 1e9, stopReplayUsMin: 1e9 } });
+  const world = new World(
+    1,
+    { costRule: { ...eager, replayUsMin: 1e9, stopReplayUsMin: 1e9 } },
+    { damagedJournalPolicy: "refuse" },
+  );
   const server = world.leader;
   world.work(20);
   world.stop(server);

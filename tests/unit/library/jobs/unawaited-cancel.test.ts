@@ -69,3 +69,19 @@ test("a call after the transaction has ended returns an ordinary rejection", asy
   expect(result.constructor).toBe(Promise);
   await expect(result).rejects.toThrow("the transaction has ended");
 });
+
+test.each([0, 1, 2, 3, 4, 5, 6])(
+  "a cancellation that is started %d microtasks after the function returns is committed or rejected",
+  async (ticks) => {
+    const queue = t.boat.queue("q");
+    await queue.add(1, { id: "a" });
+    const { promise, resolve } = Promise.withResolvers();
+    const cancelLater = async (tx) => {
+      for (let tick = 0; tick < ticks; tick++) await null;
+      resolve(tx.cancel(queue, "a").catch(() => false));
+    };
+    await t.boat.transact((tx) => void cancelLater(tx));
+    const isCancelled = await promise;
+    expect((await queue.counts()).waiting).toBe(isCancelled ? 0 : 1);
+  },
+);
