@@ -11,6 +11,8 @@ import {
   readBackupKey,
 } from "../../../src/backup/encryption/key-file.ts";
 import { loadAccess, verifyBackup } from "../../../src/backup/load.ts";
+import { catalogsOf, chooseCatalog } from "../../../src/backup/stores.ts";
+import { BackupTarget } from "../../../src/backup/target.ts";
 import { atRevision, closeWorlds, createWorld, until } from "../../harness/backup-world.ts";
 import { posixTest } from "../../harness/skip.ts";
 
@@ -204,11 +206,12 @@ test("a damaged newest file neither hides a wrong key nor stops a backup with th
 });
 
 test("a running unencrypted backup stops once another process encrypts the target", async () => {
-  const { follow, run } = await keyedWorld();
-  const { save, ended } = follow();
-  await save("k", "1");
+  const { put, follow, run, names } = await keyedWorld();
+  const { stored, ended } = follow({ storeMs: 1e9 });
+  await stored(1);
+  await put("k", "fetched, but not yet stored");
   await run("once", a);
-  expect((await ended).details.code).toBe("backup-key-missing");
+  expect([(await ended).details.code, names(".changes")]).toEqual(["backup-key-missing", []]);
 });
 
 test("an unencrypted backup continues with a key, and its files are kept until they are obsolete", async () => {
@@ -279,4 +282,89 @@ test("the guard file is written again after the target has been emptied", async 
   files.clear();
   await until("there is a new full copy", () => names(".full.age").length === 1);
   expect(files.has(guardFileName)).toBe(true);
+});
+
+test("a retired key is not needed once the newest files are encrypted for the current one", async () => {
+  const { put, run, restore, follow, keyed, names } = await keyedWorld();
+  await put("k", "1");
+  await run("once", a);
+  const { save, stop } = follow({}, keyed(bThenA));
+  await until("there is a second full copy", () => names(".full.age").length === 2);
+  for (const value of ["2", "3", "4"]) await save("k", value);
+  await stop();
+  await run("catchUp", b);
+  expect([names(".full.age").length, await restore(b)]).toEqual([2, "k=4"]);
+  expect(await codeOf(run("once", a))).toBe("backup-key-wrong");
+});
+
+test("the key of another store in the target is not needed", async () => {
+  const { run, files } = await keyedWorld();
+  await run("once", a);
+  const name = "000000000000009.20990101T000000.000Z.000000000007.full.age";
+  files.set(name, await bytesOf(encrypt(b, [])));
+  expect(await codeOf(run("once", a))).toBeUndefined();
+});
+
+for (const ending of [".full.age", ".changes.age"]) {
+  test(`a short run takes a full copy if only the ${ending} file has other recipients`, async () => {
+    const { put, run, names, files } = await keyedWorld();
+    await put("k", "1");
+    await run("once", a);
+    await put("k", "2");
+    await run("catchUp", a);
+    const [name] = names(ending);
+    files.set(
+      name,
+      await bytesOf(encrypt(aWithRecovery, decrypt(a, [files.get(name)], { path: name }))),
+    );
+    await run("catchUp", a);
+    expect(names(".full.age")).toHaveLength(2);
+  });
+}
+
+test("a new store does not add files for a different key", async () => {
+  const { run, files } = await keyedWorld();
+  await run("once", a);
+  const other = await createWorld(files);
+  expect(await codeOf(other.create({}, other.target.with({ key: b })).backup.once())).toBe(
+    "backup-key-wrong",
+  );
+});
+
+for (const ending of [".changes.age", ".access.age"]) {
+  test(`a restore warns if a ${ending} file has been replaced with an unencrypted one`, async () => {
+    const { put, run, restore, names, files } = await keyedWorld();
+    await run("once", a);
+    await put("k", "1");
+    await run("catchUp", a);
+    const [name] = names(ending);
+    files.set(name.slice(0, -4), await bytesOf(decrypt(a, [files.get(name)], { path: name })));
+    files.delete(name);
+    expect(await restore(a)).toBe("k=1 (warning)");
+  });
+}
+
+test("the guard file must be created, but need not be overwritten", async () => {
+  const listed = [];
+  const target = new BackupTarget("b", {
+    list: async () => listed,
+    write: async (name) => name !== guardFileName || Promise.reject(new Error("locked")),
+  }).with({ key: a });
+  const name = "000000000000005.20300101T000000.000Z.000000000007.full.age";
+  expect(await codeOf(target.write(name, []))).toBe("backup-target-failed");
+  listed.push({ name: guardFileName, bytes: 1 });
+  await target.stores();
+  expect(await target.write(name, [])).toMatchObject({ name });
+});
+
+test("unencrypted files without a store ID are chosen only if the encrypted store descends from them", () => {
+  const unnamed = "000000000000005.20300101T000000.000Z.full";
+  const storeAtFive = (owner) => {
+    const names = [unnamed, `000000000000009.20300102T000000.000Z.${owner}.full.age`];
+    const catalogs = catalogsOf(names.map((name) => ({ name, bytes: 1 })));
+    return chooseCatalog(catalogs, { location: "b", moment: atRevision(5) }).owner.id;
+  };
+  expect([storeAtFive("000000000007"), storeAtFive("000000000007-from-000000000000")]).toEqual([
+    7, 0,
+  ]);
 });
